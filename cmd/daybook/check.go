@@ -69,7 +69,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 	if findings, err := findingstore.ListWithErasures(ctx, pool, s.schema); err != nil {
 		printError(s.errOut, err) // the role may have access to the log only
 	} else if len(findings) > 0 {
-		if err := printFindings(out, findings, time.Now()); err != nil {
+		if err := s.printFindings(out, findings, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 
 func (s *settings) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	findings, err := findingstore.ListWithErasures(ctx, pool, s.schema)
-	if err := printResult(s, findings, err, printFindings); err != nil {
+	if err := printResult(s, findings, err, s.printFindings); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(findings, func(f findingstore.Stored) bool { return !f.Accepted }) {
@@ -92,14 +92,14 @@ func (s *settings) checkFindings(ctx context.Context, pool *pgxpool.Pool) error 
 	return nil
 }
 
-func printFindings(out io.Writer, findings []findingstore.Stored, _ time.Time) (err error) {
+func (s *settings) printFindings(out io.Writer, findings []findingstore.Stored, _ time.Time) (err error) {
 	for _, f := range findings {
 		state := "finding"
 		if f.Accepted {
 			state = "accepted finding"
 		}
 		_, err = printf(out, "%s %s\n  cause:  %s\n  remedy: %s\n  from:   %s, checked %s\n",
-			state, f.ID(), f.Cause, f.Remedy, f.Program, f.CheckedAt.UTC().Format(time.RFC3339))
+			state, f.ID(), f.Cause, s.hint(f.Remedy), f.Program, f.CheckedAt.UTC().Format(time.RFC3339))
 	}
 	if len(findings) == 0 {
 		_, err = printLine(out, "no findings")

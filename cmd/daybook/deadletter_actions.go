@@ -170,7 +170,7 @@ the next message of each partition key. The events stay in the log.`,
 				o.Expect = expect
 				d, err := letters.Discard(cmd.Context(), selection, o)
 				if n := len(d.Letters); n > 0 {
-					printf(s.out, "discarded %s; daybook deadletter undo can restore one until a later message with its partition key is processed\n", pluralize(n, "dead letter"))
+					printf(s.out, "discarded %s; %s can restore one until a later message with its partition key is processed\n", pluralize(n, "dead letter"), s.hint("daybook deadletter undo"))
 				}
 				if err == nil && d.Left > 0 {
 					return &exitError{exitPlanFailed, fmt.Errorf("skipped %s that changed in the meantime or wait behind another: see `daybook deadletter list`", pluralize(d.Left, "dead letter"))}

@@ -110,35 +110,35 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 		return &exitError{exitUnknownSubject, fmt.Errorf("nothing was erased: the store has never had encrypted data of subject %q: check its spelling; %s\n"+
 			"this ID is now blocked, and can never store personal data", request.Subject, nearest)}
 	case !wait:
-		return printResult(s, request.Subject, nil, printStarted)
+		return printResult(s, request.Subject, nil, s.printStarted)
 	}
-	if err = printResult(s, status, nil, printForgotten); err == nil && len(status.NotErased) > 0 {
+	if err = printResult(s, status, nil, s.printForgotten); err == nil && len(status.NotErased) > 0 {
 		return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
 	}
 	return err
 }
 
-func printStarted(w io.Writer, subject string, _ time.Time) error {
-	_, err := printf(w, "The key of subject %q is destroyed. `daybook erasure list` shows the pending work.\n", subject)
+func (s *settings) printStarted(w io.Writer, subject string, _ time.Time) error {
+	_, err := printf(w, s.hint("The key of subject %q is destroyed. `daybook erasure list` shows the pending work.\n"), subject)
 	return err
 }
 
-func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
-	if s.Unencrypted > 0 {
+func (s *settings) printForgotten(w io.Writer, status erasure.Status, _ time.Time) error {
+	if status.Unencrypted > 0 {
 		printf(w, "Not erased: %s, stored without encryption. Their personal values remain in the log, and may remain in read models.\n",
-			pluralize(int(s.Unencrypted), "event"))
-	} else if s.Events == 0 {
+			pluralize(int(status.Unencrypted), "event"))
+	} else if status.Events == 0 {
 		printLine(w, "No event has personal fields of this subject. Its key may have served other data, such as commands.")
 	}
-	for _, place := range s.Unchecked {
-		printf(w, "Not checked: %s.\n", sanitize(place, 500))
+	for _, place := range status.Unchecked {
+		printf(w, "Not checked: %s.\n", sanitize(s.hint(place), 500))
 	}
 	var exceptions string
-	if len(s.NotErased)+len(s.Unchecked) > 0 {
+	if len(status.NotErased)+len(status.Unchecked) > 0 {
 		exceptions = ", with the exceptions listed"
 	}
-	_, err := printf(w, "Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n",
-		s.Subject, pluralize(int(s.Events), "event"), exceptions)
+	_, err := printf(w, s.hint("Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n"),
+		status.Subject, pluralize(int(status.Events), "event"), exceptions)
 	return err
 }
 
@@ -185,7 +185,10 @@ either format.`,
 		Use:   "import FILE",
 		Short: "Reapply the erasures and deletions of an export",
 		Long: `Forget every subject of an export, delete its streams, and redo the outdated
-erasures among them. Use - as FILE to read standard input.`,
+erasures among them. Use - as FILE to read standard input.
+
+If the list has a tenant that this shard does not serve, the command applies the
+other lines, names the tenant and exits with 1.`,
 		Example: examples(`erasure import erasures.jsonl`),
 		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -209,7 +212,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures, tenant
 		} else if status.Stream == "" {
 			name = "tenant " + status.Tenant
 		}
-		state := "pending: " + strings.Join(status.Pending, "; ")
+		state := "pending: " + s.hint(strings.Join(status.Pending, "; "))
 		if status.Complete() {
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
 			if status.Events == 0 && len(status.NotErased) == 0 && status.Subject != "" {
@@ -265,7 +268,7 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 	if err != nil {
 		return err
 	} else if !wait {
-		_, err = printf(s.out, "%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n", pluralize(added, "erasure"))
+		_, err = printf(s.out, s.hint("%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n"), pluralize(added, "erasure"))
 		return err
 	}
 	for status, err := range e.All(ctx) {
@@ -276,6 +279,6 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 			return &exitError{exitPending, fmt.Errorf("%s added: %w", pluralize(added, "erasure"), err)}
 		}
 	}
-	_, err = printf(s.out, "%s added, and none is pending. `daybook erasure list` shows any values that remain.\n", pluralize(added, "erasure"))
+	_, err = printf(s.out, s.hint("%s added, and none is pending. `daybook erasure list` shows any values that remain.\n"), pluralize(added, "erasure"))
 	return err
 }

@@ -92,6 +92,7 @@ func rootCommand(s *settings) *cobra.Command {
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
 		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s))
+	s.addShardToErrors(root)
 	setUpHelp(root)
 	return root
 }

@@ -44,7 +44,7 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 	case err == nil:
 		return k.outcome(s.out, plan)
 	case ctx.Err() == nil:
-		return fmt.Errorf("%w\nthe plan continues: %s", err, safetext.Command("daybook "+k.group+" plans %s --wait", id))
+		return fmt.Errorf("%w\nthe plan continues: %s", err, s.hint(safetext.Command("daybook "+k.group+" plans %s --wait", id)))
 	}
 	return &exitError{exitInterrupted, fmt.Errorf("no longer waiting: plan %s continues; see `%s`, or `%s`", id,
 		safetext.Command("daybook "+k.group+" plans %s", id), safetext.Command("daybook "+k.group+" "+k.cancel+" %s", id))}

@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -152,7 +151,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			if err := c.ops.StartVerify(ctx, c.name); err != nil {
 				return err
 			}
-			printf(c.errOut, "the verification is requested: see its result with `%s`\n", safetext.Command("daybook projection history %s -o json", c.name))
+			printf(c.errOut, "the verification is requested: see its result with `%s`\n", c.hint(safetext.Command("daybook projection history %s -o json", c.name)))
 			return c.history(ctx)
 		}
 		for _, key := range keys {
@@ -181,7 +180,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			return err
 		}
 		return &exitError{exitDifferent, fmt.Errorf("%s differs from its events: run `%s`, or rebuild it", c.name,
-			overview.OnShard(c.shard, safetext.Command("daybook projection verify %s --repair KEY", c.name)))}
+			c.hint(safetext.Command("daybook projection verify %s --repair KEY", c.name)))}
 	})
 	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
 	cmd.Flags().String("tenant", "", "list and repair only the keys of the tenant with this `NAME`; all rows are still read")
@@ -197,12 +196,12 @@ func isKeyOf(tenant, key string) bool {
 
 func (c *projectionCLI) list(ctx context.Context) error {
 	all, err := c.ops.List(ctx)
-	return printResult(c.settings, all, err, printProjections)
+	return printResult(c.settings, all, err, c.printProjections)
 }
 
 func (c *projectionCLI) show(ctx context.Context) error {
 	all, err := c.ops.Show(ctx, c.name)
-	return printResult(c.settings, all, err, printProjections)
+	return printResult(c.settings, all, err, c.printProjections)
 }
 
 // showRemaining is like show, but accepts that the projection's last version has been dropped.

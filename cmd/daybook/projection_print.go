@@ -13,22 +13,25 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
+func (s *settings) printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 	if len(all) == 0 {
 		_, err := printLine(out, "no projections are installed")
 		return err
 	}
 	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
-	for _, s := range all {
-		rate, eta := display.RateAndETA(s)
-		if s.Throttle > 0 && s.Role != "active" {
-			rate += fmt.Sprintf(" (limit %d)", s.Throttle)
+	for _, status := range all {
+		rate, eta := display.RateAndETA(status)
+		if status.Throttle > 0 && status.Role != "active" {
+			rate += fmt.Sprintf(" (limit %d)", status.Throttle)
 		}
-		if s.Role == "retired" && s.State == "running" && len(s.Owners) == 0 {
-			s.State = "retired" // as in the status command
+		if status.Role == "retired" && status.State == "running" && len(status.Owners) == 0 {
+			status.State = "retired" // as in the status command
 		}
-		printf(w, "%s\t%d\t%s\t%s\t%s\t%d of %d\t%s\t%s\t%d\t%d\t%s\t%s\n", s.Name, s.Version, s.Kind, s.Role, s.State, s.Applied, s.Head,
-			rate, eta, s.Segments, s.Parked, cmp.Or(strings.Join(s.Owners, ","), "-"), s.Reason)
+		if status.State != "paused" && status.State != "stopped" { // those reasons quote an operator or a handler
+			status.Reason = s.hint(status.Reason)
+		}
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%d of %d\t%s\t%s\t%d\t%d\t%s\t%s\n", status.Name, status.Version, status.Kind, status.Role, status.State, status.Applied, status.Head,
+			rate, eta, status.Segments, status.Parked, cmp.Or(strings.Join(status.Owners, ","), "-"), status.Reason)
 	}
 	return errors.Join(w.Flush(), printWindows(out, all))
 }

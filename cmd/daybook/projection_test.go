@@ -186,7 +186,7 @@ func TestProjectionRebuildNamesAnUndecodableEvent(t *testing.T) {
 func TestRetiredVersionWithoutOwnerIsNotRunning(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	livetest.Check(t, printProjections(&out, []admin.Status{
+	livetest.Check(t, new(settings).printProjections(&out, []admin.Status{
 		{Version: 1, Role: "retired", State: "running"},
 		{Version: 2, Role: "retired", State: "running", Owners: []string{"a"}},
 	}, time.Now()))

@@ -66,7 +66,7 @@ Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 						p.Commands[i] = overview.OnShard(s.shard, command)
 					}
 				}
-				err = printResult(s, e, err, printExplanation)
+				err = printResult(s, e, err, s.printExplanation)
 				if err == nil && e.Stuck {
 					return &exitError{exitStuck, fmt.Errorf("%s %q is stuck: %s", sanitize(e.Saga, 100), e.Key, e.Reason)}
 				}
@@ -175,7 +175,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 				if s.json {
 					return printJSON(s.out, page)
 				}
-				return printSagas(s.out, filter, page, time.Now())
+				return s.printSagas(s.out, filter, page, time.Now())
 			})
 		},
 	}

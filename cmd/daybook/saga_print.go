@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
+func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 	printLine(out, sanitize(e.Sentence, maxTextLength))
 	if e.Reason == admin.ReasonRetrying && !e.Since.IsZero() {
 		printf(out, "Failing since %s.\n", formatTime(e.Since, e.At))
@@ -22,7 +22,7 @@ func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 		if i > 0 {
 			line("also", "%s: %s", p.Reason, p.Text)
 		}
-		line("remedy", "%s", p.Remedy)
+		line("remedy", "%s", s.hint(p.Remedy))
 		for _, c := range p.Commands {
 			line("", "  %s", c)
 		}
@@ -65,7 +65,7 @@ func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 		}
 		line(labelFirst(i, "actions"), "%s", strings.ReplaceAll(text, "  ", " "))
 	}
-	line("history", "%d entries: %s", e.Earlier+int64(len(e.Timeline)), safetext.Command("daybook saga history %s %s", e.Saga, e.Key))
+	line("history", "%d entries: %s", e.Earlier+int64(len(e.Timeline)), s.hint(safetext.Command("daybook saga history %s %s", e.Saga, e.Key)))
 	return w.Flush()
 }
 
@@ -120,7 +120,7 @@ func printTimeline(out io.Writer, e admin.Explanation) error {
 	return w.Flush()
 }
 
-func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) error {
+func (s *settings) printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) error {
 	if len(page.Sagas) == 0 && page.Next == "" {
 		text := "no instances of " + sanitize(f.Saga, 100)
 		switch {
@@ -130,7 +130,7 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 			text += " match"
 		}
 		printLine(out, text)
-		return printDeadLetterHint(out, f)
+		return s.printDeadLetterHint(out, f)
 	}
 	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "STUCK FOR", "STARTED", "CHANGED", "WAITING FOR")
 	for _, i := range page.Sagas {
@@ -141,7 +141,7 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if err := printDeadLetterHint(out, f); err != nil || page.Next == "" {
+	if err := s.printDeadLetterHint(out, f); err != nil || page.Next == "" {
 		return err
 	}
 	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
@@ -150,16 +150,16 @@ func printSagas(out io.Writer, f admin.Filter, page admin.Page, now time.Time) e
 
 // printDeadLetterHint ends a list of stuck instances with a pointer to the dead letters. An event that failed to start
 // an instance appears only there.
-func printDeadLetterHint(out io.Writer, f admin.Filter) error {
+func (s *settings) printDeadLetterHint(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
-	_, err := printLine(out, "for events that failed to start an instance, see: daybook deadletter list")
+	_, err := printLine(out, "for events that failed to start an instance, see: "+s.hint("daybook deadletter list"))
 	return err
 }
 
 // printSagaCounts prints the saga table of the status command.
-func printSagaCounts(out io.Writer, counts []overview.Saga, now time.Time) error {
+func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
 	}
@@ -178,7 +178,8 @@ func printSagaCounts(out io.Writer, counts []overview.Saga, now time.Time) error
 	if err := w.Flush(); err != nil || !stuck {
 		return err
 	}
-	_, err := printf(out, "\nsome sagas are stuck: see daybook saga list SAGA --stuck, and daybook saga why SAGA KEY\n")
+	_, err := printf(out, "\nsome sagas are stuck: see %s, and %s\n",
+		overview.OnShard(shard, "daybook saga list SAGA --stuck"), overview.OnShard(shard, "daybook saga why SAGA KEY"))
 	return err
 }
 

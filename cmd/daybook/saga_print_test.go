@@ -11,7 +11,7 @@ import (
 
 func TestIncompleteStuckCountIsLowerBound(t *testing.T) {
 	var out strings.Builder
-	err := printSagaCounts(&out, []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
+	err := printSagaCounts(&out, "", []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 20}, MoreStuck: true}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), " 20+ ") {
 		t.Errorf("got %v, want the count 20+:\n%s", err, &out)
 	}
@@ -20,7 +20,7 @@ func TestIncompleteStuckCountIsLowerBound(t *testing.T) {
 func TestStuckHintFollowsABlankLine(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	err := printSagaCounts(&out, []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
+	err := printSagaCounts(&out, "", []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 1}}}, time.Now())
 	if err != nil || !strings.Contains(out.String(), "\n\nsome sagas are stuck") {
 		t.Errorf("got %q, %v; want a blank line before the hint", out.String(), err)
 	}
@@ -33,4 +33,12 @@ func TestHistoryShowsExhaustedAttemptsAsFailed(t *testing.T) {
 	if err != nil || !strings.Contains(out.String(), "failed  ship  503") {
 		t.Errorf("got %q, %v; want a failed entry", out.String(), err)
 	}
+}
+
+func TestStuckSagaHintNamesShard(t *testing.T) {
+	var out strings.Builder
+	if err := printSagaCounts(&out, "s2", []overview.Saga{{Count: admin.Count{Saga: "checkout", Stuck: 1}}}, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	wantContains(t, out.String(), "daybook --shard s2 saga list", "daybook --shard s2 saga why")
 }

@@ -79,10 +79,10 @@ func (s *settings) awaitVerdict(ctx context.Context, db *pgxpool.Pool, plan admi
 		printLine(s.out, sagaProgress(plan))
 	}
 	if plan.Running() {
-		printf(s.out, "not applied yet, and an instance may still refuse: follow it with `%s`\n", safetext.Command("daybook saga plans %s --wait", plan.ID))
+		printf(s.out, "not applied yet, and an instance may still refuse: follow it with `%s`\n", s.hint(safetext.Command("daybook saga plans %s --wait", plan.ID)))
 		if plan.Refused == 0 {
 			return nil
 		}
 	}
-	return sagaOutcome(s.out, plan)
+	return s.sagaOutcome(s.out, plan)
 }

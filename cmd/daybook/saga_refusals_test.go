@@ -64,6 +64,6 @@ func TestSagaWhyDatesTheFirstFailure(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 1, 2, 12, 13, 0, 0, time.UTC)
 	var out strings.Builder
-	livetest.Check(t, printExplanation(&out, admin.Explanation{Reason: admin.ReasonRetrying, Since: now.Add(-13 * time.Minute), At: now}, now))
+	livetest.Check(t, new(settings).printExplanation(&out, admin.Explanation{Reason: admin.ReasonRetrying, Since: now.Add(-13 * time.Minute), At: now}, now))
 	wantContains(t, out.String(), "Failing since 2026-01-02T12:00:00Z (13m).")
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -138,6 +140,7 @@ func TestCommandsOnShards(t *testing.T) {
 	} {
 		want(line+" --shard s1", 0)
 	}
+	want("saga why checkout acme/1 --shard s1", 0, "daybook --shard s1 saga history checkout acme/1")
 
 	letters.park(1, "order-bolt/1", "", "broken")
 	letters.park(2, "order-colt/1", "", "broken")
@@ -161,13 +164,29 @@ func TestCommandsOnShards(t *testing.T) {
 	want("stream show guest-acme/ann --shard s1", 0, "[encrypted]", "!example.com")
 	want("forget ann --tenant acme --reason test", 0)
 	want("stream delete guest-acme/ann --shard s1 --reason test", 0, "is deleted")
-	want("tenant delete acme --reason test", 1, "first run `daybook tenant suspend")
+	want("tenant delete acme --reason test", 1, "first run `daybook --shard s1 tenant suspend")
 	want("tenant suspend acme --reason test", 0)
 	want("tenant delete acme --reason test", 0, `Tenant "acme" is deleted`)
 	want("erasure list --tenant acme", 0, "tenant acme")
 	want("tenant resume acme --reason test", exitRefused, "it was deleted")
 	want("stream list --shard s1", 0, "order-acme0/1", "!acme/")
 	want("check --shard s1", 0)
+
+	// An import on the wrong shard names the tenant, and applies the other lines.
+	list := filepath.Join(t.TempDir(), "erasures.jsonl")
+	livetest.Check(t, os.WriteFile(list, []byte(`{"tenant":"acme0","subject":"c1","actor":"a","reason":"r"}
+{"stream":"order-acme0/1","actor":"a","reason":"r"}
+{"tenant":"acme0","delete_tenant":true,"actor":"a","reason":"r"}
+{"tenant":"bolt","subject":"c1","actor":"a","reason":"r"}`), 0o600))
+	importOn := "erasure import " + filepath.ToSlash(list) + " --wait --shard "
+	want(importOn+"s2", 1, `"acme0" (unknown)`, "(1 new)", "`daybook tenant list`", "`daybook --shard s2 erasure list`")
+	letters.exec(`SELECT set_config('daybook.placed', 'acme0', true); INSERT INTO daybook.tenants (name, state, secret) VALUES ('acme0', 'arriving', '')`)
+	for _, state := range []string{"arriving", "draining", "leaving", "left"} {
+		livetest.Exec(t, p2, `UPDATE daybook.tenants SET state = $1 WHERE name = 'acme0'`, state)
+		want(importOn+"s2", 1, `"acme0" (`+state+")", "(0 new)")
+	}
+	want("erasure list --shard s2", 0, "bolt/c1", "!acme0")
+	want(importOn+"s1", 1, `"bolt" (unknown)`, "(3 new)")
 }
 
 func firstConsolePage(t *testing.T, flags string) string {

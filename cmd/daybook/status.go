@@ -185,5 +185,5 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 	if r.holder != nil {
 		printf(out, "held by     %s\n", r.holder)
 	}
-	return errors.Join(display.PrintConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Sagas, r.At), display.PrintSchedules(out, r.Schedules.Summary, r.At))
+	return errors.Join(display.PrintConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Shard, r.Sagas, r.At), display.PrintSchedules(out, r.Schedules.Summary, r.At))
 }

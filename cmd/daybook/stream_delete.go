@@ -52,28 +52,28 @@ func (s *settings) delete(ctx context.Context, request erasure.Request, question
 			}
 		}
 		if !w.waits() {
-			return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), printDeletion)
+			return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), s.printDeletion)
 		}
 		status, err := e.Forget(ctx, request)
 		if errors.Is(err, erasure.ErrPending) {
-			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, printDeletion))}
+			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, s.printDeletion))}
 		}
-		return printResult(s, status, err, printDeletion)
+		return printResult(s, status, err, s.printDeletion)
 	})
 }
 
-func printDeletion(w io.Writer, s erasure.Status, _ time.Time) error {
-	name := fmt.Sprintf("Stream %q", s.Stream)
-	if s.DeleteTenant {
-		name = fmt.Sprintf("Tenant %q", s.Tenant)
+func (s *settings) printDeletion(w io.Writer, status erasure.Status, _ time.Time) error {
+	name := fmt.Sprintf("Stream %q", status.Stream)
+	if status.DeleteTenant {
+		name = fmt.Sprintf("Tenant %q", status.Tenant)
 	}
-	if !s.Complete() {
-		_, err := printf(w, "%s is closed. `daybook erasure list` shows the pending work.\n", name)
+	if !status.Complete() {
+		_, err := printf(w, s.hint("%s is closed. `daybook erasure list` shows the pending work.\n"), name)
 		return err
 	}
-	for _, place := range slices.Concat(s.NotErased, s.Unchecked) {
-		printf(w, "Copies may remain: %s.\n", sanitize(place, 500))
+	for _, place := range slices.Concat(status.NotErased, status.Unchecked) {
+		printf(w, "Copies may remain: %s.\n", sanitize(s.hint(place), 500))
 	}
-	_, err := printf(w, "%s is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n", name, pluralize(s.Events, "event"))
+	_, err := printf(w, s.hint("%s is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n"), name, pluralize(status.Events, "event"))
 	return err
 }

@@ -66,11 +66,11 @@ func (s *settings) runTags(ctx context.Context, change func(tagadmin.Admin) erro
 				list, err = admin.List(ctx)
 			}
 		}
-		return printResult(s, list, err, printTags)
+		return printResult(s, list, err, s.printTags)
 	})
 }
 
-func printTags(out io.Writer, list []tagadmin.Status, _ time.Time) error {
+func (s *settings) printTags(out io.Writer, list []tagadmin.Status, _ time.Time) error {
 	w, line := newFieldList(out)
 	if len(list) == 0 {
 		printLine(w, "no tags or unique keys are installed")
@@ -83,7 +83,7 @@ func printTags(out io.Writer, list []tagadmin.Status, _ time.Time) error {
 			line("  duplicate", "%s in %s", cmp.Or(d.Value, "(personal)"), formatList(d.Streams))
 		}
 		if t.Next != "" {
-			line("  next", "%s", t.Next)
+			line("  next", "%s", s.hint(t.Next))
 		}
 	}
 	return w.Flush()

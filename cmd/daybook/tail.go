@@ -93,7 +93,7 @@ func (s *settings) printNoMatch(q browse.TailQuery) {
 	if q.After != nil {
 		searched = fmt.Sprint("after position ", *q.After)
 	}
-	printf(s.errOut, "No event %s matches%s.\nCheck the spelling: `daybook tail` without a filter shows the names in use.\n", searched, filter)
+	printf(s.errOut, s.hint("No event %s matches%s.\nCheck the spelling: `daybook tail` without a filter shows the names in use.\n"), searched, filter)
 	if q.Follow {
 		printLine(s.errOut, "Waiting for new events.")
 	}
