@@ -100,8 +100,7 @@ func (im *importer) checkEnable(ctx context.Context) error {
 	if !im.enable {
 		return nil
 	}
-	var allowed bool
-	if err := im.conn.QueryRow(ctx, `SELECT has_function_privilege($1::text, 'EXECUTE')`, im.sql("{schema}.enable_tenants()")).Scan(&allowed); err != nil || allowed {
+	if allowed, err := tenantsql.MayEnable(ctx, im.Pool, im.Schema); err != nil || allowed {
 		return err
 	}
 	return errors.New("the file has tenants, and this database role may not turn them on: import as the store's owner, or first call App.Migrate with Config.Tenants")
