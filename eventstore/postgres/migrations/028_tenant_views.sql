@@ -1,10 +1,8 @@
--- Tenants: row-level security for read models, and verifications of one tenant.
+-- Tenants: row-level security for read models, and a guard on the writes of their handlers.
 --
 -- Serves programs from version 4 on.
 --
 -- All functions have their caller's rights, and roles need no new grants.
-
-ALTER TABLE {schema}.projection_checks ADD COLUMN tenant text NOT NULL DEFAULT '';
 
 -- The next two functions read the catalog. They are declared IMMUTABLE so that the planner reduces a policy to true or
 -- to a comparison, and can use every index. PostgreSQL plans a statement again when the role changes, and when the

@@ -114,8 +114,7 @@ BEGIN
   ELSIF p_part = 'end' THEN
     UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped' OR strpos(reason, mention) > 0;
     UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
-    UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a tenant was deleted meanwhile: try again', ended_at = coalesce(ended_at, now())
-     WHERE ended_at IS NOT NULL OR tenant = owner;
+    UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a tenant was deleted meanwhile: try again', ended_at = coalesce(ended_at, now());
     DELETE FROM {schema}.findings WHERE strpos(list::text, mention) > 0;
     UPDATE {schema}.tenants t SET secret = uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()), state = replace(t.state, 'deleting', 'deleted')
      WHERE t.name = owner;
