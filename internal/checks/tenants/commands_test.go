@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -280,6 +281,7 @@ func TestQueuedCommandsAreSharedFairly(t *testing.T) {
 }
 
 func TestPausedTenantsCommandsWait(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	a := newCommandsApp(t)
 	quiet := a.tenant(t, "quiet", func(context.Context, int) error { return nil })
@@ -344,6 +346,7 @@ func TestPauseThatEndsBeforeTheHandlerUsesNoAttempt(t *testing.T) {
 }
 
 func TestLongSuspensionReleasesTheCheckpoint(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	a, gate := newCommandsApp(t), newCommandsGate()
 	close(gate.permits)

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -66,6 +67,7 @@ func deletionAppWith(t *testing.T, pool *pgxpool.Pool, keyset string) (*daybook.
 }
 
 func TestErasuresActOnOneTenant(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	app, members := deletionApp(t, pool)

@@ -297,6 +297,7 @@ SELECT (SELECT xmin::text FROM readmodels.own_v2 WHERE tenant = 'acme-2' AND not
 }
 
 func TestTenantRemovalResumesInBatches(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	app, members := deletionApp(t, pool)

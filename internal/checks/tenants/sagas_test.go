@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -167,6 +168,7 @@ func registerSagasBookings(f *sagasFixture) {
 }
 
 func TestSagasSeparateTenants(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
@@ -295,6 +297,7 @@ func registerSagasOrders(f *sagasFixture) {
 }
 
 func TestSagasMoveWithTheirTenant(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	from, to := newSagasFixture(t, "", registerSagasOrders), newSagasFixture(t, "", registerSagasOrders)
 	acme, globex := apptest.AddTenant(t, from.App, "acme"), apptest.AddTenant(t, from.App, "globex")
@@ -343,6 +346,7 @@ CREATE TRIGGER moved BEFORE INSERT ON daybook.events FOR EACH ROW WHEN (NEW.stre
 }
 
 func TestSchedulesFollowTenants(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	suspended := make(chan struct{})
 	f := newSagasFixture(t, "", func(f *sagasFixture) {

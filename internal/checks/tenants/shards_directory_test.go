@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 type shardsPools = map[string]*pgxpool.Pool
@@ -42,6 +43,7 @@ func shardsWantOn(t *testing.T, s *daybook.Shards, tenant string, want *pgxpool.
 
 // The subtests run in order, on the same databases.
 func TestShardsDirectory(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx := t.Context()
 	p1, p2, p3 := pgtest.New(t), pgtest.New(t), pgtest.New(t)

@@ -132,12 +132,10 @@ func shardsCheckout(t *testing.T, s *daybook.Shards, tenant, id string) {
 
 // The failing shard holds the directory.
 func TestShardsOutage(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, fail := range map[string]func(*shardsLink){"refused": (*shardsLink).refuse, "silent": (*shardsLink).hang} {
 		t.Run(name, func(t *testing.T) {
-			if name == "silent" {
-				testscale.Long(t) // waits for timeouts
-			}
 			t.Parallel()
 			ctx := t.Context()
 			p1, link := shardsLinked(t, pgtest.New(t))

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -70,6 +71,7 @@ func viewsWantRefused(t *testing.T, ctx context.Context, pool *pgxpool.Pool, v v
 }
 
 func TestViewsSeparateTenants(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	async := viewsDefine("async", func(v *viewsView) { v.Indexes, v.Segments = [][]string{{"-cents"}}, 2 })
 	inline := viewsDefine("inline", func(v *viewsView) { v.Inline = true })
