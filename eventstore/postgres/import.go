@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
@@ -64,10 +65,13 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	if err := s.pool.QueryRow(ctx, expand(importConsumersSQL, s.cfg.Schema)).Scan(&hasTenants, &sagas, &subscribed); err != nil {
 		return result, fmt.Errorf("postgres: import: list the consumers: %w", err)
 	}
+	warn := sync.OnceFunc(func() { s.warnOfImport(cfg, sagas, subscribed) })
+	if !hasTenants { // otherwise all events may be moved ones, which sagas skip
+		warn()
+	}
 	for chunk, err := range importer.Chunks(ctx, events, hasTenants) {
 		if slices.ContainsFunc(chunk, func(e eventstore.RecordedEvent) bool { return !tenancy.Moved(&e.EventData) }) {
-			s.warnOfImport(cfg, sagas, subscribed)
-			sagas, subscribed = nil, nil
+			warn()
 		}
 		var written []eventstore.RecordedEvent
 		var batch importer.Batch
