@@ -116,7 +116,11 @@ func read[T any](ctx context.Context, db DB, o *settings, operation string, f fu
 func checkNames(saga string, keys ...string) error {
 	err := check.Required("saga", saga, flow.MaxKey, "name the saga")
 	for _, key := range keys {
-		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey+tenancy.MaxName+1, "pass the key of an existing instance"))
+		limit := flow.MaxKey
+		if tenant, _, found := strings.Cut(key, "/"); found && tenancy.CheckName(tenant) == nil {
+			limit += len(tenant) + 1
+		}
+		err = cmp.Or(err, check.Required("saga or key", key, limit, "pass the key of an existing instance"))
 	}
 	return err
 }
