@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -151,6 +152,7 @@ func fakeEngine(t *testing.T) string {
 			text := strings.Repeat("database system is ready to accept connections\n", 2)
 			_, _ = w.Write(slices.Concat(binary.BigEndian.AppendUint32([]byte{1, 0, 0, 0}, uint32(len(text))), []byte(text)))
 		case strings.HasSuffix(path, "/exec/check/start"):
+			_, _ = io.Copy(io.Discard, r.Body) // closing a socket with unread data would reset the connection
 			if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
 				fmt.Fprint(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
 				_ = conn.Close()
