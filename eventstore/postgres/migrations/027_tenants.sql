@@ -48,8 +48,8 @@ BEGIN
   RETURN {schema}.refuse_tenant(coalesce(tenant, ''), state);
 END $$;
 
--- Returns a tenant's latest state, for a writer that has registered its position. Whoever changes the state waits for
--- the writers that are registered by then, so the function needs no lock. Only a transaction with an older snapshot
+-- Returns a tenant's latest state, for a writer that has registered its position or is storing an outcome. A change of
+-- the state waits for such writers, so the function needs no lock. Only a transaction with an older snapshot
 -- takes one, which fails if the state has changed.
 CREATE FUNCTION {schema}.tenant_state(tenant text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
@@ -76,8 +76,18 @@ END $$;
 GRANT EXECUTE ON FUNCTION {schema}.tenant_of(text), {schema}.refuse_tenant(text, text), {schema}.require_tenant(text),
   {schema}.tenant_state(text) TO PUBLIC;
 
+-- Refuses the answer of a command without events once its tenant is being copied, because the copy could miss it.
+CREATE FUNCTION {schema}.check_outcome() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+  tenant text := split_part(NEW.scope, '/', 1);
+  state  text := {schema}.tenant_state(tenant);
+BEGIN
+  IF state IN ('leaving', 'left') THEN PERFORM {schema}.refuse_tenant(tenant, state); END IF;
+  RETURN NEW;
+END $$;
+
 -- Turns tenants on, unless the store already has events or messages without them. On a copy of a store with tenants,
--- it creates the trigger again.
+-- it creates the triggers again.
 CREATE FUNCTION {schema}.enable_tenants() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   LOCK TABLE {schema}.events, {schema}.outbox IN SHARE ROW EXCLUSIVE MODE;
@@ -87,6 +97,8 @@ BEGIN
   END IF;
   DROP TRIGGER IF EXISTS check_tenant ON {schema}.events;
   CREATE TRIGGER check_tenant BEFORE INSERT ON {schema}.events FOR EACH ROW EXECUTE FUNCTION {schema}.check_tenant();
+  DROP TRIGGER IF EXISTS check_outcome ON {schema}.outcomes;
+  CREATE TRIGGER check_outcome BEFORE INSERT ON {schema}.outcomes FOR EACH ROW WHEN (0 = ALL (NEW.events)) EXECUTE FUNCTION {schema}.check_outcome();
   UPDATE {schema}.store SET tenants = true;
   UPDATE {schema}.migrations SET serves = 27 WHERE version = 27 AND serves < 27;
   RETURN true;

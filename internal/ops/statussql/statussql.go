@@ -41,11 +41,14 @@ SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
 	// the missing grant.
 	LastDrawn = `SELECT {schema}.last_drawn()`
 
-	// OpenAppends lists the transactions that have appended or enqueued and are still open. $1, unless NULL, restricts
-	// the result to those of an earlier call. A prepared transaction keeps its virtual ID only until a restart.
+	// OpenAppends lists the transactions that are still open, and have appended, enqueued or stored an outcome. $1, unless
+	// NULL, restricts the result to those of an earlier call. A prepared transaction keeps its virtual ID only until a restart.
 	OpenAppends = `
 SELECT coalesce(array_agg(DISTINCT l.virtualtransaction), '{}') FROM pg_locks l
- WHERE ` + registeredLocks + ` AND ($1::text[] IS NULL OR l.pid IS NULL OR l.virtualtransaction = ANY ($1))`
+ WHERE (` + registeredLocks + `
+        OR l.relation = '{schema}.outcomes'::regclass AND l.mode = 'RowExclusiveLock'
+       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
+   AND ($1::text[] IS NULL OR l.pid IS NULL OR l.virtualtransaction = ANY ($1))`
 
 	// Blocker finds the open append with the lowest position. $1 is H.
 	Blocker = `

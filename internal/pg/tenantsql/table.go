@@ -135,7 +135,7 @@ func (t Table) Secret(ctx context.Context, name string) (secret []byte, err erro
 }
 
 // Settle waits until every change that has committed is in effect: all caches have expired, and every transaction that
-// had appended or enqueued by then has ended. t.DB must not be a transaction.
+// had appended, enqueued or stored an outcome by then has ended. t.DB must not be a transaction.
 func (t Table) Settle(ctx context.Context) error {
 	if !backoff.Sleep(ctx, CacheTime) {
 		return ctx.Err()
@@ -146,7 +146,7 @@ func (t Table) Settle(ctx context.Context) error {
 			return pgsql.MarkOwn(err)
 		}
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
-			return fmt.Errorf("an append is still open, which `daybook status` names: %w", ctx.Err())
+			return fmt.Errorf("the transaction of a command is still open; see `daybook status` or pg_stat_activity: %w", ctx.Err())
 		}
 	}
 }
