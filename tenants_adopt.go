@@ -33,8 +33,8 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 	case old == nil || old.cfg.Tenants:
 		return errors.New("from is nil or has Config.Tenants: pass the App of a store without tenants, or use Shards.Move")
 	case t.app.cfg.cluster != nil:
-		if err := t.app.cfg.cluster.Place(ctx, name, t.app.cfg.shard); err != nil {
-			return err
+		if home, _, _ := t.app.cfg.cluster.Locate(ctx, name); home != "" && home != t.app.cfg.shard {
+			return fmt.Errorf("a tenant of this name is placed on shard %q: choose another name", home)
 		}
 	}
 	from, err := old.takeMove(ctx, "", 0)
@@ -45,6 +45,9 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 	to, err := t.app.takeMove(ctx, name, from.Number)
 	if err == nil {
 		defer to.Pool.Close()
+		if cfg := &t.app.cfg; cfg.cluster != nil {
+			to.Reserve = func(ctx context.Context) error { return cfg.cluster.Place(ctx, name, cfg.shard) }
+		}
 		err = mover.Run(ctx, from, to)
 	}
 	if err != nil {

@@ -43,6 +43,9 @@ func TestAdoptStoreWithoutTenants(t *testing.T) {
 	wantIs(t, send(acme, app, "early"), eventstore.ErrTenantMoved)
 	livetest.Check(t, send(acme, old, "late"))
 	apptest.WantError(t, adopt("globex"), `Metadata.Tenant is "acme"`)
+	if livetest.QueryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.placements WHERE tenant = 'globex')`) {
+		t.Error("a refused adoption has reserved its name")
+	}
 
 	// Once the copy is complete, the old store stays read-only.
 	repair = moveFail(t, pool, "tenants", "state = 'active'")

@@ -43,6 +43,8 @@ type Side struct {
 	Tags  tagadmin.Admin
 	// Remove removes the data of a tenant that has left. If the tenant is returning, it fails while any copy remains.
 	Remove func(ctx context.Context, returning bool) error
+	// Reserve, if set, claims the name of a new tenant. It is called once nothing else can keep the copy from beginning.
+	Reserve func(context.Context) error
 }
 
 func (s *Side) sql(text string) string { return pgsql.Expand(text, s.Schema) }
@@ -177,5 +179,8 @@ func prepare(ctx context.Context, from, to *Side) error {
 	} else if !from.is(tenancy.Draining, tenancy.Leaving) {
 		return fmt.Errorf("the tenant is %s on the source: only an active or suspended tenant can move", cmp.Or(from.State, "unknown"))
 	}
-	return from.drain(ctx)
+	if err := from.drain(ctx); err != nil || to.Reserve == nil {
+		return err
+	}
+	return to.Reserve(ctx)
 }
