@@ -60,6 +60,11 @@ func awaitReady(ctx context.Context, from, to *Side) error {
 			return err
 		}
 	}
+	if from.Tenant == "" || from.Store.Partitions() != to.Store.Partitions() { // the streams get other partitions
+		if err := from.refuse(ctx, segmentedSQL); err != nil {
+			return err
+		}
+	}
 	var end int64
 	if err := from.Pool.QueryRow(ctx, from.sql(`SELECT coalesce(max(position), 0) FROM {schema}.events`)).Scan(&end); err != nil {
 		return err
@@ -162,6 +167,12 @@ SELECT DISTINCT format('projection %s does not run on the target (start its work
 	subscribedSQL = `
 SELECT format('projection %s of the target reads a topic, and would miss the history, which is not published again: let it read the log', c.consumer)
   FROM {schema}.consumers c JOIN {schema}.projection_versions v USING (consumer, version) WHERE v.role <> 'retired' AND c.source NOT IN ('', 'any')`
+
+	// segmentedSQL reads the stored shape of windows.
+	segmentedSQL = `
+SELECT format('window %s has several Segments, which would group the streams differently on the target, and change which events are late: '
+              'first deploy a Version of it without Segments', v.consumer)
+  FROM {schema}.projection_versions v WHERE v.role = 'active' AND v.fields[1] ~ ', (?!1 )[0-9]+ segments$'`
 
 	otherTenantSQL = `
 SELECT format('stream %s has an event whose Metadata.Tenant is %s: adopt the store under that name, or divide its events with Store.Import',
