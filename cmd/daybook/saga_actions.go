@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -18,8 +20,8 @@ type sagaActionFlags struct {
 	actionFlags
 	sagaFilter
 	waitFlags
-	step string
-	rate float64
+	step, tenant string
+	rate         float64
 }
 
 // addFlags adds the flags to cmd. It adds --step only if stepUsage is not empty.
@@ -31,6 +33,7 @@ func (a *sagaActionFlags) addFlags(cmd *cobra.Command, stepUsage string) {
 	f.StringVar(&a.stuckReason, "reason-is", "", "select by reason: dead_letter, reply_overdue, compensation_failed, handler_missing, paused")
 	f.StringVar(&a.state, "state", "", "select by state: running or compensating")
 	f.DurationVar(&a.older, "older", 0, "only instances that have been unchanged or stuck for this long")
+	f.StringVar(&a.tenant, "tenant", "", "only instances of the tenant with this `NAME`")
 	f.Float64Var(&a.rate, "rate", 0, "instances to process per second (default unlimited)")
 	a.addWaitFlags(cmd, "the plan", false)
 	if stepUsage != "" {
@@ -44,9 +47,16 @@ func (a *sagaActionFlags) selection(args []string) (admin.Selection, error) {
 	case a.sagaFilter == (sagaFilter{}) && len(args) == 1:
 		return admin.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: give instance keys, or use --all-stuck, --reason-is or --state")}
 	case len(args) == 1:
-		return admin.Matching(a.filter(args[0])), nil
+		filter := a.filter(args[0])
+		filter.Tenant = a.tenant
+		return admin.Matching(filter), nil
 	case a.sagaFilter != (sagaFilter{}):
 		return admin.Selection{}, errors.New("give instance keys or select with flags, not both")
+	}
+	for _, key := range args[1:] {
+		if prefix := tenancy.Prefix(a.tenant, ""); !strings.HasPrefix(key, prefix) {
+			return admin.Selection{}, fmt.Errorf("%q is not a key of tenant %q: give the stored key, which starts with %q", key, a.tenant, prefix)
+		}
 	}
 	return admin.Of(args[0], args[1:]...), nil
 }
@@ -73,6 +83,7 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 			}
 			ctx := cmd.Context()
 			s.require(storenames.Saga, args[0])
+			s.require(storenames.Tenant, a.tenant)
 			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
 				preview, err := o.Preview(ctx, sel)

@@ -42,10 +42,11 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 			if cmd.Flags().Changed("after") {
 				query.After = &after
 			}
-			if len(query.Types)+len(query.Categories) > 0 {
+			if len(query.Types)+len(query.Categories) > 0 || query.Tenant != "" {
 				query.NoMatch = func() { s.printNoMatch(query) }
 			}
 			s.require(storenames.EventType, query.Types...)
+			s.require(storenames.Tenant, query.Tenant)
 			s.requireCategories(query.Categories...)
 			ctx, names := cmd.Context(), s.required
 			if query.Follow { // the first event with such a name may be the one to wait for
@@ -74,6 +75,7 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 	}
 	cmd.Flags().StringSliceVar(&query.Categories, "category", nil, "only streams of this `CATEGORY` (repeatable)")
 	cmd.Flags().StringSliceVar(&query.Types, "type", nil, "only events of this `TYPE` (repeatable)")
+	cmd.Flags().StringVar(&query.Tenant, "tenant", "", "only events of the tenant with this `NAME`")
 	cmd.Flags().IntVarP(&query.Last, "last", "n", 10, "start with the last `N` events")
 	cmd.Flags().Int64Var(&after, "after", 0, "start after this `POSITION` instead")
 	cmd.Flags().BoolVarP(&query.Follow, "follow", "f", true, "wait for new events")
@@ -89,6 +91,9 @@ func (s *settings) printNoMatch(q browse.TailQuery) {
 	}
 	if len(q.Categories) > 0 {
 		filter += " " + safetext.Command("--category %s", strings.Join(q.Categories, ","))
+	}
+	if q.Tenant != "" {
+		filter += " " + safetext.Command("--tenant %s", q.Tenant)
 	}
 	if q.After != nil {
 		searched = fmt.Sprint("after position ", *q.After)

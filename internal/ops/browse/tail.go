@@ -21,6 +21,7 @@ const (
 // TailQuery selects the end of the log.
 type TailQuery struct {
 	Categories, Types []string
+	Tenant            string
 	// After is the position to start after. If it is nil, the tail starts with the Last matches among the newest
 	// million events.
 	After *int64
@@ -72,6 +73,9 @@ func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, em
 				reached(head.Ordinal())
 				return after, nil
 			}
+			if q.Tenant != "" && e.Metadata.Tenant != q.Tenant {
+				continue
+			}
 			if err := emit(r.event(e)); err != nil {
 				return after, err
 			}
@@ -104,7 +108,8 @@ func (r Reader) tailStart(ctx context.Context, q TailQuery, head int64) (int64, 
 SELECT coalesce(min(position) - 1, $1::bigint) FROM (
   SELECT e.position FROM (SELECT * FROM {schema}.events WHERE position <= $1::bigint ORDER BY position DESC LIMIT $2) e
    WHERE `+upcast.SelectsSQL("$3::text[]")+` AND (cardinality($4::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($4::text[]))
+     AND $6::text IN ('', e.tenant)
    ORDER BY e.position DESC LIMIT $5) newest`,
-		head, tailLookback, pgsql.NotNull(q.Types), pgsql.NotNull(q.Categories), q.Last), pgx.RowTo[int64])
+		head, tailLookback, pgsql.NotNull(q.Types), pgsql.NotNull(q.Categories), q.Last, q.Tenant), pgx.RowTo[int64])
 	return start, wrap("the newest events", err)
 }
