@@ -29,7 +29,7 @@ type Config struct {
 	// gives it priority among about that many waiting targets.
 	//
 	// No command starts while BatchSize results are uncommitted, so at most BatchSize + Workers commands run again
-	// after a process crashes. Default 100.
+	// after a process crashes. With tenants, the extra workers continue until twice as many are uncommitted. Default 100.
 	BatchSize int
 	// Timeout limits the time for all attempts of one command. Under RetryFor or the Retry of a saga's step, it limits
 	// each attempt instead. The command's own deadline may be earlier. Default 30 s.
