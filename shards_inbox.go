@@ -3,25 +3,32 @@ package daybook
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
 // guardInbox fails a message whose handler used this shard's transaction for a tenant that is not on it. An inbox
-// receives the messages of all tenants.
+// receives the messages of all tenants. If a message of a deleted tenant fails, it is skipped instead of being stored.
 func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
 	if a.cfg.shard == "" || handler == nil {
 		return handler
 	}
 	return func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		tenant, watched := tenancy.Of(&m.EventData), &watchedTx{Tx: tx}
-		if err := handler(ctx, watched, m); err != nil || tenant == "" || !watched.used.Load() || a.serves(ctx, tenant) {
+		err := handler(ctx, watched, m)
+		if err != nil && tenant != "" && !watched.used.Load() && a.isDeleted(ctx, tenant) {
+			return nil
+		}
+		if err != nil || tenant == "" || !watched.used.Load() || a.serves(ctx, tenant) {
 			return err
 		}
 		row, err := tenantsql.Table{DB: tx, Schema: a.cfg.Schema}.Get(ctx, tenant)
@@ -31,6 +38,37 @@ func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
 		}
 		return err
 	}
+}
+
+// isDeleted reports whether a shard confirms the deletion of tenant.
+func (a *App) isDeleted(ctx context.Context, tenant string) bool {
+	_, state, _ := a.cfg.cluster.Locate(ctx, tenant)
+	return state == tenancy.Deleting || state == tenancy.Deleted
+}
+
+// purgeInboxes applies the deletions that this shard's inboxes have missed, through a crash, an outage or a restore.
+func (a *App) purgeInboxes(ctx context.Context) error {
+	reporter, leave := service.Reporter(ctx, a.cfg.Schema, a.pool)
+	defer leave()
+	cluster, purged := a.cfg.cluster, map[string][]string{}
+	service.Periodic{
+		Every: time.Minute, Logger: a.cfg.Logger, Reporter: reporter, Name: "deleted tenants",
+		Failed: "removing deleted tenants from the inboxes failed", Recovered: "deleted tenants are removed from the inboxes again",
+		Do: func(ctx context.Context) error {
+			for _, shard := range cluster.Names() {
+				deleted, err := cluster.Deleted(ctx, shard)
+				if err != nil || slices.Equal(deleted, purged[shard]) { // Shards.Health reports a shard that is down
+					continue
+				}
+				if _, err := cluster.PurgeInboxes(ctx, a.cfg.shard, deleted); err != nil {
+					return err
+				}
+				purged[shard] = deleted
+			}
+			return nil
+		},
+	}.Run(ctx)
+	return nil
 }
 
 // watchedTx records whether a transaction was used.

@@ -23,5 +23,11 @@ func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
+	if cfg := &t.app.cfg; cfg.cluster != nil {
+		for _, place := range cfg.cluster.FinishDeletion(ctx, name, cfg.shard) {
+			status.Unchecked = append(status.Unchecked, place)
+			cfg.Logger.Warn("copies of a deleted tenant may remain", "tenant", name, "place", place)
+		}
+	}
 	return status, t.app.reportRemains(status, fmt.Sprintf("tenant %q is deleted", name))
 }

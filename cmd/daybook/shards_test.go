@@ -130,9 +130,18 @@ func TestCommandsOnShards(t *testing.T) {
 
 	for _, line := range []string{
 		"stream list", "stream list --category order --prefix 1", "stream list --prefix order-1", "stream list --prefix order-acme/", "event list", "saga list checkout", "trace c7",
+		"tail --follow=false --after 0",
 	} {
 		want(line+" --tenant acme", 0, "acme/1", "!acme0")
 	}
+	for _, tenant := range []string{"acme", "acme0"} { // only one of them has the newest event
+		want("tail --follow=false -n 1 --tenant "+tenant, 0, tenant+"/1")
+	}
+	livetest.Exec(t, p1, `UPDATE daybook.sagas SET state = 'running', ended_at = NULL`)
+	want("saga retry checkout --state running --tenant acme --dry-run", 0, "acme/1", "!acme0")
+	want("saga retry checkout --tenant acme --dry-run", exitRefused, "nothing is selected")
+	want("saga retry checkout acme0/1 --tenant acme --dry-run", 1, "is not a key of tenant")
+	livetest.Exec(t, p1, `UPDATE daybook.sagas SET state = 'completed', ended_at = now()`)
 	want("stream list --tenant acme --shard s2", exitRefused, "no tenant")
 	for _, line := range []string{
 		"stream show order-acme/1", "saga why checkout acme/1", "saga history checkout acme/1", "tail --follow=false", "check", "epoch", "migrate", "tags",
@@ -166,7 +175,9 @@ func TestCommandsOnShards(t *testing.T) {
 	want("stream delete guest-acme/ann --shard s1 --reason test", 0, "is deleted")
 	want("tenant delete acme --reason test", 1, "first run `daybook --shard s1 tenant suspend")
 	want("tenant suspend acme --reason test", 0)
+	letters.park(3, "order-acme/9", "", "broken") // as an inbox of s2 would
 	want("tenant delete acme --reason test", 0, `Tenant "acme" is deleted`)
+	want("deadletter list --shard s2", 0, "colt/1", "!acme")
 	want("erasure list --tenant acme", 0, "tenant acme")
 	want("tenant resume acme --reason test", exitRefused, "it was deleted")
 	want("stream list --shard s1", 0, "order-acme0/1", "!acme/")

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 )
 
 func streamDeleteCommand(s *settings) *cobra.Command {
@@ -57,6 +58,12 @@ func (s *settings) delete(ctx context.Context, request erasure.Request, question
 		status, err := e.Forget(ctx, request)
 		if errors.Is(err, erasure.ErrPending) {
 			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, s.printDeletion))}
+		}
+		if err == nil && request.DeleteTenant {
+			err = s.withShards(ctx, func(c *placement.Cluster) error {
+				status.Unchecked = append(status.Unchecked, c.FinishDeletion(ctx, request.Tenant, s.shard)...)
+				return nil
+			})
 		}
 		return printResult(s, status, err, s.printDeletion)
 	})

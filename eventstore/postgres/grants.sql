@@ -23,6 +23,7 @@ GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz)
 GRANT SELECT ON {schema}.deleted_events TO {role};
 GRANT SELECT, INSERT, UPDATE ON {schema}.tenants, {schema}.tenant_moves, {schema}.placements TO {role};
 GRANT SELECT ON {schema}.shard, {schema}.shard_members TO {role};
+GRANT EXECUTE ON FUNCTION {schema}.purge_inboxes(text[]) TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
 GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased,
   outside, scanned_tags, checked_tags, first_completed_at) ON {schema}.erasures TO {role};

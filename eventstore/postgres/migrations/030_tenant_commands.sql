@@ -39,14 +39,8 @@ CREATE FUNCTION {schema}.tenant_command_work(tenant text) RETURNS SETOF text LAN
          AND EXISTS (SELECT FROM readers r WHERE coalesce(r.topic = e.topic, true) AND r.floor < e.last_position)), ' (see `daybook status`)')
   ) w(kind, n, remedy) WHERE w.n > 0 $$;
 
--- Removes a tenant's commands, messages and dead letters. It is idempotent. The caller keeps the end of the log from falling.
-CREATE FUNCTION {schema}.purge_tenant_commands(tenant text) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-  gone text := tenant;
-  lo    text := tenant || '/';
-  hi    text := tenant || '0'; -- the character after the slash
-  -- An inbox goes on receiving the messages of a tenant that has moved.
-  kept text[] := ARRAY(SELECT c.consumer FROM {schema}.consumers c, {schema}.tenants t WHERE c.kind = 'inbox' AND t.name = gone AND t.state = 'left');
+-- Removes a tenant's dead letters and blocked messages, except those of the consumers in kept.
+CREATE FUNCTION {schema}.purge_tenant_letters(gone text, kept text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   -- The new revision makes each worker read its blocked keys again. The segments come first in the lock order.
   UPDATE {schema}.segments g SET parked_rev = g.parked_rev + 1 WHERE (g.consumer, g.version, g.segment) IN (
@@ -62,7 +56,18 @@ BEGIN
   WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
   DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
   DELETE FROM {schema}.inbox_versions v WHERE {schema}.tenant_of(v.key) = gone AND v.consumer <> ALL (kept);
+END $$;
 
+-- Removes a tenant's commands, messages and dead letters. It is idempotent. The caller keeps the end of the log from falling.
+CREATE FUNCTION {schema}.purge_tenant_commands(tenant text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  gone text := tenant;
+  lo    text := tenant || '/';
+  hi    text := tenant || '0'; -- the character after the slash
+  -- An inbox goes on receiving the messages of a tenant that has moved.
+  kept text[] := ARRAY(SELECT c.consumer FROM {schema}.consumers c, {schema}.tenants t WHERE c.kind = 'inbox' AND t.name = gone AND t.state = 'left');
+BEGIN
+  PERFORM {schema}.purge_tenant_letters(gone, kept);
   DELETE FROM {schema}.command_offers c USING {schema}.outbox e WHERE e.first_position = c.position AND e.tenant = gone;
   WITH operations AS (DELETE FROM {schema}.operations o WHERE o.scope >= lo AND o.scope < hi RETURNING o.id),
   failed AS (DELETE FROM {schema}.failed_commands f WHERE f.tenant = gone RETURNING f.id)
@@ -71,4 +76,4 @@ BEGIN
   DELETE FROM {schema}.outcomes o WHERE o.scope >= lo AND o.scope < hi;
   DELETE FROM {schema}.outbox e WHERE e.tenant = gone OR {schema}.tenant_of(e.key) = gone;
 END $$;
-REVOKE EXECUTE ON FUNCTION {schema}.purge_tenant_commands(text) FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION {schema}.purge_tenant_commands(text), {schema}.purge_tenant_letters(text, text[]) FROM PUBLIC;

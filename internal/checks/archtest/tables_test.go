@@ -53,7 +53,11 @@ var tableRules = map[string]tableRule{
 		reads: "events store",
 		calls: "check_tenant_return enable_tenants note_tenant_change resume_tenant_timers", // their writes must commit with the change of state
 	},
-	"internal/pg/placement":     {owns: "placements shard shard_members", reads: "tenant_moves tenants"},
+	"internal/pg/placement": {
+		owns:  "placements shard shard_members",
+		reads: "tenant_moves tenants",
+		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
+	},
 	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/pg/eventrows":     {reads: "events store streams"},
 	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},

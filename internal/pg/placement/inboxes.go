@@ -1,0 +1,47 @@
+package placement
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// An inbox receives the messages of the tenants of all shards, so a deletion must also reach the other shards.
+
+// FinishDeletion removes a tenant that home has deleted from the inboxes of the other shards. It describes the copies
+// that may remain.
+func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unchecked []string) {
+	for _, shard := range slices.DeleteFunc(c.Names(), func(name string) bool { return name == home }) {
+		var hasInbox bool
+		a, err := c.ask(ctx, shard, tenant)
+		if err == nil {
+			hasInbox, err = c.PurgeInboxes(ctx, shard, []string{tenant})
+		}
+		if err != nil {
+			unchecked = append(unchecked, fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant, until its workers or a repeated deletion remove them: %v", shard, err))
+		} else if hasInbox && tenancy.State(a.state) == tenancy.Left {
+			unchecked = append(unchecked, fmt.Sprintf("a deletion does not reach the data that inbox handlers wrote on shard %q before the tenant moved: delete it there", shard))
+		}
+	}
+	return unchecked
+}
+
+// PurgeInboxes removes from shard the dead letters and blocked messages of tenants that other shards have deleted.
+func (c *Cluster) PurgeInboxes(ctx context.Context, shard string, tenants []string) (hasInbox bool, err error) {
+	err = c.Pools[shard].QueryRow(ctx, c.sql(`SELECT {schema}.purge_inboxes($1::text[])`), tenants).Scan(&hasInbox)
+	return hasInbox, pgsql.MarkOwn(err)
+}
+
+// Deleted returns the tenants that shard has deleted, sorted.
+func (c *Cluster) Deleted(ctx context.Context, shard string) (tenants []string, err error) {
+	if err := c.Verify(ctx, shard); err != nil {
+		return nil, err
+	}
+	err = c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
+		return db.QueryRow(ctx, c.sql(`SELECT ARRAY(SELECT t.name FROM {schema}.tenants t WHERE t.state = 'deleted' ORDER BY 1)`)).Scan(&tenants)
+	})
+	return tenants, err
+}
