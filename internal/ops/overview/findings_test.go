@@ -23,6 +23,7 @@ func TestFindingsAreOneProblem(t *testing.T) {
 		"": {accepted},
 		"info findings The application has 1 finding: it may fail.":                 {risk, accepted},
 		"warning findings The application has 2 findings, among them: rows differ.": {risk, harm},
+		"warning findings The application has 2 findings, among them: rows leak.":   {risk, {Code: "tenant-security-missing", Cause: "rows leak"}},
 	} {
 		livetest.Check(t, findingstore.Store{DB: s.owner, Schema: "daybook"}.Replace(t.Context(), findingstore.Audit, findings))
 		var got string

@@ -193,7 +193,7 @@ func (r *reader) readFindings(ctx context.Context) error {
 
 // isHarmful reports whether readers get wrong results now. Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
-	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed"
+	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing"
 }
 
 func (r *Reading) checkFindings() {
