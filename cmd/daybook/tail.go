@@ -27,7 +27,7 @@ With -o json, each line is one complete event. Personal fields print as "[encryp
 
 Events appear in log order and none is skipped. An open transaction that has appended delays all
 later events; "daybook status" names it. If the connection is lost, the command fails and prints
-the position to resume after.
+the position to resume after. With --tenant, it also fails once the tenant has moved or is deleted.
 
 --last searches the newest million events. To search the whole log, use --after 0.
 

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -232,4 +233,23 @@ SELECT 'own', 1, stream_id, partition, split_part(stream_id, '/', 2), position, 
 	if keys := livetest.QueryColumn[string](t, pools["s1"], `SELECT sequence FROM daybook.parked`); err != nil || len(keys) > 0 {
 		t.Errorf("got the blocked keys %q, %v, want none", keys, err)
 	}
+}
+
+func TestTailEndsWhenItsTenantLeaves(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	app := daybook.New(pool, daybook.Config{Tenants: true, Logger: moveConfig(t).Logger})
+	t.Cleanup(app.Close)
+	registerMeters(app)
+	livetest.Check(t, app.Migrate(t.Context()))
+	viewsSend(t, apptest.AddTenant(t, app, "acme"), app, "m", meterRead{meterStart, 1})
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
+	defer cancel()
+	store, err := app.Open(ctx)
+	livetest.Check(t, err)
+	_, err = browse.Reader{DB: pool, Schema: "daybook"}.Tail(ctx, store, browse.TailQuery{Tenant: "acme", Last: 1, Follow: true}, func(browse.Event) error {
+		_, err := pool.Exec(ctx, `UPDATE daybook.tenants SET state = 'left'`)
+		return err
+	})
+	apptest.WantError(t, err, `"acme" has moved`)
 }

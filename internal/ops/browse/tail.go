@@ -2,15 +2,18 @@ package browse
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 const (
@@ -33,10 +36,13 @@ type TailQuery struct {
 }
 
 // Tail emits events in log order. It reads only up to the safe head, so it cannot skip an event that commits late.
-// It returns the position to resume after, or -1 if it failed to start.
+// It returns the position to resume after, or -1 if there is none.
 func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, emit func(Event) error) (int64, error) {
 	filter := eventstore.Filter{Categories: q.Categories, Types: q.Types, PageBytes: pagesize.Bytes}
 	if err := filter.Validate(); err != nil {
+		return -1, err
+	}
+	if err := r.checkPresent(ctx, q.Tenant); err != nil {
 		return -1, err
 	}
 	head, err := store.SafeHead(ctx)
@@ -86,9 +92,31 @@ func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, em
 			if err := log.Wait(ctx, page.Through); err != nil {
 				return after, err
 			}
+			if err := r.checkPresent(ctx, q.Tenant); errors.Is(err, errTenantGone) {
+				return -1, err
+			} else if err != nil {
+				return after, err
+			}
 		}
 	}
 	return after, nil
+}
+
+var errTenantGone = errors.New("this store gets no more events of the tenant")
+
+// checkPresent returns errTenantGone if tenant has left the store or was deleted.
+func (r Reader) checkPresent(ctx context.Context, tenant string) error {
+	if tenant == "" {
+		return nil
+	}
+	row, err := tenantsql.Table{DB: r.DB, Schema: r.Schema}.Get(ctx, tenant)
+	switch row.State {
+	case tenancy.Left:
+		return fmt.Errorf("%w: %q has moved: start again on its new shard", errTenantGone, tenant)
+	case tenancy.Deleting, tenancy.Deleted:
+		return fmt.Errorf("%w: %q was deleted", errTenantGone, tenant)
+	}
+	return err
 }
 
 func (r Reader) tailStart(ctx context.Context, q TailQuery, head int64) (int64, error) {
