@@ -44,7 +44,13 @@ was stopped, was cancelled or had failures, 130 the wait was interrupted.`,
 
 // withDeadLetters calls f with the store's dead-letter API. See withDatabase for requireExplicit.
 func (s *settings) withDeadLetters(ctx context.Context, requireExplicit bool, f func(*deadletter.Letters) error) error {
+	byTenant := s.allShards()
 	return s.withDatabase(ctx, requireExplicit, func(pool *pgxpool.Pool) error {
+		if byTenant {
+			if err := s.warnOfOtherInboxes(ctx); err != nil {
+				return err
+			}
+		}
 		letters, err := deadletter.New(pool, deadletter.Config{Schema: s.schema})
 		if err != nil {
 			return err
@@ -220,7 +226,7 @@ func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 
 // names returns the names that the filter refers to.
 func (s *deadLetterFilter) names() []givenName {
-	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.Tenant, s.tenant},
+	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.LetterOwner, s.tenant},
 		{storenames.Topic, s.topic}, {storenames.Group, s.group}, {storenames.MessageType, s.typ}}
 	if s.consumer != "" && s.version != 0 {
 		names = append(names, givenName{storenames.Version, fmt.Sprintf("%s v%d", s.consumer, s.version)})

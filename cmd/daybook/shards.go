@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
 const shardsVariable = "DAYBOOK_SHARD_URLS"
@@ -93,5 +94,26 @@ func (s *settings) selectShard(ctx context.Context) error {
 	return s.withShards(ctx, func(c *placement.Cluster) (err error) {
 		s.shard, _, err = c.Locate(ctx, s.tenant)
 		return err
+	})
+}
+
+// warnOfOtherInboxes names the other shards that have open dead letters of the command's tenant, or may have some.
+func (s *settings) warnOfOtherInboxes(ctx context.Context) error {
+	return s.withShards(ctx, func(c *placement.Cluster) error {
+		for _, shard := range slices.DeleteFunc(c.Names(), func(name string) bool { return name == s.shard }) {
+			letters, err := deadletter.New(c.Pools[shard], deadletter.Config{Schema: s.schema})
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, placement.Timeout)
+			page, err := letters.List(ctx, deadletter.Filter{Tenant: s.tenant, Limit: 1})
+			cancel()
+			if err != nil {
+				printf(s.errOut, "Warning: shard %s cannot be read, and an inbox there may have dead letters of this tenant.\n", shard)
+			} else if len(page.Letters) > 0 {
+				printf(s.errOut, "Warning: shard %[1]s also has dead letters of this tenant: repeat the command with --shard %[1]s.\n", shard)
+			}
+		}
+		return nil
 	})
 }

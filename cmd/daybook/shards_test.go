@@ -176,8 +176,13 @@ func TestCommandsOnShards(t *testing.T) {
 	want("tenant delete acme --reason test", 1, "first run `daybook --shard s1 tenant suspend")
 	want("tenant suspend acme --reason test", 0)
 	letters.park(3, "order-acme/9", "", "broken") // as an inbox of s2 would
+	letters.exec(`UPDATE daybook.letters SET tenant = daybook.tenant_of(sequence)`)
+	want("deadletter list --tenant acme", 0, "repeat the command with --shard s2")
+	want("deadletter list --tenant acme --shard s2", 0, "acme/9", "!colt", "!Warning")
+	wantRun(t, down+"deadletter list --tenant colt", 0, "colt/1", "shard s1 cannot be read", "!hunter2")
 	want("tenant delete acme --reason test", 0, `Tenant "acme" is deleted`)
 	want("deadletter list --shard s2", 0, "colt/1", "!acme")
+	want("tail --tenant acme", 1, "was deleted")
 	want("erasure list --tenant acme", 0, "tenant acme")
 	want("tenant resume acme --reason test", exitRefused, "it was deleted")
 	want("stream list --shard s1", 0, "order-acme0/1", "!acme/")

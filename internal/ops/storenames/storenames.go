@@ -32,6 +32,7 @@ var (
 	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
 	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE kind IN ('projection', 'inline')`, nil}
 	Tenant      = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants`, nil}
+	LetterOwner = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
 	TenantView  = Kind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
 	Group       = Kind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
 	Redrive     = Kind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
