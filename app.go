@@ -48,6 +48,8 @@ type App struct {
 	checkWiring func() error
 	opening     chan struct{} // held while opening; a channel, so that a context can cancel the wait
 	opened      atomic.Pointer[runtime]
+
+	deletedTenants sync.Map // of all shards, as far as purgeInboxes has read them
 }
 
 // phase is a stage of an App's lifecycle. Health reports it as the state.

@@ -17,13 +17,16 @@ import (
 )
 
 // guardInbox fails a message whose handler used this shard's transaction for a tenant that is not on it. An inbox
-// receives the messages of all tenants. If a message of a deleted tenant fails, it is skipped instead of being stored.
+// receives the messages of all tenants. Those of a deleted tenant are skipped, so that they leave no dead letters.
 func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
 	if a.cfg.shard == "" || handler == nil {
 		return handler
 	}
 	return func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		tenant, watched := tenancy.Of(&m.EventData), &watchedTx{Tx: tx}
+		if _, listed := a.deletedTenants.Load(tenant); listed && a.isDeleted(ctx, tenant) { // a restore can undo a deletion
+			return nil
+		}
 		err := handler(ctx, watched, m)
 		if err != nil && tenant != "" && !watched.used.Load() && a.isDeleted(ctx, tenant) {
 			return nil
@@ -59,6 +62,9 @@ func (a *App) purgeInboxes(ctx context.Context) error {
 				deleted, err := cluster.Deleted(ctx, shard)
 				if err != nil || slices.Equal(deleted, purged[shard]) { // Shards.Health reports a shard that is down
 					continue
+				}
+				for _, tenant := range deleted {
+					a.deletedTenants.Store(tenant, true)
 				}
 				if _, err := cluster.PurgeInboxes(ctx, a.cfg.shard, deleted); err != nil {
 					return err

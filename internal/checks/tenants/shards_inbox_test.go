@@ -49,7 +49,11 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 			if shardsOrders(app); app.Shard() != "s1" {
 				return
 			}
-			app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail", Attempts: 1}, func(ctx context.Context, _ pgx.Tx, m inbox.Message) error {
+			app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail", Attempts: 1}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+				if m.Type == "store" {
+					_, err := tx.Exec(ctx, "SELECT")
+					return err
+				}
 				if m.Type == "poison" {
 					return errors.New("cannot be handled")
 				}
@@ -103,4 +107,8 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 	s.Close()
 	start()
 	livetest.Until(t, pools["s1"], "the workers remove the messages", `SELECT ARRAY(`+ownersSQL+`) = '{acme2,unknown}'`)
+
+	publish("missed", "store")
+	livetest.Until(t, pools["s1"], "the inbox has passed the message", `SELECT max(applied) = 12 FROM daybook.checkpoints WHERE consumer = 'mail'`)
+	wantOwners("acme2", "unknown")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -21,7 +22,8 @@ func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unch
 			hasInbox, err = c.PurgeInboxes(ctx, shard, []string{tenant})
 		}
 		if err != nil {
-			unchecked = append(unchecked, fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant, until its workers or a repeated deletion remove them: %v", shard, err))
+			unchecked = append(unchecked, fmt.Sprintf("an inbox of shard %q may still have dead letters of the tenant, until its workers or a repeated deletion remove them: %s",
+				shard, strings.Join(strings.Fields(err.Error()), " ")))
 		} else if hasInbox && tenancy.State(a.state) == tenancy.Left {
 			unchecked = append(unchecked, fmt.Sprintf("a deletion does not reach the data that inbox handlers wrote on shard %q before the tenant moved: delete it there", shard))
 		}
