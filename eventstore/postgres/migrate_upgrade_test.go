@@ -129,7 +129,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	if err := postgres.Migrate(t.Context(), pool, cfg); err != nil {
 		t.Fatal(err)
 	}
-	for version := 4; version <= postgres.Latest(); version++ { // Workers before version 4 do not know about blocked keys.
+	for version := 33; version <= postgres.Latest(); version++ { // from the latest release on
 		if err := postgres.Serves(t.Context(), pool, cfg.Schema, version); err != nil {
 			t.Errorf("a program of version %d: %v", version, err)
 		}

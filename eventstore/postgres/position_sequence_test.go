@@ -158,7 +158,7 @@ func TestSetEpochAndMigrateOnSchema8(t *testing.T) {
 		t.Errorf("New: %v, want a SchemaError", err)
 	}
 	_, err := postgres.SetEpoch(t.Context(), pool, "", postgres.EpochKeep)
-	if err := errors.Join(err, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}), postgres.Serves(t.Context(), pool, "daybook", 8)); err != nil {
+	if err := errors.Join(err, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{})); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,0 +1,4 @@
+-- Programs run on this schema only from release b12a9cb on. The next line makes older ones refuse to start. The
+-- migration changes no table, so it waits for no other session.
+--
+-- Serves programs from version 33 on.
