@@ -3,6 +3,7 @@ package archtest
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +22,8 @@ type listedPackage struct {
 
 // name returns the package's path within the module, or "" for the root package.
 func (p listedPackage) name() string {
-	return strings.TrimSuffix(strings.TrimPrefix(p.ImportPath+"/", module), "/")
+	name, _ := localName(p.ImportPath)
+	return name
 }
 
 // root returns the module's root directory.
@@ -73,18 +75,9 @@ func TestImports(t *testing.T) {
 // checkImports returns a message for each import of p that rules.go forbids.
 func checkImports(p listedPackage) []string {
 	name := p.name()
-	var faults []string
+	faults := checkLayers(p)
 	fault := func(parts ...string) {
 		faults = append(faults, display(name)+" "+strings.Join(parts, ""))
-	}
-	r, ok := ruleFor(name)
-	if !ok {
-		fault("has no rule: add one to internal/checks/archtest/rules.go")
-	}
-	for _, path := range p.Imports {
-		if ok && !isStandard(path) && !r.allows(path) {
-			fault("must not import ", path)
-		}
 	}
 	for _, o := range restrictedModules {
 		checkRestricted := func(paths []string, allowed ...string) {
@@ -110,6 +103,26 @@ func checkImports(p listedPackage) []string {
 	return faults
 }
 
+// checkLayers returns a message for each dependency of p that lies in a higher layer.
+func checkLayers(p listedPackage) []string {
+	name := p.name()
+	own, ok := layerOf(name)
+	if !ok {
+		return []string{name + " has no layer: add it to internal/checks/archtest/rules.go"}
+	}
+	var faults []string
+	for _, path := range p.Deps {
+		dep, local := localName(path)
+		if !local || isTestKit(name) && within(dep, "internal/testkit") {
+			continue
+		}
+		if other, _ := layerOf(dep); other > own && layers[other].name != shared {
+			faults = append(faults, fmt.Sprintf("%s (%s) must not depend on %s (%s)", display(name), layers[own].name, display(dep), layers[other].name))
+		}
+	}
+	return faults
+}
+
 func displayAll(names []string) string {
 	shown := make([]string, len(names))
 	for i, name := range names {
@@ -128,15 +141,17 @@ func display(name string) string {
 func TestCheckFindsFaults(t *testing.T) {
 	t.Parallel()
 	for text, p := range map[string]listedPackage{
-		"has no rule":                             {ImportPath: module + "novelty"},
-		"must not import github.com/jackc/pgx":    {ImportPath: module + "aggregate", Imports: []string{"github.com/jackc/pgx/v5/pgconn"}},
-		"must not import github.com/spf13/cobra":  {ImportPath: module + "eventstore", Imports: []string{"github.com/spf13/cobra"}},
-		"must not import " + module + "aggregate": {ImportPath: module + "saga", Imports: []string{module + "aggregate"}},
-		"must not depend on github.com/jackc":     {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
-		"depends on testing":                      {ImportPath: module + "projection", Deps: []string{"testing"}},
-		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/checks/release and internal/checks/e2e and internal/testkit/apptest may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"pgcontainer may":     {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
+		"has no layer": {ImportPath: module + "novelty"},
+		"(domain) must not depend on eventstore/postgres (storage)": {ImportPath: module + "aggregate/bus", Deps: []string{module + "eventstore/postgres"}},
+		"(storage) must not depend on outbox (workers)":             {ImportPath: module + "eventstore/postgres/internal/importer", Deps: []string{module + "outbox"}},
+		"(shared) must not depend on the root package":              {ImportPath: module + "internal/novelty", Deps: []string{strings.TrimSuffix(module, "/")}},
+		"must not depend on internal/testkit/pgserver":              {ImportPath: module + "console", Deps: []string{module + "internal/testkit/pgserver"}},
+		"must not import github.com/spf13/cobra":                    {ImportPath: module + "eventstore", Imports: []string{cobra}},
+		"must not depend on github.com/jackc":                       {ImportPath: module + "snapshot", Deps: []string{pgx}},
+		"depends on testing":                                        {ImportPath: module + "projection", Deps: []string{"testing"}},
+		"only the root package and daybooktest and outbox":          {ImportPath: module + "projection", Imports: []string{watermill + "/message"}},
+		"only projection and":                                       {ImportPath: module + "aggregate", XTestImports: []string{watermill + "/message"}},
+		"pgcontainer may":                                           {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
 		if got := strings.Join(checkImports(p), "\n"); !strings.Contains(got, text) {
 			t.Errorf("%s: got %q, want %q", p.ImportPath, got, text)
@@ -146,7 +161,10 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: strings.TrimSuffix(module, "/"), Imports: []string{"fmt"}},
 		{ImportPath: module + "eventstore", Imports: []string{"context", "github.com/google/uuid"}},
 		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/testkit/pgserver", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
-		{ImportPath: module + "saga/schedule", Imports: []string{module + "saga", "github.com/adhocore/gronx"}},
+		{ImportPath: module + "saga/schedule", Deps: []string{module + "saga", module + "eventstore", "github.com/adhocore/gronx"}},
+		{ImportPath: module + "eventstore", Deps: []string{module + "internal/novelty"}},
+		{ImportPath: module + "internal/novelty", Deps: []string{module + "outbox", module + "internal/backoff"}},
+		{ImportPath: module + "saga/sagatest", Deps: []string{module + "internal/testkit/pgtest"}},
 		{ImportPath: module + "outbox", Imports: []string{"github.com/ThreeDotsLabs/watermill/message", "github.com/jackc/pgx/v5"}},
 		{ImportPath: module + "outbox/inbox", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},
 		{ImportPath: module + "examples/ledger", Imports: []string{"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"}},

@@ -1,42 +1,27 @@
 package archtest
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
-// ruleFor returns the first rule that matches pkg.
-func ruleFor(pkg string) (rule, bool) {
-	for _, r := range rules {
-		if r.pkg == pkg || matchesTree(pkg, r.pkg) {
-			return r, true
-		}
-	}
-	return rule{}, false
-}
-
-// allows reports whether the rule permits importing path, which must not be in the standard library.
-func (r rule) allows(path string) bool {
-	if own, ok := strings.CutPrefix(path+"/", module); ok {
-		own = strings.TrimSuffix(own, "/")
-		return slices.ContainsFunc(r.local, func(m string) bool {
-			return m == "..." || m == own || matchesTree(own, m)
-		}) || matchesTree(own, r.pkg) || slices.Contains(basics, own)
-	}
-	for _, group := range r.external {
-		for _, prefix := range group {
-			if prefix == anyModule || within(path, prefix) {
-				return true
+// layerOf returns the index in layers of the layer that holds pkg. It reports false if there is none.
+func layerOf(pkg string) (int, bool) {
+	found := 0
+	longest := -1
+	for i, l := range layers {
+		for _, tree := range l.trees {
+			if within(pkg, tree) && len(tree) > longest {
+				found = i
+				longest = len(tree)
 			}
 		}
 	}
-	return false
+	return found, longest >= 0
 }
 
-// matchesTree reports whether pattern has the form "x/..." and pkg is x or a package below it.
-func matchesTree(pkg, pattern string) bool {
-	root, ok := strings.CutSuffix(pattern, "/...")
-	return ok && within(pkg, root)
+// localName returns a package's path within this module, or "" for the root package. It reports false for a package of
+// another module.
+func localName(path string) (string, bool) {
+	name, ok := strings.CutPrefix(path+"/", module)
+	return strings.TrimSuffix(name, "/"), ok
 }
 
 // within reports whether path equals prefix or is below it.

@@ -1,58 +1,69 @@
 package archtest
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// These limits count source lines, including comments. Test files are not counted.
 const (
-	maxPackageLines  = 5500
+	// advisedFileLines counts source lines, including comments.
 	advisedFileLines = 400
+	reportedPackages = 10
 )
 
+// Size is no fault, so this test only prints a report. Run it with -v.
 func TestPackageSizes(t *testing.T) {
 	t.Parallel()
-	faults, advice := checkSizes(readSources(t))
-	for _, fault := range faults {
-		t.Error(fault)
+	report := reportSizes(readSources(t))
+	if len(report) < reportedPackages {
+		t.Errorf("the report has %d lines, want at least %d", len(report), reportedPackages)
 	}
-	for _, line := range advice {
-		t.Log(line)
-	}
+	t.Log("\n" + strings.Join(report, "\n"))
 }
 
-// checkSizes returns a fault for each package that is too large, and advice for each file that is too long.
-func checkSizes(files sources) (faults, advice []string) {
+// reportSizes lists the largest packages, and then the files that are longer than advised.
+func reportSizes(files sources) []string {
 	sizes := map[string]int{}
-	for name, text := range files {
+	var longFiles []string
+	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if path.Ext(name) != ".go" {
 			continue
 		}
-		lines := strings.Count(text, "\n")
+		lines := strings.Count(files[name], "\n")
 		sizes[path.Dir(name)] += lines
 		if lines > advisedFileLines {
-			advice = append(advice, fmt.Sprintf("%s has %d lines: split it if it has several topics", name, lines))
+			longFiles = append(longFiles, fmt.Sprintf("%s has %d lines: split it if it has several topics", name, lines))
 		}
 	}
-	for pkg, lines := range sizes {
-		if lines > maxPackageLines {
-			faults = append(faults, fmt.Sprintf("%s has %d source lines, more than %d: move one of its jobs to another package", pkg, lines, maxPackageLines))
-		}
+	largest := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
+	})
+	var report []string
+	for _, pkg := range largest[:min(len(largest), reportedPackages)] {
+		report = append(report, fmt.Sprintf("package %s has %d source lines", pkg, sizes[pkg]))
 	}
-	return faults, advice
+	return append(report, longFiles...)
 }
 
-func TestCheckSizesFindsFaults(t *testing.T) {
+func TestSizeReportListsLargestFirst(t *testing.T) {
 	t.Parallel()
-	files := sources{"a/long.go": strings.Repeat("\n", maxPackageLines), "a/b/c.go": "\n", "a/d.sql": "\n"}
-	if faults, advice := checkSizes(files); len(faults) != 0 || len(advice) != 1 {
-		t.Errorf("at the limit: faults %q, advice %q", faults, advice)
+	files := sources{
+		"a/full.go": strings.Repeat("\n", advisedFileLines),
+		"a/d.sql":   strings.Repeat("\n", 1000),
+		"b/long.go": strings.Repeat("\n", advisedFileLines+1),
+		"b/more.go": "\n",
 	}
-	files["a/short.go"] = "\n"
-	if faults, _ := checkSizes(files); len(faults) != 1 || !strings.HasPrefix(faults[0], "a has 5501 ") {
-		t.Errorf("over the limit: faults %q", faults)
+	want := []string{
+		"package b has 402 source lines",
+		"package a has 400 source lines",
+		"b/long.go has 401 lines: split it if it has several topics",
+	}
+	if got := reportSizes(files); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
