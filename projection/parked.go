@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // ErrParked matches every [*ParkedError] in [errors.Is].
@@ -137,7 +136,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 			}
 		}
 		return rows.Err()
-	}, pgsql.Expand(waitsql.Parked, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes, mapping.NewScope(ctx, q.store).Tenant)
+	}, pgsql.Expand(waitParkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes, mapping.NewScope(ctx, q.store).Tenant)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
@@ -145,7 +144,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 		return draining, nil
 	}
 	// There is no row if the dead letter was closed meanwhile.
-	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(waitsql.OpenLetter, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
+	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // Every statement on a view's table uses its primary key, even if the table was analyzed while empty.
@@ -62,10 +61,10 @@ func TestQueriesUseIndexes(t *testing.T) {
 		small := []string{"store", "consumers", "segments", "checkpoints", "parked", "projection_versions"}
 		restart := &pgx.Batch{}
 		parking.Owner{Schema: "daybook"}.Reset(restart, parking.By{})
-		for name, sql := range map[string]string{"parked": waitsql.Parked, "letter": waitsql.OpenLetter, "restart": restart.QueuedQueries[0].SQL} {
+		for name, sql := range map[string]string{"parked": waitParkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
 			checkNoSeqScan(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		checkNoSeqScan(t, w, "ask", pgsql.Expand(waitsql.Progress, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		checkNoSeqScan(t, w, "ask", pgsql.Expand(waitProgressSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 	}
 	// These queries are planned with their arguments on each call, so check them on a larger log.
 	for range 20 {
@@ -76,7 +75,7 @@ func TestQueriesUseIndexes(t *testing.T) {
 		w.append("planned", events...)
 	}
 	for _, st := range []struct{ name, sql, values string }{
-		{"head", waitsql.Head, "3999"}, {"lag", lagSQL, "'planned', 1"},
+		{"head", waitHeadSQL, "3999"}, {"lag", lagSQL, "'planned', 1"},
 	} {
 		checkNoSeqScan(t, w, st.name, pgsql.Expand(st.sql, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", st.values,
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // successor is a later version of counts("read") whose rows are made by state.
@@ -108,7 +107,7 @@ type afterTwoPolls struct {
 }
 
 func (p afterTwoPolls) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	if sql == pgsql.Expand(waitsql.Head, "") {
+	if sql == pgsql.Expand(waitHeadSQL, "") {
 		p.then()
 	}
 	return p.Querier.Query(ctx, sql, args...)

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // A wait that ends before its first successful query reports the progress of the worker in this process.
@@ -111,7 +110,7 @@ func TestWaitReusesItsPlan(t *testing.T) {
 		livetest.Check(t, NewWaiter(conn, WaiterConfig{}).WaitFor(t.Context(), token, v))
 	}
 	const plansSQL = "SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1"
-	if n := livetest.QueryValue[int](t, conn, plansSQL, pgsql.Expand(waitsql.Progress, "daybook")); n > 5 {
+	if n := livetest.QueryValue[int](t, conn, plansSQL, pgsql.Expand(waitProgressSQL, "daybook")); n > 5 {
 		t.Errorf("got %d custom plans, want only the first 5", n)
 	}
 }

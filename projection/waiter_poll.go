@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // laggard describes a projection that has not reached the token.
@@ -30,7 +29,7 @@ type laggard struct {
 
 // poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
 func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
-	rows, err := db.Query(ctx, pgsql.Expand(waitsql.Progress, q.store), q.names, q.versions, q.partitions, q.positions)
+	rows, err := db.Query(ctx, pgsql.Expand(waitProgressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
@@ -76,7 +75,7 @@ func farther(a, b *laggard) *laggard {
 	return a
 }
 
-// scanProgress scans one row of waitsql.Progress. behind is set if the projection has not reached the token, and blocked
+// scanProgress scans one row of waitProgressSQL. behind is set if the projection has not reached the token, and blocked
 // is set if its blocked keys must be checked. A version that is not active is appended to inactive instead.
 func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
@@ -134,7 +133,7 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 // that it reads only the newest table partitions.
 func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	var exists bool
-	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(waitsql.Head, q.store), pgx.QueryExecModeExec, q.want); err != nil {
+	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(waitHeadSQL, q.store), pgx.QueryExecModeExec, q.want); err != nil {
 		return fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	if !exists {

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/session"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -37,7 +36,7 @@ func buildIndexes(ctx context.Context, pool *pgxpool.Pool, schema string, indexe
 		return err
 	}
 	err = pgsql.WithConn(ctx, pool.Config(), func(conn *pgx.Conn) error {
-		if _, pooler, err := session.Inspect(ctx, conn); err != nil {
+		if _, pooler, err := inspectSession(ctx, conn); err != nil {
 			return err
 		} else if pooler {
 			return errors.New("the connection goes through a pooler: connect directly")

@@ -44,21 +44,21 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 	if joined.Active(ctx) { // the key stays in progress until the caller's transaction ends
 		return func() {}, s.tryLockKey(ctx, s.db(ctx), lock, claim)
 	}
-	alreadyHeld, useConn := s.keys.Hold(lock, s.cfg.MaxConns/2)
+	alreadyHeld, useConn := s.keys.hold(lock, s.cfg.MaxConns/2)
 	if alreadyHeld {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
 	if !useConn {
-		return sync.OnceFunc(func() { s.keys.Release(lock, false) }), nil
+		return sync.OnceFunc(func() { s.keys.release(lock, false) }), nil
 	}
 	tx, err := s.lockKeyInDatabase(ctx, lock, claim)
 	if err != nil {
-		s.keys.Release(lock, true)
+		s.keys.release(lock, true)
 		return nil, err
 	}
 	return sync.OnceFunc(func() {
 		rollback(ctx, tx)
-		s.keys.Release(lock, true)
+		s.keys.release(lock, true)
 	}), nil
 }
 
@@ -135,5 +135,40 @@ func (s *Store) rotateOutcomes(ctx context.Context) error {
 func (s *Store) rotateSoon() {
 	if time.Since(processStart)-time.Duration(s.rotation.lastCheck.Load()) >= s.rotationInterval() {
 		s.inBackground(&s.rotation.working, s.rotateOutcomes, keysNotRemoved)
+	}
+}
+
+// heldKeys tracks the idempotency keys that this process holds. The zero value is ready to use.
+type heldKeys struct {
+	mu    sync.Mutex
+	keys  map[int64]struct{}
+	conns int32 // the number of held keys that use a connection
+}
+
+// hold marks a key as held in this process. useConn reports whether the key may use one of the maxConns connections.
+func (h *heldKeys) hold(lock int64, maxConns int32) (alreadyHeld, useConn bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, alreadyHeld := h.keys[lock]; alreadyHeld {
+		return true, false
+	}
+	if h.keys == nil {
+		h.keys = make(map[int64]struct{})
+	}
+	h.keys[lock] = struct{}{}
+	if h.conns >= maxConns {
+		return false, false
+	}
+	h.conns++
+	return false, true
+}
+
+// release ends a hold. Pass the useConn that hold returned.
+func (h *heldKeys) release(lock int64, useConn bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.keys, lock)
+	if useConn {
+		h.conns--
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/keysql"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -30,7 +29,7 @@ const (
 // it scans up to 200,000 positions of the log.
 func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	s := l.store
-	if err := keysql.Check(key, partition, s.partitions, limit); err != nil {
+	if err := checkKeyRead(key, partition, s.partitions, limit); err != nil {
 		return eventstore.Page{}, err
 	}
 	if err := f.Validate(); err != nil {
@@ -109,4 +108,19 @@ func (r *keyPage) collect(rows pgx.Rows) error {
 func (r *keyPage) collectScan(rows pgx.Rows) (err error) {
 	r.eventPage, err = collectPage(rows, 0)
 	return err
+}
+
+// checkKeyRead validates the arguments of ReadSequence.
+func checkKeyRead(key string, partition, partitions, limit int) error {
+	switch {
+	case key == "":
+		return &eventstore.InvalidError{Field: "sequence", Reason: "is empty", Remedy: "give the partition key of an event"}
+	case partition < 0 || partition >= partitions:
+		return &eventstore.InvalidError{
+			Field: "partition", Value: fmt.Sprint(partition), Reason: fmt.Sprintf("is not one of the store's %d", partitions), Remedy: "give the partition of the key",
+		}
+	case limit < 1:
+		return &eventstore.InvalidError{Field: "limit", Value: fmt.Sprint(limit), Reason: "is below 1", Remedy: "ask for at least one event"}
+	}
+	return nil
 }

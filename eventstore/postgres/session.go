@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/session"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -19,7 +19,7 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 	own.MinConns = min(own.MinConns, own.MaxConns)
 	own.MinIdleConns = min(own.MinIdleConns, own.MaxConns)
 	pgsql.AfterConnect(own, func(ctx context.Context, conn *pgx.Conn) error {
-		standby, pooler, err := session.Inspect(ctx, conn)
+		standby, pooler, err := inspectSession(ctx, conn)
 		switch {
 		case err != nil:
 			return fmt.Errorf("postgres: prepare connection: %w", err)
@@ -30,10 +30,10 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 		case pooler && !cfg.SessionPooler:
 			return ErrPooler
 		}
-		return session.Set(ctx, conn)
+		return setSession(ctx, conn)
 	})
 	if !cfg.TransactionPooler {
-		session.RestoreAfterHooks(own)
+		restoreSessionAfterHooks(own)
 	}
 	return own
 }
@@ -76,16 +76,16 @@ func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err e
 		return false, errors.New("postgres: pool configuration is nil: pass the result of pgxpool.ParseConfig")
 	}
 	probe := cfg.Copy()
-	session.AvoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
+	avoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
 	err = pgsql.WithConn(ctx, probe, func(conn *pgx.Conn) (err error) {
-		_, pooler, err = session.Inspect(ctx, conn)
+		_, pooler, err = inspectSession(ctx, conn)
 		return err
 	})
 	if err != nil {
 		return false, fmt.Errorf("postgres: connect: %w", markOutage(err))
 	}
 	if pooler {
-		session.AvoidPreparedStatements(cfg.ConnConfig)
+		avoidPreparedStatements(cfg.ConnConfig)
 	}
 	return pooler, nil
 }
@@ -93,3 +93,68 @@ func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err e
 // readCommittedSQL starts the store's implicit transactions behind a pooler, where the session's default cannot be set.
 // The setting ends with the transaction. Unlike SET TRANSACTION, it raises no warning outside BEGIN.
 const readCommittedSQL = `SET transaction_isolation = 'read committed'`
+
+// restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
+const restoreTimeout = 10 * time.Second
+
+// inspectSession reports whether conn leads to a standby or through a pooler. A pooler announces its own process ID
+// instead of the backend's. The check leaves no state on the server.
+func inspectSession(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, err error) {
+	var backend uint32
+	if err := conn.QueryRow(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {
+		return false, false, err
+	}
+	return standby, backend != conn.PgConn().PID(), nil
+}
+
+// restoreSessionAfterHooks keeps the store's settings when a hook of the application resets the session (RESET ALL).
+func restoreSessionAfterHooks(cfg *pgxpool.Config) {
+	if prepare := pgsql.PrepareHook(cfg); prepare != nil {
+		cfg.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			if ok, err := prepare(ctx, conn); !ok || err != nil {
+				return ok, err
+			}
+			err := setSession(ctx, conn)
+			return err == nil, err
+		}
+	} else if release := cfg.AfterRelease; release != nil {
+		cfg.AfterRelease = func(conn *pgx.Conn) bool {
+			ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
+			defer cancel()
+			return release(conn) && setSession(ctx, conn) == nil
+		}
+	}
+}
+
+// setSession applies the store's settings to a direct connection. It is idempotent.
+//
+//   - enable_seqscan: a plan cached while the tables were empty would keep its sequential scan as they grow.
+//   - jit: an unavoidable sequential scan then looks so costly that it would be compiled.
+//   - isolation: events read with the snapshot of the head would miss those committed in between.
+//   - synchronous_commit: after a crash, the positions of an acknowledged append could be assigned again.
+func setSession(ctx context.Context, conn *pgx.Conn) error {
+	if _, err := conn.Exec(ctx, connectSQL); err != nil {
+		return fmt.Errorf("postgres: prepare connection: %w", err)
+	}
+	return nil
+}
+
+const connectSQL = `
+SELECT set_config('daybook.seqscan_outside', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), false),
+       set_config('enable_seqscan', 'off', false),
+       set_config('daybook.jit_outside', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), false),
+       set_config('jit', 'off', false),
+       set_config('default_transaction_isolation', 'read committed', false),
+       set_config('synchronous_commit',
+                  CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, false)`
+
+// avoidPreparedStatements replaces a query mode that a transaction pooler does not support.
+func avoidPreparedStatements(c *pgx.ConnConfig) {
+	if c.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement && c.DefaultQueryExecMode != pgx.QueryExecModeDescribeExec {
+		return
+	}
+	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	if c.DescriptionCacheCapacity == 0 {
+		c.DefaultQueryExecMode = pgx.QueryExecModeExec
+	}
+}

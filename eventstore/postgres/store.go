@@ -16,14 +16,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/healthsql"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/heldkeys"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/keysql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/outboxsql"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/snapshotsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
@@ -125,7 +120,7 @@ type Store struct {
 	secret       []byte // the key for hashing requests
 	hasTenants   bool
 	tenants      tenantsql.Gate
-	keys         heldkeys.Set
+	keys         heldKeys
 	keyring      keyring.Finder
 	rotation     rotation
 	idleLimit    time.Duration
@@ -175,7 +170,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
 	s.lockWaits = lockwait.New(max(1, cfg.MaxConns/2-1)) // fewer than s.locking, so that other streams can still be locked
-	s.appends = report.Appends{DB: pool, Schema: cfg.Schema, Logger: cfg.Logger, ProbeSQL: healthsql.Probe, Join: s.reporter}
+	s.appends = report.Appends{DB: pool, Schema: cfg.Schema, Logger: cfg.Logger, ProbeSQL: probeSQL, Join: s.reporter}
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
@@ -269,17 +264,17 @@ func newStatements(schema string) statements {
 		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
 		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
 		safeHead: x(statussql.SafeHead), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(statussql.LastDrawn),
-		sequence: x(keysql.Streams), sequenceScan: x(keysql.Scan), sequenceSettings: x(keysql.Settings), outboxKey: x(outboxsql.Key), outboxRange: x(outboxsql.Range),
+		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(statussql.Blocker), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
-		consumers: x(statussql.Consumers), relayHealth: x(healthsql.RelayHealth),
+		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL),
 		requireHistory: x(eventrows.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
-		snapshotLoad: x(snapshotsql.Load),
-		snapshotSave: x(snapshotsql.Save), snapshotTrim: x(snapshotsql.Trim),
-		snapshotDelete: x(snapshotsql.Delete), snapshotDeleteOld: x(snapshotsql.DeleteOld),
-		snapshotDeleteMany: x(snapshotsql.DeleteMany), snapshotDeleteManyOld: x(snapshotsql.DeleteManyOld),
-		outbox: x(outboxsql.All), outboxPartition: x(outboxsql.Partition), outboxTopic: x(outboxsql.Topic),
-		outboxPartitionTopic: x(outboxsql.PartitionTopic), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
-		news: x(outboxsql.News), beforeNews: x(outboxsql.BeforeNews), afterNews: x(outboxsql.AfterNews),
+		snapshotLoad: x(snapshotLoadSQL),
+		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
+		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
+		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
+		outbox: x(outboxAllSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
+		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
+		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
@@ -288,7 +283,7 @@ func newStatements(schema string) statements {
 }
 
 const (
-	// applySettingsSQL applies the settings of session.Set to one transaction. restoreSettingsSQL restores the planner
+	// applySettingsSQL applies the settings of setSession to one transaction. restoreSettingsSQL restores the planner
 	// settings before the application's code runs in that transaction.
 	applySettingsSQL = `
 SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -126,7 +125,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		})
 		return err
 	}
-	if err := c.query(c.work, c.conns.Background, read, dispatchsql.Claim, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
+	if err := c.query(c.work, c.conns.Background, read, claimSQL, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
 		return err
 	}
 	c.lastBusy = time.Now()
@@ -210,7 +209,7 @@ func (c *claimant) renew() {
 	}
 	var renewed []int64
 	expires := time.Now().Add(c.cfg.Lease)
-	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), dispatchsql.Renew, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
+	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), renewClaimsSQL, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
 		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
 		return
 	}
@@ -243,7 +242,7 @@ func (c *claimant) finish() error {
 	if err := pgx.BeginTxFunc(ctx, c.db, shortTxOptions(c.cfg.Lease), func(tx pgx.Tx) error {
 		fence, store := &pgx.Batch{}, &pgx.Batch{}
 		fence.Queue(indexPlansSQL)
-		fence.Queue(c.expand(dispatchsql.Complete), positions, tokens).Query(collectInto(&deleted))
+		fence.Queue(c.expand(completeClaimsSQL), positions, tokens).Query(collectInto(&deleted))
 		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
 			return err
 		}
@@ -286,9 +285,9 @@ func (c *claimant) release(ctx context.Context) error {
 	c.forget(positions)
 	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) {
 		if len(returned) > 0 {
-			b.Queue(c.expand(dispatchsql.Complete), returned, tokens)
+			b.Queue(c.expand(completeClaimsSQL), returned, tokens)
 		}
-		b.Queue(c.expand(dispatchsql.Release), positions, tokens, declined, c.name)
+		b.Queue(c.expand(releaseClaimsSQL), positions, tokens, declined, c.name)
 		if len(returned) > 0 {
 			c.queueRetries(b, states)
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -42,7 +41,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
-	sql := dispatchsql.Clean
+	sql := cleanSQL
 	keeps, err := d.cleanFailed(ctx)
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 // fillSQL inserts operations that finished an hour ago. Every tenth operation is still running instead.
@@ -47,7 +46,7 @@ func TestCleaningReadsByIndex(t *testing.T) {
 	f := newFixture(t)
 	f.exec(fillSQL, 20_000)
 	f.exec("ANALYZE daybook.operations")
-	plan := livetest.QueryColumn[string](t, f.pool, "EXPLAIN "+pgsql.Expand(dispatchsql.Clean, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch, time.Now())
+	plan := livetest.QueryColumn[string](t, f.pool, "EXPLAIN "+pgsql.Expand(cleanSQL, "daybook"), time.Minute, (*time.Time)(nil), cleanBatch, time.Now())
 	indexed := false
 	for _, line := range plan {
 		if strings.Contains(line, "Seq Scan") {

@@ -17,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -27,7 +26,7 @@ type commitPlan struct {
 	finished []*entry // sorted by ID, which is the lock order
 	replies  []*entry // the commands that this commit finishes and that need a reply
 	failed   []*entry // the commands that this commit finishes as failed
-	offers   []any    // the arguments of dispatchsql.Offer, if any
+	offers   []any    // the arguments of offerSQL, if any
 }
 
 // newCommitPlan returns the plan for finished entries. If a command was sent twice, it keeps the first result.
@@ -51,7 +50,7 @@ func (p *commitPlan) earliestStart(latest time.Time) time.Time {
 func (p *commitPlan) Load(batch *pgx.Batch) {
 	batch.Queue(indexPlansSQL)
 	if p.offers != nil {
-		batch.Queue(p.expand(dispatchsql.Offer), p.offers...)
+		batch.Queue(p.expand(offerSQL), p.offers...)
 	}
 	if len(p.finished) > 0 {
 		p.cfg.probe(probeRan)
@@ -88,7 +87,7 @@ func notifyWatchers(entries ...*entry) {
 	watchers.Notify(ids)
 }
 
-// collectFinished sets p.replies and p.failed from the rows that dispatchsql.Finish returns.
+// collectFinished sets p.replies and p.failed from the rows that finishSQL returns.
 func (p *commitPlan) collectFinished(rows pgx.Rows) error {
 	var id uuid.UUID
 	p.replies, p.failed = nil, nil

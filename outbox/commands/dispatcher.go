@@ -23,7 +23,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 // These constants identify the dispatcher's consumer and segment rows. The SQL function that cleans the outbox relies
@@ -155,7 +154,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
-	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(dispatchsql.Finish), d.expand(dispatchsql.Progress), d.expand(sagaRowsSQL)
+	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
 	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
 	return d, nil
 }

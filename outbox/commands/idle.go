@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -50,7 +49,7 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 	}
 	var id string
 	notDue, queued, blockedKeys := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	rows, _ = d.lifecycle.DB(d.pool).Query(ctx, d.expand(dispatchsql.NotDue), ids)
+	rows, _ = d.lifecycle.DB(d.pool).Query(ctx, d.expand(notDueSQL), ids)
 	if _, err := pgx.ForEachRow(rows, []any{&id}, func() error { notDue[id] = true; return nil }); err != nil {
 		return 0, err
 	}
@@ -67,5 +66,5 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 
 var unfinishedSQL = `
 SELECT ` + strings.TrimSuffix(commandColumns, "e.data") + `''::bytea FROM {schema}.outbox e
- WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + dispatchsql.IsUnfinished + `
+ WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + unfinishedCondition + `
  ORDER BY e.first_position LIMIT $1`

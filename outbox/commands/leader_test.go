@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 // awaitCheckpoint waits until the checkpoint has passed all commands.
@@ -186,8 +185,8 @@ func TestSchedulerStatementsReadByIndex(t *testing.T) {
 	f := newFixture(t)
 	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.command_offers, daybook.saga_commands")
 	for sql, index := range map[string]string{
-		dispatchsql.Statuses: "(id = ", dispatchsql.OfferStates: "(id = ", dispatchsql.Progress: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
-		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", dispatchsql.Claim: `("position" = `, dispatchsql.Withdraw: `("position" = `, dispatchsql.Complete: `("position" = `,
+		statusesSQL: "(id = ", offerStatesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
+		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", claimSQL: `("position" = `, withdrawSQL: `("position" = `, completeClaimsSQL: `("position" = `,
 	} {
 		f.inTx(func(tx pgx.Tx) error {
 			statement, err := tx.Prepare(t.Context(), "probe", pgsql.Expand(sql, "daybook"))

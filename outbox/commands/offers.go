@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -43,9 +42,9 @@ func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable
 func (l *leader) adoptOffers() (err error) {
 	if l.canOffer, err = l.offersUsable(l.held, l.db); err == nil {
 		err = l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
-			b.Queue(dispatchsql.Horizon, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
+			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {
-				b.Queue(l.expand(dispatchsql.WithdrawAll), l.term.Epoch())
+				b.Queue(l.expand(withdrawAllSQL), l.term.Epoch())
 				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(collectInto(&l.adopted))
 			}
 		})
@@ -81,7 +80,7 @@ func (l *leader) takeNext() *entry {
 func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, error) {
 	if e.offer.stored {
 		var withdrawn []int64
-		if err := l.query(ctx, l.db, collectInto(&withdrawn), dispatchsql.Withdraw, l.term.Epoch(), e.position()); err != nil {
+		if err := l.query(ctx, l.db, collectInto(&withdrawn), withdrawSQL, l.term.Epoch(), e.position()); err != nil {
 			return result{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
 		}
 		if len(withdrawn) == 0 {
@@ -137,7 +136,7 @@ func (l *leader) newOffers() (offers []*entry) {
 	return offers
 }
 
-// offerArgs returns the arguments of dispatchsql.Offer, or nil. The caller holds mu.
+// offerArgs returns the arguments of offerSQL, or nil. The caller holds mu.
 func (l *leader) offerArgs(offers []*entry) []any {
 	if len(offers) == 0 {
 		return nil
@@ -174,7 +173,7 @@ func (l *leader) pollOffers() error {
 		var state string
 		_, err := pgx.ForEachRow(rows, []any{&position, &state}, func() error { states[position] = state; return nil })
 		return err
-	}, dispatchsql.OfferStates, positions, ids); err != nil {
+	}, offerStatesSQL, positions, ids); err != nil {
 		return fmt.Errorf("commands: poll the offers: %w", err)
 	}
 	var missing []string

@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -117,7 +116,7 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
 		deadlines, accepted, failures = append(deadlines, wire.DeadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
 	}
-	b.Queue(d.unlessDeleted(d.expand(dispatchsql.StoreRetries), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
+	b.Queue(d.unlessDeleted(d.expand(storeRetriesSQL), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
 }
 
 // storedStatus is the part of an operation that a dispatcher needs to resume its command.
@@ -143,6 +142,6 @@ func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.U
 			return nil
 		})
 		return err
-	}, dispatchsql.Statuses, ids)
+	}, statusesSQL, ids)
 	return found, err
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
@@ -110,7 +109,7 @@ func (q *keyQueues) setPaused(paused map[string]bool) {
 // readPaused reads which tenants are paused.
 func (l *leader) readPaused() error {
 	var names []string
-	if err := l.query(l.work, l.db, collectInto(&names), dispatchsql.Paused); err != nil {
+	if err := l.query(l.work, l.db, collectInto(&names), pausedTenantsSQL); err != nil {
 		return fmt.Errorf("commands: read the paused tenants: %w", err)
 	}
 	paused := map[string]bool{}
@@ -156,9 +155,9 @@ func (l *leader) requeue(s *fair.Share) error {
 	s.Since = time.Now().Add(-maxHold) // after a failure, it is another tenant's turn
 	l.mu.Unlock()
 	err := pgx.BeginTxFunc(l.work, l.db, shortTxOptions(l.cfg.Lease), func(tx pgx.Tx) error {
-		if tag, err := tx.Exec(l.work, l.expand(dispatchsql.LockSuspended), s.Tenant); err != nil || tag.RowsAffected() == 0 {
+		if tag, err := tx.Exec(l.work, l.expand(lockSuspendedSQL), s.Tenant); err != nil || tag.RowsAffected() == 0 {
 			return err
-		} else if _, err := tx.Exec(l.work, l.expand(dispatchsql.Requeue), s.Tenant, l.term.Applied().Floor().Ordinal()); err != nil {
+		} else if _, err := tx.Exec(l.work, l.expand(requeueSQL), s.Tenant, l.term.Applied().Floor().Ordinal()); err != nil {
 			return err
 		}
 		l.mu.Lock()
@@ -216,3 +215,23 @@ func (l *leader) refillTenant() error {
 		l.queues.shares.Release(s)
 	}, byTenantSQL, from, through, all.From, all.Through, page.Count, page.Bytes, s.Tenant)
 }
+
+// unfinishedCondition is true if the outbox row e is a command that has yet to run.
+const unfinishedCondition = `e.topic = 'commands' AND e.data IS NOT NULL
+   AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
+   AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'`
+
+const (
+	pausedTenantsSQL = `SELECT name FROM {schema}.tenants WHERE state <> 'active' AND state IN ('suspended', 'leaving', 'arriving')`
+
+	// lockSuspendedSQL delays a resumption, so that no new command overtakes the copies.
+	lockSuspendedSQL = `SELECT FROM {schema}.tenants WHERE name = $1 AND state = 'suspended' FOR SHARE`
+
+	requeueSQL = `
+INSERT INTO {schema}.outbox (first_position, last_position, partition, topic, key, id, type, schema_version, content_type, flags,
+                             tenant, correlation_id, causation_id, actor, headers, data)
+SELECT m.position, m.position, partition, topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data
+  FROM (SELECT nextval('{schema}.log_position') AS position, e.* FROM (
+        SELECT * FROM (SELECT DISTINCT ON (e.id) e.* FROM {schema}.outbox e WHERE e.tenant = $1 AND e.first_position > $2 AND ` + unfinishedCondition + `
+                        ORDER BY e.id, e.first_position) e ORDER BY e.first_position) e OFFSET 0) m`
+)

@@ -1,5 +1,4 @@
-// Package waitsql holds the statements with which a reader waits for a token.
-package waitsql
+package projection
 
 import (
 	"github.com/daybook-go/daybook/internal/control"
@@ -7,12 +6,12 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
-// Progress returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The
+// waitProgressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The
 // subqueries hide the lengths of the arrays from the planner. With them in view, a custom plan would always seem cheaper
 // than the generic one, and PostgreSQL would plan the statement on every call. OFFSET keeps it from hashing the
 // blocked keys of all consumers. The last column is true for an inline projection on a standby, or on a promoted server
 // that has not yet recorded which commits it lacks.
-const Progress = `
+const waitProgressSQL = `
 SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
        coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
        coalesce(a.owned, false),
@@ -39,19 +38,19 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
       LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
-// Head reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
+// waitHeadSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
 // because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
 // scan a table that was never analyzed.
-const Head = `
+const waitHeadSQL = `
 SELECT pg_is_in_recovery()
     OR (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
     OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`
 
-// Parked selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
+// waitParkedSQL selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
 // Explicit partition keys are looked up in a partial index, which is usually empty. A key that will resume without an
 // operator (see [versions.ResumesSQL]) is reported as draining. The keys of other tenants than $8 count only if the token
 // names their streams. A key that blocks a whole tenant is returned for each partition of the token.
-var Parked = `
+var waitParkedSQL = `
 WITH p AS MATERIALIZED (
   SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
          p.partition = ANY ($5::int[]) OR p.hash IS NULL AS unlisted,
@@ -70,8 +69,8 @@ SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` T
                   AND (p.unlisted OR k.keyed)
  ORDER BY p.first_position`
 
-// OpenLetter returns the dead letter that blocks a key.
-const OpenLetter = `
+// openLetterSQL returns the dead letter that blocks a key.
+const openLetterSQL = `
 SELECT letter FROM {schema}.letters
  WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state IN ('retrying', 'parked')
  ORDER BY position LIMIT 1`

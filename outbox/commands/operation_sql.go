@@ -1,10 +1,10 @@
-package dispatchsql
+package commands
 
 import "github.com/daybook-go/daybook/internal/ops/commandadmin"
 
-// Finish stores only the first result of a command. It creates the operation if there is none, so that the reply is
+// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply is
 // sent once.
-const Finish = `
+const finishSQL = `
 INSERT INTO {schema}.operations AS o (id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token,
        deadline, accepted_at, started_at, changed_at, finished_at)
 SELECT u.id::uuid, u.scope, u.type, u.state, u.progress, u.note, u.code, u.reason, u.content_type, u.result, u.stream, u.version, u.token,
@@ -22,7 +22,7 @@ ON CONFLICT (id) DO UPDATE
 RETURNING o.id::text`
 
 const (
-	StoreRetries = `
+	storeRetriesSQL = `
 INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at)
 SELECT u.id::uuid, u.scope, u.type, 'running', u.reason, u.deadline, u.accepted, u.failures,
        now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay)
@@ -34,15 +34,15 @@ ON CONFLICT (id) DO UPDATE
        changed_at = clock_timestamp(), revision = o.revision + 1
  WHERE o.finished_at IS NULL AND o.failures < excluded.failures`
 
-	Statuses = `
+	statusesSQL = `
 SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NULL THEN reason ELSE '' END,
        coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0')
   FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND (finished_at IS NOT NULL OR failures > 0)`
 )
 
-// Clean skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
+// cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
 // also skips the operations of failed commands, which hold their errors.
-const Clean = `
+const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
    WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
@@ -51,10 +51,10 @@ gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
 
-const NotDue = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`
+const notDueSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`
 
-// Progress stores the progress of running commands.
-const Progress = `
+// progressSQL stores the progress of running commands.
+const progressSQL = `
 UPDATE {schema}.operations AS o
    SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
        started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))

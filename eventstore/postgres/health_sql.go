@@ -1,13 +1,12 @@
-// Package healthsql holds the statements of the health checks.
-package healthsql
+package postgres
 
 import (
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
-// Probe writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space. The
+// probeSQL writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space. The
 // category is the only one that needs no tenant.
-const Probe = `
+const probeSQL = `
 BEGIN;
 SET LOCAL lock_timeout = '1s';
 INSERT INTO {schema}.streams SELECT * FROM {schema}.streams WHERE false;
@@ -17,8 +16,8 @@ INSERT INTO {schema}.events (version, id, partition, stream_id, type, data)
 SELECT 1, gen_random_uuid(), 0, 'daybook_deletion-' || gen_random_uuid(), 'daybook.probe', string_agg(uuid_send(gen_random_uuid()), '') FROM generate_series(1, 1024);
 ROLLBACK`
 
-// RelayHealth returns the state of the relay, its segments without an owner, and the age of the unsent messages.
-const RelayHealth = `
+// relayHealthSQL returns the state of the relay, its segments without an owner, and the age of the unsent messages.
+const relayHealthSQL = `
 SELECT c.state, c.reason, c.since, count(*), count(*) FILTER (WHERE x.absent), min(x.segment) FILTER (WHERE x.absent AND x.age > 0),
        coalesce(max(x.age), 0)::double precision, coalesce(max(x.age) FILTER (WHERE x.absent), 0)::double precision
   FROM {schema}.consumers c, LATERAL (

@@ -1,5 +1,4 @@
-// Package keysql holds the statements that read the events of one partition key.
-package keysql
+package postgres
 
 import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
@@ -7,16 +6,16 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// Settings precedes the other statements. A generic plan assumes that the two position bounds are close, and would scan
+// keySettingsSQL precedes the statements that read the events of one partition key. A generic plan assumes that the two position bounds are close, and would scan
 // everything between them. With sorting disabled, it uses the index on stream and version instead.
-const Settings = `
+const keySettingsSQL = `
 SELECT set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
 
 var (
-	// Streams reads the streams with key $4 one by one. Positions increase with versions, so a binary search finds
+	// keyStreamsSQL reads the streams with key $4 one by one. Positions increase with versions, so a binary search finds
 	// the first version after position $1 without reading the earlier history. It scans up to $8 events per stream. If
 	// a stream reaches that limit, the page ends at the last of those events.
-	Streams = `
+	keyStreamsSQL = `
 WITH keys AS MATERIALIZED (
   SELECT x.stream_id, x.version FROM (
     SELECT s.stream_id, s.version FROM {schema}.streams s WHERE s.stream_id = $4::text AND s.partition_key = ''
@@ -56,8 +55,8 @@ SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventrows.Columns + `
      WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint LIMIT 1) e) ON true
  ORDER BY e.position`
 
-	// Scan scans the log for a key that has too many streams.
-	Scan = pagesize.SQL(eventrows.Columns, `
+	// keyScanSQL scans the log for a key that has too many streams.
+	keyScanSQL = pagesize.SQL(eventrows.Columns, `
 SELECT `+eventrows.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint

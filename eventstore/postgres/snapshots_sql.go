@@ -1,29 +1,28 @@
-// Package snapshotsql holds the statements that read and write snapshots.
-package snapshotsql
+package postgres
 
-// The statements whose names end in Old concern the table of earlier releases.
+// The statements with Old in their names concern the table of earlier releases.
 const (
-	Load = `
+	snapshotLoadSQL = `
 SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snapshots
  WHERE stream_id = $1 AND fingerprint = $2 AND version < $3 ORDER BY version DESC LIMIT 1`
 
-	Save = `
+	snapshotSaveSQL = `
 INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
 SELECT $1, $2, $3, $4, $5, $6, $7
  WHERE NOT EXISTS (SELECT FROM {schema}.stream_snapshots s WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version >= $3)
    AND NOT {schema}.is_deleted($1)
 ON CONFLICT DO NOTHING`
 
-	Trim = `
+	snapshotTrimSQL = `
 DELETE FROM {schema}.stream_snapshots s
  WHERE s.stream_id = $1 AND s.fingerprint = $2
    AND s.version < (SELECT k.version FROM {schema}.stream_snapshots k
                      WHERE k.stream_id = $1 AND k.fingerprint = $2 ORDER BY k.version DESC OFFSET $3 LIMIT 1)`
 
-	Delete    = `DELETE FROM {schema}.stream_snapshots WHERE stream_id = $1`
-	DeleteOld = `DELETE FROM {schema}.snapshots WHERE stream_id = $1`
+	snapshotDeleteSQL    = `DELETE FROM {schema}.stream_snapshots WHERE stream_id = $1`
+	snapshotDeleteOldSQL = `DELETE FROM {schema}.snapshots WHERE stream_id = $1`
 
-	DeleteMany = `
+	snapshotDeleteManySQL = `
 WITH step AS (
   SELECT stream_id, fingerprint, version FROM {schema}.stream_snapshots
    WHERE stream_id >= $1 AND stream_id < $2 ORDER BY stream_id, fingerprint, version LIMIT $3),
@@ -32,7 +31,7 @@ gone AS (
    WHERE s.stream_id = step.stream_id AND s.fingerprint = step.fingerprint AND s.version = step.version)
 SELECT count(*), coalesce(max(stream_id), '') FROM step`
 
-	DeleteManyOld = `
+	snapshotDeleteManyOldSQL = `
 WITH step AS (
   SELECT stream_id, fingerprint FROM {schema}.snapshots
    WHERE stream_id >= $1 AND stream_id < $2 ORDER BY stream_id, fingerprint LIMIT $3),

@@ -1,16 +1,16 @@
-// Package outboxsql holds the statements that read a page of the outbox.
-package outboxsql
+package postgres
 
 import (
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
+// The statements that read a page of the outbox.
 const (
-	columns = `o.first_position, o.last_position, o.from_version, o.to_version, o.id, o.partition, o.schema_version, o.flags, o.topic, o.key,
+	outboxColumns = `o.first_position, o.last_position, o.from_version, o.to_version, o.id, o.partition, o.schema_version, o.flags, o.topic, o.key,
          o.stream_id, o.type, o.content_type, o.tenant, o.correlation_id, o.causation_id, o.actor, o.headers, o.data, o.recorded_at`
 
-	// The page query combines two sets of rows: those that span position $1, which begin at $5 or later (see postgres.openRows),
+	// The page query combines two sets of rows: those that span position $1, which begin at $5 or later (see openRows),
 	// and the first $3+1 rows that begin after $1, with ties. If there are that many, the page ends at the first
 	// position of the last row, so that no unread row can contribute to it. A row may cover many events, so cut also
 	// ends the page where whole rows hold $3 messages. Later rows are not joined to events.
@@ -21,7 +21,7 @@ const (
 WITH bound AS MATERIALIZED (
   SELECT least($2::bigint, coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint) AS upto),
 beyond AS MATERIALIZED (
-  SELECT ` + columns + ` FROM {schema}.outbox o
+  SELECT ` + outboxColumns + ` FROM {schema}.outbox o
    WHERE o.first_position > $1::bigint AND o.first_position <= $2::bigint AND o.first_position <= (SELECT b.upto FROM bound b)`
 	betweenFilters = `
    ORDER BY o.first_position FETCH FIRST ($3::bigint + 1) ROWS WITH TIES),
@@ -34,7 +34,7 @@ cut AS MATERIALIZED (
 w AS MATERIALIZED (
   SELECT y.* FROM beyond y WHERE y.first_position <= (SELECT c.upto FROM cut c)
   UNION ALL
-  (SELECT ` + columns + ` FROM {schema}.outbox o
+  (SELECT ` + outboxColumns + ` FROM {schema}.outbox o
    WHERE o.first_position >= $5::bigint AND o.first_position <= $1::bigint AND o.last_position > $1::bigint`
 	afterSecondFilter = `
    ORDER BY o.first_position)),
@@ -60,18 +60,18 @@ SELECT cut.upto, least(cut.upto + 1, (SELECT min(w.first_position) FROM w WHERE 
       FROM m e) e ON coalesce(e.bytes_before, 0) < $4::bigint
  ORDER BY e.position, e.topic`
 
-	// All reads every topic and partition. The other statements add the conditions that their names give.
-	All            = beforeFirstFilter + betweenFilters + afterSecondFilter
-	Partition      = beforeFirstFilter + ` AND o.partition = $6::bigint` + betweenFilters + ` AND o.partition = $6::bigint` + afterSecondFilter
-	Topic          = beforeFirstFilter + ` AND o.topic = $6::text` + betweenFilters + ` AND o.topic = $6::text` + afterSecondFilter
-	PartitionTopic = beforeFirstFilter + ` AND o.partition = $6::bigint AND o.topic = $7::text` +
+	// outboxAllSQL reads every topic and partition. The other statements add the conditions that their names give.
+	outboxAllSQL            = beforeFirstFilter + betweenFilters + afterSecondFilter
+	outboxPartitionSQL      = beforeFirstFilter + ` AND o.partition = $6::bigint` + betweenFilters + ` AND o.partition = $6::bigint` + afterSecondFilter
+	outboxTopicSQL          = beforeFirstFilter + ` AND o.topic = $6::text` + betweenFilters + ` AND o.topic = $6::text` + afterSecondFilter
+	outboxPartitionTopicSQL = beforeFirstFilter + ` AND o.partition = $6::bigint AND o.topic = $7::text` +
 		betweenFilters + ` AND o.partition = $6::bigint AND o.topic = $7::text` + afterSecondFilter
 
-	// Range selects a range of partitions. It filters a scan in position order. The "+ 0" disables the index on partition, with
+	// outboxRangeSQL selects a range of partitions. It filters a scan in position order. The "+ 0" disables the index on partition, with
 	// which the planner would fetch and sort the whole backlog for each page.
-	Range   = beforeFirstFilter + inRange + betweenFilters + inRange + afterSecondFilter
-	inRange = ` AND o.partition + 0 BETWEEN $6::bigint AND $7::bigint AND ($8::text = '' OR o.topic = $8::text)`
+	outboxRangeSQL   = beforeFirstFilter + inPartitionRange + betweenFilters + inPartitionRange + afterSecondFilter
+	inPartitionRange = ` AND o.partition + 0 BETWEEN $6::bigint AND $7::bigint AND ($8::text = '' OR o.topic = $8::text)`
 
-	Key = beforeFirstFilter + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` +
+	outboxKeySQL = beforeFirstFilter + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` +
 		betweenFilters + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` + afterSecondFilter
 )

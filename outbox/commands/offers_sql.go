@@ -1,23 +1,22 @@
-// Package dispatchsql holds the dispatcher's statements for offers, operations and paused tenants.
-package dispatchsql
+package commands
 
 // The statements of the leader.
 const (
-	Horizon = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
+	horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
 
-	Offer = `
+	offerSQL = `
 INSERT INTO {schema}.command_offers (epoch, position, type, rank)
 SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONFLICT DO NOTHING`
 
 	// As with leases, an impossibly late expiry means that the clock was set back, so the claim counts as expired.
 	unclaimedCondition = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
 
-	WithdrawAll = `
+	withdrawAllSQL = `
 DELETE FROM {schema}.command_offers o
  WHERE ` + unclaimedCondition + ` AND $1 = (SELECT g.epoch FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0)`
-	Withdraw = WithdrawAll + ` AND o.position = $2 RETURNING o.position`
+	withdrawSQL = withdrawAllSQL + ` AND o.position = $2 RETURNING o.position`
 
-	OfferStates = `
+	offerStatesSQL = `
 SELECT u.position, coalesce(
        (SELECT CASE WHEN ` + unclaimedCondition + ` THEN 'open' ELSE 'claimed' END FROM {schema}.command_offers o WHERE o.position = u.position),
        (SELECT CASE WHEN o.finished_at IS NOT NULL THEN 'finished' END FROM {schema}.operations o WHERE o.id = u.id::uuid), 'missing')
@@ -26,7 +25,7 @@ SELECT u.position, coalesce(
 
 // The statements of the processes that claim offers.
 const (
-	Claim = `
+	claimSQL = `
 UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock_timestamp() + make_interval(secs => $5)
  WHERE position = ANY (ARRAY(
   SELECT o.position FROM {schema}.command_offers o
@@ -38,15 +37,15 @@ RETURNING position, token::text, (SELECT was.token IS NOT NULL FROM {schema}.com
 
 	ownClaimsCondition = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
 
-	// Renew runs on the connection for leases, so it must not wait for a lock.
-	Renew = `
+	// renewClaimsSQL runs on the connection for leases, so it must not wait for a lock.
+	renewClaimsSQL = `
 UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)
  WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaimsCondition + ` FOR UPDATE SKIP LOCKED))
 RETURNING position`
 
-	Complete = `DELETE FROM {schema}.command_offers` + ownClaimsCondition + ` RETURNING position`
+	completeClaimsSQL = `DELETE FROM {schema}.command_offers` + ownClaimsCondition + ` RETURNING position`
 
-	Release = `
+	releaseClaimsSQL = `
 UPDATE {schema}.command_offers SET token = NULL, expires_at = '-infinity',
        declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaimsCondition
 )
