@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"context"
@@ -397,6 +397,14 @@ func TestEventTableKeepsRowsOfHugePayloads(t *testing.T) {
 	}
 }
 
+// PermitIssued is the event of docs/guides/sql.md.
+type PermitIssued struct {
+	District string
+	Fee      int64
+}
+
+var permitEvents = eventstore.NewCatalog(eventstore.TypeOf[PermitIssued]("permit.issued"))
+
 func TestEventTableMistakes(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
@@ -404,10 +412,10 @@ func TestEventTableMistakes(t *testing.T) {
 	for want, register := range map[string]func(*daybook.App){
 		"there are no event types": func(app *daybook.App) { app.EventTable("events", 1) },
 		"a catalog is nil":         func(app *daybook.App) { app.EventTable("events", 1, nil) },
-		"field Name":               func(app *daybook.App) { app.EventTable("All Events", 1, PermitType.Catalog()) },
-		"field Version":            func(app *daybook.App) { app.EventTable("events", 0, PermitType.Catalog()) },
+		"field Name":               func(app *daybook.App) { app.EventTable("All Events", 1, permitEvents) },
+		"field Version":            func(app *daybook.App) { app.EventTable("events", 0, permitEvents) },
 		"declare event type": func(app *daybook.App) {
-			app.EventTable("events", 1, PermitType.Catalog(), eventstore.NewCatalog(eventstore.TypeOf[other]("permit.issued")))
+			app.EventTable("events", 1, permitEvents, eventstore.NewCatalog(eventstore.TypeOf[other]("permit.issued")))
 		},
 	} {
 		app := daybook.New(pool, daybook.Config{})

@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -57,18 +58,21 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 	testscale.Long(t)
 	const definitions, sagas, steps = 20, 20, 3
 	type work struct{}
+	type Trip struct{ Order string }
+	type HolderChanged struct{ Holder string }
+	resourceEvents := eventstore.NewCatalog(eventstore.TypeOf[HolderChanged]("resource.holder-changed"))
 	c, cfg := new(outboxTracer), pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = c
 	app := apptest.Start(t, apptest.New(t, livetest.Connect(t, cfg), func(app *daybook.App) {
-		daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
+		daybook.Command(app, "order.place", daybook.Aggregate(app, apptest.OrderType), apptest.Place.Decide)
 		daybook.Handle(app, "work", func(context.Context, string, work) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
 		for i := range definitions {
 			p := saga.Process[Trip]{
-				Name: fmt.Sprint("p", i), Version: 1, Events: OrderEvents,
-				Start: saga.StartOn(func(e saga.Event[Placed]) Trip { return Trip{Order: e.Stream.ID} }),
+				Name: fmt.Sprint("p", i), Version: 1, Events: apptest.Events,
+				Start: saga.StartOn(func(e saga.Event[apptest.Placed]) Trip { return Trip{Order: e.Stream.ID} }),
 			}
 			if i > 0 { // never starts
-				p.Events, p.Start = ResourceType.Catalog(), saga.StartOn(func(saga.Event[HolderChanged]) Trip { return Trip{} })
+				p.Events, p.Start = resourceEvents, saga.StartOn(func(saga.Event[HolderChanged]) Trip { return Trip{} })
 			}
 			for s := range steps {
 				send := saga.Send(func(t Trip) (string, work) { return t.Order, work{} })
@@ -78,7 +82,7 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 		}
 	}))
 	run := func(id string) {
-		_, err := app.Send(t.Context(), id, Place{Cents: 1})
+		_, err := app.Send(t.Context(), id, apptest.Place{Cents: 1})
 		livetest.Check(t, err)
 		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), untraced{}, true), livetest.Timeout)
 		defer cancel()

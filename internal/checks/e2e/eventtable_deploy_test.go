@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"context"
@@ -248,7 +248,7 @@ func TestSQLGuideStatementsRun(t *testing.T) {
 	r := s.release(1, eventstore.TypeOf[PermitIssued]("permit.issued")).start()
 	r.add("permit-17", PermitIssued{"Harbour", 250})
 	r.settle()
-	guide, err := os.ReadFile("docs/guides/sql.md")
+	guide, err := os.ReadFile("../../../docs/guides/sql.md")
 	livetest.Check(t, err)
 	for _, block := range strings.Split(string(guide), "```sql\n")[1:] {
 		block, _, _ = strings.Cut(block, "```")
