@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // tableRows returns the body cells of a table in the named page. The table is the one whose first header cell is first.
@@ -45,7 +45,7 @@ func tableRows(t *testing.T, name, first string) [][]string {
 // The page's test vectors must match the partition function in both Go and SQL.
 func TestFormatPartitions(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for _, row := range tableRows(t, "docs/format.md", "partition key") {
 		key := row[0]
 		if key == "(empty)" {

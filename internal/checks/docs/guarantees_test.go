@@ -8,14 +8,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // Even the owner of the tables cannot change stored events, through either the parent table or a partition.
 func TestStoredEventsCannotBeChanged(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store, err := postgres.New(ctx, pool, postgres.Config{})
 	if err != nil {
 		t.Fatal(err)

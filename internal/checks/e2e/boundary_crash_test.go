@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -22,7 +22,7 @@ func TestBoundariesAndUniqueKeysSurviveKills(t *testing.T) {
 	testscale.Long(t)
 	steps := max(20, testscale.N(200))
 	kills := steps/10 + 1 // of each process, after 5 answers per caller
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	livetest.Exec(t, pool, "CREATE TABLE published (id text)")
 	app := newCampus(pool, nil)
 	t.Cleanup(app.Close)

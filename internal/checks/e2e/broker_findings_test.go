@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -29,7 +29,7 @@ func (b lossyBroker) Audit(_ context.Context, topic string) ([]daybook.Finding, 
 
 func TestInboxesOnOneTopicShareAFinding(t *testing.T) {
 	t.Parallel()
-	app := daybook.New(postgrestest.New(t), daybook.Config{})
+	app := daybook.New(pgtest.New(t), daybook.Config{})
 	for name, setting := range map[string]string{"audit": "a TTL", "billing": "a TTL", "stock": "a limit"} {
 		app.Inbox(lossyBroker{setting: setting}, inbox.Config{Name: name, Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 	}
@@ -58,7 +58,7 @@ func (b unreachableBroker) Audit(ctx context.Context, topic string) ([]daybook.F
 func TestFailedAuditKeepsOtherFindings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, down := postgrestest.New(t), map[string]*bool{"orders": new(false), "parcels": new(true)}
+	pool, down := pgtest.New(t), map[string]*bool{"orders": new(false), "parcels": new(true)}
 	app := apptest.New(t, pool, func(app *daybook.App) {
 		for topic := range down {
 			app.Inbox(unreachableBroker{lossyBroker{setting: "a TTL"}, down[topic]}, inbox.Config{Name: topic, Topic: topic},

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -39,7 +39,7 @@ func startCharging(t *testing.T, pool *pgxpool.Pool, calls *atomic.Int32) *daybo
 func TestCallIsNotRepeatedAfterItsSagaHasTheResult(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, calls := postgrestest.New(t), new(atomic.Int32)
+	pool, calls := pgtest.New(t), new(atomic.Int32)
 	app := startCharging(t, pool, calls)
 	orders := 0
 	livetest.Eventually(t, "a result needs no operation", func() bool { // a slow machine may miss the timeout of the hand-over
@@ -65,7 +65,7 @@ func TestCallIsNotRepeatedAfterItsSagaHasTheResult(t *testing.T) {
 func TestPausedReplyConsumerHoldsTheResultsOfCalls(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := startCharging(t, pool, new(atomic.Int32))
 	const setState = "UPDATE daybook.consumers SET state = $1 WHERE consumer = 'saga-charging-replies'"
 	livetest.Exec(t, pool, setState, "paused")

@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -55,7 +55,7 @@ func TestCommandsOutlastATenMinuteOutage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var elapsed atomic.Int64
-	start, pool := time.Now(), postgrestest.New(t)
+	start, pool := time.Now(), pgtest.New(t)
 	app := daybook.New(pool, daybook.Config{
 		Logger: slog.New(slog.DiscardHandler), Clock: func() time.Time { return start.Add(time.Duration(elapsed.Load())) },
 	})
@@ -103,7 +103,7 @@ func TestCommandsOutlastAnHTTPProviderThatGoesAway(t *testing.T) {
 	var served atomic.Int64
 	handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })
 	provider := httptest.NewServer(handler)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		registerProvider(app, func(ctx context.Context) error {
 			request, err := http.NewRequestWithContext(ctx, http.MethodPost, provider.URL, nil)

@@ -6,9 +6,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
@@ -27,7 +27,7 @@ func TestDeadLetteredCommandIsUpcastOnRedrive(t *testing.T) {
 	t.Parallel()
 	type before struct{ Amount int }
 	type after struct{ Sum int }
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, withCharge(before{500}, func(before, apptest.Order) ([]apptest.Event, error) { panic("bug") })))
 	apptest.PlaceOrder(t, app, "1")
 	apptest.WantError(t, apptest.WaitIdle(t, app), "redrive")

@@ -8,9 +8,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -30,7 +30,7 @@ func wantFindingIDs(t *testing.T, app *daybook.App, want ...string) {
 func TestDamagedLogIsReportedAndNotLoaded(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 	register := func(app *daybook.App) { apptest.RegisterOrders(app) }
 	app := apptest.New(t, pool, register)
 	apptest.PlaceOrder(t, app, "1")
@@ -51,7 +51,7 @@ func TestDamagedLogIsReportedAndNotLoaded(t *testing.T) {
 func TestExposedTablesAreReported(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, moved := postgrestest.New(t), apptest.StatusView("status")
+	pool, moved := pgtest.New(t), apptest.StatusView("status")
 	moved.Version, moved.Schema = 2, "reports"
 	livetest.Check(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(apptest.StatusView("status")) }).Migrate(t.Context()))
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(moved) }))
@@ -67,7 +67,7 @@ func TestExposedTablesAreReported(t *testing.T) {
 func TestSQLViewsThatCannotObeyRowSecurityAreReported(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.New(t, pool, func(app *daybook.App) {
 		app.Project(apptest.StatusView("limited"))
 		app.Project(apptest.StatusView("rewritten"))
@@ -86,7 +86,7 @@ func TestSQLViewsThatCannotObeyRowSecurityAreReported(t *testing.T) {
 func TestRebuiltWindowKeepsItsPoliciesAndPublication(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app); app.Project(ordersPerHour) }))
 	apptest.PlaceOrder(t, app, "1")
 	name := ordersPerHour.ConsumerRef().Name

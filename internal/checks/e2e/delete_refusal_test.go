@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/saga"
@@ -24,7 +24,7 @@ func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
 	t.Parallel()
 	type Filed struct{ For string }
 	type Reviewed struct{}
-	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	fx, ctx := privacyFixture{T: t, pool: pgtest.New(t)}, t.Context()
 	app, filings := fx.newNoteApp(), eventstore.NewCatalog(eventstore.TypeOf[Filed]("case.filed"), eventstore.TypeOf[Reviewed]("case.reviewed"))
 	jot := func(text string) func(Filed) (string, Jot) {
 		return func(f Filed) (string, Jot) { return f.For, Jot{text + f.For} }
@@ -69,7 +69,7 @@ func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
 func TestDeletionNamesRemedyForRemovedView(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	fx, ctx := privacyFixture{T: t, pool: pgtest.New(t)}, t.Context()
 	before, views := fx.newNoteApp(noteView("removed", false, allNotes)), admin.New(fx.pool, "")
 	apptest.Start(t, before.App)
 	fx.jot(before, "ann")

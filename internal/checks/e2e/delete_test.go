@@ -18,11 +18,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -119,7 +119,7 @@ func wantFindings(t *testing.T, found []daybook.Finding, want string) {
 func TestDeleteStreamLeavesNoCopy(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	fx, ctx := privacyFixture{T: t, pool: pgtest.New(t)}, t.Context()
 	var app noteApp
 	total, list := noteView("total", false, allNotes), noteList("list", true)
 	list.OnForget = func(_ context.Context, _ pgx.Tx, subject string) error {
@@ -205,7 +205,7 @@ func TestDeletedStreamRefusesLoadsAndCommands(t *testing.T) {
 	for _, rangeSize := range []int64{0, 100} {
 		t.Run(fmt.Sprint("RangeSize ", rangeSize), func(t *testing.T) {
 			t.Parallel()
-			fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: rangeSize}))}, t.Context()
+			fx, ctx := privacyFixture{T: t, pool: pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: rangeSize}))}, t.Context()
 			app := fx.newNoteApp()
 			apptest.Start(t, app.App)
 			for range 12 { // with small ranges, the stream spans many table partitions
@@ -281,7 +281,7 @@ func (gatedBroker) Close() error { return nil }
 func TestDeleteStreamWaitsForConsumersAndNamesWhatRemains(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	fx, ctx := privacyFixture{T: t, pool: pgtest.New(t)}, t.Context()
 	failing := noteList("failing", true)
 	failing.Handlers[0] = projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Noted]) error {
 		return errors.New("no " + e.Payload.Text)
@@ -332,7 +332,7 @@ func runDeleter(ctx context.Context, w livetest.Worker) error {
 func TestDeletionsSurviveKillsAndShareOneRebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	fx := privacyFixture{T: t, pool: postgrestest.New(t)}
+	fx := privacyFixture{T: t, pool: pgtest.New(t)}
 	total := noteView("total", false, allNotes)
 	app := fx.newNoteApp(total)
 	apptest.Start(t, app.App)
@@ -376,7 +376,7 @@ CREATE TRIGGER count_rebuild AFTER INSERT ON daybook.projection_versions FOR EAC
 func TestFirstDeletionLocksOutEarlierReleases(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	fx := privacyFixture{T: t, pool: postgrestest.New(t)}
+	fx := privacyFixture{T: t, pool: pgtest.New(t)}
 	app := fx.newNoteApp(noteView("total", false, allNotes))
 	livetest.Check(t, app.Migrate(t.Context()))
 	fx.jot(app, "ann")

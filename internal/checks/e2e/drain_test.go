@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -32,7 +32,7 @@ func newLocalServer(handler http.Handler) (*http.Server, <-chan string) {
 func TestServeRespondsDuringDrainPeriod(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := newConfiguredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
 	mux := http.NewServeMux()
@@ -67,7 +67,7 @@ func TestServeRespondsDuringDrainPeriod(t *testing.T) {
 
 func TestFailureAndCloseSkipTheDrainPeriod(t *testing.T) {
 	t.Parallel()
-	pool, failure := postgrestest.New(t), errors.New("the import failed")
+	pool, failure := pgtest.New(t), errors.New("the import failed")
 	for _, want := range []error{failure, nil} {
 		app := newConfiguredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, func(*daybook.App) {})
 		server, listening := newLocalServer(nil)
@@ -85,7 +85,7 @@ func TestFailureAndCloseSkipTheDrainPeriod(t *testing.T) {
 
 func TestDefaultDrainPeriodDependsOnTheSignal(t *testing.T) {
 	testscale.Long(t)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for stop, minimum := range map[os.Signal]time.Duration{syscall.SIGTERM: 5 * time.Second, os.Interrupt: time.Second} {
 		ctx, release := signal.NotifyContext(t.Context(), stop)
 		server, listening := newLocalServer(nil)

@@ -12,10 +12,10 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -61,7 +61,7 @@ func wantStoredFindings(t *testing.T, pool *pgxpool.Pool, want ...string) {
 func TestFindingsAreLoggedStoredRefusedAndAccepted(t *testing.T) {
 	t.Parallel()
 	const id = "json-hidden-field:card.added"
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 
 	log, err := migrateAndOpen(t, pool, daybook.Config{}, registerCards())
 	if err != nil || strings.Count(log, "code=json-hidden-field subject=card.added") != 1 {
@@ -89,7 +89,7 @@ func TestFindingsAreLoggedStoredRefusedAndAccepted(t *testing.T) {
 
 func TestStrictAllowsARollback(t *testing.T) {
 	t.Parallel()
-	pool, strict := postgrestest.New(t), daybook.Config{Strict: true}
+	pool, strict := pgtest.New(t), daybook.Config{Strict: true}
 	inline := apptest.StatusView("inline_status")
 	inline.Inline = true
 	old := func(app *daybook.App) { apptest.RegisterOrders(app) }
@@ -122,7 +122,7 @@ func TestStrictAllowsARollback(t *testing.T) {
 func TestFindingsReflectCurrentState(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	nonPublisher := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	if found, err := nonPublisher.Findings(t.Context()); err != nil || len(found) != 0 {
 		t.Fatalf("got findings %v, error %v, want none", found, err)

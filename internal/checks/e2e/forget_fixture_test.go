@@ -21,11 +21,11 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -98,7 +98,7 @@ type privacyFixture struct {
 }
 
 func newPrivacyFixture(t *testing.T) privacyFixture {
-	c := privacyFixture{t, postgrestest.New(t), filepath.Join(t.TempDir(), "keyset.json")}
+	c := privacyFixture{t, pgtest.New(t), filepath.Join(t.TempDir(), "keyset.json")}
 	livetest.Check(t, privacy.AddLocalKey(c.keyset))
 	return c
 }
@@ -190,7 +190,7 @@ func (fx privacyFixture) runPGClient(program string, args ...string) string {
 	fx.Helper()
 	found, err := pgserver.FindBinaries(fx.Context())
 	livetest.Check(fx, err)
-	out, err := exec.CommandContext(fx.Context(), filepath.Join(found[0].Dir, program), append(args, "--dbname="+postgrestest.URL(fx.pool))...).CombinedOutput()
+	out, err := exec.CommandContext(fx.Context(), filepath.Join(found[0].Dir, program), append(args, "--dbname="+pgtest.URL(fx.pool))...).CombinedOutput()
 	if err != nil {
 		fx.Fatalf("%s: %v\n%s", program, err, out)
 	}

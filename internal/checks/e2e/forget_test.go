@@ -17,11 +17,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -221,7 +221,7 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 	livetest.Check(t, app.Erasures().Export(t.Context(), &list))
 	app.Close()
 
-	fx.pool = postgrestest.Empty(t)
+	fx.pool = pgtest.Empty(t)
 	fx.runPGClient("pg_restore", backup)
 	_, err := postgres.SetEpoch(t.Context(), fx.pool, "daybook", postgres.EpochNew)
 	livetest.Check(t, err)

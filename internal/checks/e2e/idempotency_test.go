@@ -10,14 +10,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestIdempotencyKeyWithoutRequestIsReported(t *testing.T) {
 	t.Parallel()
-	app, warnings := apptest.NewLogged(t, postgrestest.New(t))
+	app, warnings := apptest.NewLogged(t, pgtest.New(t))
 	orders := apptest.RegisterOrders(app)
 	for range 3 {
 		_, err := orders.Handle(t.Context(), "1", apptest.Pay{}.Decide, aggregate.WithIdempotencyKey("a"))
@@ -33,7 +33,7 @@ func TestIdempotencyKeyWithoutRequestIsReported(t *testing.T) {
 func TestTransactChecksTheVersionOfTheAddressedAggregate(t *testing.T) {
 	t.Parallel()
 	type payBoth struct{ Other string }
-	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) {
+	app := apptest.New(t, pgtest.New(t), func(app *daybook.App) {
 		orders := apptest.RegisterOrders(app)
 		daybook.Handle(app, "order.pay-both", func(ctx context.Context, id string, c payBoth) (bus.Reply, error) {
 			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -45,7 +45,7 @@ func TestRollbackPastARenamedEventIsReported(t *testing.T) {
 	for name, inline := range map[string]bool{"inline": true, "asynchronous": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.New(t)
+			pool := pgtest.New(t)
 			old, next := tabView("tabs", oldTabEvents, tabFold[chargedV1]()), tabView("tabs", newTabEvents, tabFold[charged]())
 			old.Inline, next.Inline, next.Version = inline, inline, 2
 			app, stop := runRelease(t, pool, old)

@@ -16,9 +16,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
@@ -365,7 +365,7 @@ func TestMessageThatKillsItsProcessIsIsolated(t *testing.T) {
 		cases.Go(func() {
 			defer func() { <-slots }()
 			t.Run(name, func(t *testing.T) {
-				pool := postgrestest.New(t)
+				pool := pgtest.New(t)
 				livetest.Exec(t, pool, `CREATE TABLE handled (id text PRIMARY KEY); CREATE TABLE published (n serial, id text, metadata jsonb, payload bytea)`)
 				r := &killerRun{t: t, name: name, pool: pool, app: newKillerApp(c, killer{pool: pool}, daybook.API)}
 				apptest.Start(t, r.app)

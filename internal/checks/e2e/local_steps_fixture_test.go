@@ -11,9 +11,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -88,7 +88,7 @@ const localBudget = time.Minute
 
 func newRentals(t *testing.T, cfg daybook.Config, more ...func(*daybook.App)) *rentals {
 	r := &rentals{
-		t: t, pool: postgrestest.New(t), onLend: func(Lend) error { return nil },
+		t: t, pool: pgtest.New(t), onLend: func(Lend) error { return nil },
 		confirm: func(r Rental) Confirm {
 			return Confirm{time.Unix(int64(r.Answers[r.Van]+r.Answers[r.Trailer]), 0).UTC()}
 		},

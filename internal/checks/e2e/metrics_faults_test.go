@@ -9,16 +9,16 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestGaugesAreReadWhileTheApplicationsPoolIsExhausted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	cfg := postgrestest.New(t).Config()
+	cfg := pgtest.New(t).Config()
 	cfg.MaxConns = 1
 	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 	livetest.Check(t, err)
@@ -34,7 +34,7 @@ func TestMetricsCountAFailedQueuedCommandOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type charge struct{}
-	app := startMetered(t, postgrestest.New(t), func(app *daybook.App) {
+	app := startMetered(t, pgtest.New(t), func(app *daybook.App) {
 		daybook.Handle(app, "charge", func(context.Context, string, charge) (bus.Reply, error) {
 			return bus.Reply{}, errors.New("provider error")
 		})

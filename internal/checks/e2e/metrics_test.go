@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -103,7 +103,7 @@ func TestMetricsCountCommands(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type contended struct{}
-	app := startMetered(t, postgrestest.New(t), func(app *daybook.App) {
+	app := startMetered(t, pgtest.New(t), func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		daybook.Handle(app, "contended", func(context.Context, string, contended) (bus.Reply, error) {
 			return bus.Reply{Attempts: 3}, eventstore.ErrUnknownType
@@ -139,7 +139,7 @@ func TestMetricsCountCommands(t *testing.T) {
 // An admission gate that is called directly records metrics only if exactly one App is open, so this test is not
 // parallel.
 func TestMetricsCountShedRequestsAndWaits(t *testing.T) {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := startMetered(t, pool, apptest.RegisterShop, daybook.API)
 	app.await(series{"command.shed.commands waited_too_long": 0, "projection.processed.events order_status": 0})
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, MaxWaitNormal: time.Millisecond})
@@ -159,7 +159,7 @@ func TestMetricsCountShedRequestsAndWaits(t *testing.T) {
 func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	register := func(app *daybook.App) {
 		apptest.RegisterShop(app)
 		app.Publish("orders", apptest.NewRecorder())
@@ -202,7 +202,7 @@ func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
 func TestMetricsDropGaugesWhileTheyCannotBeRead(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := startMetered(t, pool, apptest.RegisterShop, daybook.API)
 	healthy := series{"collector.up": 1, "outbox.pending": 0, "deadletter.count order_status": 0}
 	app.await(healthy)

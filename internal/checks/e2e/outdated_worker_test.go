@@ -9,10 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -26,7 +26,7 @@ func TestOperatorsSeeThatAWorkerNeedsNewerCode(t *testing.T) {
 		t.Run(fmt.Sprint(segments, " segments"), func(t *testing.T) {
 			t.Parallel()
 			const waiting = "waiting for a process with newer code"
-			pool := postgrestest.New(t)
+			pool := pgtest.New(t)
 			deploy := func(events *eventstore.Catalog, fold projection.Fold[string, tab]) *daybook.App {
 				app, view := daybook.New(pool, daybook.Config{Lease: 2 * time.Second}), tabView("tabs", events, fold)
 				t.Cleanup(app.Close)

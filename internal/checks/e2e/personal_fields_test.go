@@ -14,12 +14,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -178,7 +178,7 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 	var log livetest.LogBuffer
 	path := t.TempDir() + "/keyset.json"
 	livetest.Check(t, privacy.AddLocalKey(path))
-	pool, cfg := postgrestest.New(t), daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(path)}, Logger: log.Logger()}
+	pool, cfg := pgtest.New(t), daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(path)}, Logger: log.Logger()}
 	cfg.Projections.Attempts, cfg.Sagas.Attempts, cfg.Commands.Attempts = 1, 1, 1
 	api, workers := daybook.New(pool, cfg), daybook.New(pool, cfg)
 	for _, app := range []*daybook.App{api, workers} {
@@ -214,7 +214,7 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 
 func TestAppRefusesPersonalFieldsThatItCannotProtect(t *testing.T) {
 	t.Setenv(privacy.KeysetEnv, "")
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	_, err := apptest.New(t, pool, new(greeter).registerCommands).Open(t.Context())
 	apptest.WantError(t, err, "Config.Privacy", privacy.KeysetEnv)
 

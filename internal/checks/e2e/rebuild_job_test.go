@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -16,7 +16,7 @@ import (
 func TestOneOffJobRetriesVersionSwitchAndRollsBack(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	pool, next := postgrestest.New(t), reshapedStatus(func() {})
+	pool, next := pgtest.New(t), reshapedStatus(func() {})
 	job := func(p projection.Definition) error {
 		app := daybook.New(pool, daybook.Config{Projections: projection.Config{Lease: time.Second}})
 		app.Project(p)

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -40,7 +40,7 @@ func awaitHealth(t *testing.T, app *daybook.App, ready bool, state, reason strin
 func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	old := apptest.Start(t, apptest.New(t, pool, withProjection(apptest.OrderStatus)))
 	apptest.PlaceOrder(t, old, "1")
 	livetest.Check(t, apptest.WaitIdle(t, old))
@@ -71,7 +71,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 func TestAFailedRebuildDegradesTheApp(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	old := apptest.Start(t, apptest.New(t, pool, withProjection(apptest.OrderStatus)))
 	apptest.PlaceOrder(t, old, "1")
 	livetest.Check(t, apptest.WaitIdle(t, old))
@@ -87,7 +87,7 @@ func TestAFailedRebuildDegradesTheApp(t *testing.T) {
 func TestAppRebuildsAnInlineView(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
-	pool, view := postgrestest.New(t), apptest.StatusView("inline_status")
+	pool, view := pgtest.New(t), apptest.StatusView("inline_status")
 	view.Inline = true
 	app := apptest.Start(t, apptest.New(t, pool, withProjection(view)))
 	apptest.PlaceOrder(t, app, "1")

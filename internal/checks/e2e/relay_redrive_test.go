@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -36,7 +36,7 @@ func (p *fixablePublisher) Publish(_ string, messages ...*message.Message) error
 func TestRelayFinishesRedriveOfDiscardedDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	ctx, pool := t.Context(), postgrestest.New(t)
+	ctx, pool := t.Context(), pgtest.New(t)
 	relay, err := outbox.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), new(fixablePublisher), outbox.Config{
 		Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
 	})
@@ -68,7 +68,7 @@ func TestRelayRedrivesWithoutPauses(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const keys = 300 // at two items per poll, they would exceed livetest.Timeout
-	ctx, pool := t.Context(), postgrestest.New(t)
+	ctx, pool := t.Context(), pgtest.New(t)
 	publisher := new(fixablePublisher)
 	relay, err := outbox.NewRelay(pool, livetest.Store(t, pool, postgres.Config{}).Outbox(), publisher, outbox.Config{
 		Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },

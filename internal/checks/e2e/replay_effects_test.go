@@ -17,9 +17,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -42,7 +42,7 @@ type receiptFixture struct {
 func newReceiptFixture(t *testing.T) *receiptFixture {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	r := &receiptFixture{t: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), ops: admin.New(pool, "")}
 	r.app = apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	r.emit = r.emitInTx

@@ -10,9 +10,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -23,7 +23,7 @@ func patternRoute(topic string, patterns ...string) eventstore.Route {
 
 func TestRoutePatternMistakesAreReported(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	noAggregates := func(*daybook.App) {}
 	for _, c := range []struct {
 		register func(*daybook.App)
@@ -45,7 +45,7 @@ func TestRoutePatternMistakesAreReported(t *testing.T) {
 
 func TestRoutePatternsMustNotFilterASubscription(t *testing.T) {
 	t.Parallel()
-	pool, channel := postgrestest.New(t), gochannel.NewGoChannel(gochannel.Config{}, nil)
+	pool, channel := pgtest.New(t), gochannel.NewGoChannel(gochannel.Config{}, nil)
 	defer channel.Close()
 	migrate := func(pattern string) error {
 		app := apptest.New(t, pool, apptest.RegisterShop)

@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
@@ -63,7 +63,7 @@ func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			pool, renamed := postgrestest.New(t), saga.FromNow(define("renamed"))
+			pool, renamed := pgtest.New(t), saga.FromNow(define("renamed"))
 			old, _ := deploySagas(t, pool, define("original"))
 			apptest.PlaceOrder(t, old, "1")
 			livetest.Check(t, apptest.WaitIdle(t, old))
@@ -87,7 +87,7 @@ func TestRenamedSagaIsRefusedUntilTheOldOneIsRetired(t *testing.T) {
 func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app, _ := deploySagas(t, pool, payUntilShipped("pay"))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Check(t, apptest.WaitIdle(t, app))
@@ -113,7 +113,7 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 func TestFailedReactorCommandIsRedriven(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var fixed atomic.Bool
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		orders := daybook.Aggregate(app, apptest.OrderType)

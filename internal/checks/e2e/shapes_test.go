@@ -19,10 +19,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -59,7 +59,7 @@ type deployFixture struct {
 
 func newDeployFixture(t *testing.T) deployFixture {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	return deployFixture{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.LogBuffer), "fine"}
 }
 

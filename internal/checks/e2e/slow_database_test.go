@@ -21,9 +21,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -85,7 +85,7 @@ func copyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
 func TestZeroWaitQueryOnASlowDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, direct, func(app *daybook.App) { apptest.RegisterOrders(app); app.Project(apptest.OrderStatus) }))
 	current := apptest.PlaceOrder(t, app, "1").Token
 	livetest.Check(t, apptest.WaitIdle(t, app))
@@ -107,7 +107,7 @@ func TestZeroWaitQueryOnASlowDatabase(t *testing.T) {
 func TestAppWorksOnASlowDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	direct, broker := postgrestest.New(t), apptest.NewRecorder()
+	direct, broker := pgtest.New(t), apptest.NewRecorder()
 	views := make([]projection.View[string, apptest.Order], 4)
 	for i := range views {
 		views[i] = apptest.StatusView(fmt.Sprint("view", i))

@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/telemetry"
@@ -71,9 +71,9 @@ func (s shard) wantCount(t *testing.T, prefix string, want float64) {
 
 func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 	t.Parallel()
-	plainPool := postgrestest.New(t)
+	plainPool := pgtest.New(t)
 	plain := apptest.Start(t, apptest.New(t, plainPool, apptest.RegisterShop))
-	shards := []shard{startShard(t, "east", postgrestest.New(t)), startShard(t, "west", postgrestest.New(t))}
+	shards := []shard{startShard(t, "east", pgtest.New(t)), startShard(t, "west", pgtest.New(t))}
 	const bothKeys = "east=1,west=1"
 
 	t.Run("token waits", func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 
 func TestEnqueueKeepsTraceContextWhenAppsShareAStore(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	startShard(t, "tenant", pool)
 	startShard(t, "tenant", pool).wantEnqueuedBaggage(t, "tenant=1,other=1", "tenant=1")
 }

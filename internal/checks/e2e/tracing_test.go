@@ -28,9 +28,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -103,7 +103,7 @@ func firstHeaders(t *testing.T, app *daybook.App, id string) map[string]string {
 func TestTraceFollowsARequestAcrossApps(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	tr, pool := newTraces(t), postgrestest.New(t)
+	tr, pool := newTraces(t), pgtest.New(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
 	register := func(app *daybook.App) {
@@ -180,7 +180,7 @@ func TestTraceFollowsLocalSteps(t *testing.T) {
 func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	tr, pool := newTraces(t), postgrestest.New(t)
+	tr, pool := newTraces(t), pgtest.New(t)
 	api, workers := apptest.New(t, pool, apptest.RegisterShop, daybook.API), newConfiguredApp(t, pool, tr.config(daybook.Workers), apptest.RegisterShop)
 	livetest.Check(t, workers.Migrate(t.Context()))
 	livetest.Start(t, func(ctx context.Context) error { return workers.Run(tr.recordSpan(ctx, "main")) })
@@ -223,7 +223,7 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 
 func TestTraceOfEachAppendInAGroupCommit(t *testing.T) {
 	t.Parallel()
-	tr, pool := newTraces(t), postgrestest.New(t)
+	tr, pool := newTraces(t), pgtest.New(t)
 	app := newConfiguredApp(t, pool, tr.config(daybook.API), func(*daybook.App) {})
 	livetest.Eventually(t, "appends share a transaction", func() bool {
 		var writers sync.WaitGroup
@@ -251,7 +251,7 @@ func TestTraceOfFailingCommands(t *testing.T) {
 	t.Parallel()
 	tr := newTraces(t)
 	var orders *aggregate.Repository[apptest.Order, apptest.Event]
-	app := newConfiguredApp(t, postgrestest.New(t), tr.config(daybook.API), func(app *daybook.App) {
+	app := newConfiguredApp(t, pgtest.New(t), tr.config(daybook.API), func(app *daybook.App) {
 		orders = daybook.Aggregate(app, apptest.OrderType)
 		broken := daybook.Aggregate(app, aggregate.Define("broken", func(apptest.Order, apptest.Event) apptest.Order { panic(cardNumber) }, apptest.Events))
 		daybook.Command(app, "refused", orders, func(apptest.Pay, apptest.Order) ([]apptest.Event, error) { return nil, errors.New(cardNumber) })

@@ -13,9 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -40,7 +40,7 @@ func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool, channel := postgrestest.New(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+			pool, channel := pgtest.New(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 			t.Cleanup(func() { livetest.Check(t, channel.Close()) })
 			livetest.Exec(t, pool, createTabLines)
 			var log livetest.LogBuffer
@@ -85,7 +85,7 @@ func TestNewDeploymentUnblocksWaitingProjection(t *testing.T) {
 	for _, version := range []int{1, 2} { // the database fences the old worker only within its own version
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.New(t)
+			pool := pgtest.New(t)
 			deploy := func(version int, events *eventstore.Catalog, h projection.Handler) *daybook.App {
 				app := daybook.New(pool, daybook.Config{Lease: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 				t.Cleanup(app.Close)
@@ -119,7 +119,7 @@ func markSeen[E any](ctx context.Context, _ pgx.Tx, e projection.Event[E]) error
 func TestOldAndNewCodeShareAnInlineView(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	deploy := func(view projection.View[string, tab]) eventstore.Appender {
 		view.Inline = true
 		app := apptest.New(t, pool, func(app *daybook.App) { app.Project(view) }, daybook.API)

@@ -8,9 +8,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -25,7 +25,7 @@ type inlineFixture struct {
 // marks the test as parallel.
 func newInlineFixture(t *testing.T, events *eventstore.Catalog, first any) inlineFixture {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	f := inlineFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
 	appendTab(t, f.plainStore, "1", encodeTab(t, events, first))
 	return f

@@ -8,9 +8,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -37,7 +37,7 @@ func TestKeyCollisionsAndWeekAlignmentAreReportedAtStart(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const week = 7 * 24 * time.Hour
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	register := func(app *daybook.App) {
 		for _, category := range []string{"order", "invoice"} {
 			daybook.Aggregate(app, aggregate.Define(category, func(n int, _ amountSet) int { return n + 1 }, amountEvents))
@@ -57,7 +57,7 @@ func TestKeyCollisionsAndWeekAlignmentAreReportedAtStart(t *testing.T) {
 func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Check(t, apptest.WaitIdle(t, app))
@@ -82,7 +82,7 @@ func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 func TestRebuildClearsTheFindingOfAView(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Check(t, apptest.WaitIdle(t, app))

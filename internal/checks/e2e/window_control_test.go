@@ -11,9 +11,9 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -98,7 +98,7 @@ func TestControlEventsReachOnlyTheirWindow(t *testing.T) {
 func TestControlEventsAllowARollbackToCodeWithoutTheWindow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	withWindow := func(app *daybook.App) {
 		apptest.RegisterShop(app)
 		app.Project(ordersPerHour)

@@ -23,7 +23,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -83,7 +82,7 @@ func deletionView(name string, version int, inline, global bool) projection.View
 func deletionDump(t *testing.T, pool *pgxpool.Pool, marker string) map[string][]string {
 	found, err := pgserver.FindBinaries(t.Context())
 	livetest.Check(t, err)
-	dump, err := exec.CommandContext(t.Context(), filepath.Join(found[0].Dir, "pg_dump"), "--dbname="+postgrestest.URL(pool)).Output()
+	dump, err := exec.CommandContext(t.Context(), filepath.Join(found[0].Dir, "pg_dump"), "--dbname="+pgtest.URL(pool)).Output()
 	livetest.Check(t, err)
 	lines, table := map[string][]string{}, ""
 	for line := range strings.Lines(string(dump)) {

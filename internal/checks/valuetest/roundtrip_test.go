@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -70,7 +70,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, pool: postgrestest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
+	f := &fixture{t: t, pool: pgtest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
 	store, err := postgres.New(t.Context(), f.pool, postgres.Config{})
 	f.must(err)
 	t.Cleanup(store.Close)
