@@ -4,7 +4,8 @@
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 
 .DEFAULT_GOAL := help
-.PHONY: run demo run-checkout run-orders test torture race integration postgres18 lint fuzz figures stop help
+.NOTPARALLEL:
+.PHONY: run demo run-checkout run-orders test upgrades torture race integration postgres18 torture18 matrix lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
@@ -23,17 +24,25 @@ run-orders: ## import a small order log, rebuild its read models and print the r
 test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
 	GOGC=400 go run ./cmd/dev test -- $(ARGS)
 
+upgrades: ## the upgrades from earlier releases; needs the git history
+	go run ./cmd/dev test -- -run=. ./internal/checks/release/...
+
 torture: ## all tests, crash suites included, with the race detector, at a tenth of their size
 	go run ./cmd/dev torture -- $(ARGS)
 
 race: ## torture at full size (up to an hour)
 	FULL=1 go run ./cmd/dev torture -- $(ARGS)
 
-integration: ## the tests with real brokers, PostgreSQL 18, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
+integration: ## the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
 
-postgres18: ## the part of integration that runs the store and the CLI on PostgreSQL 18; ARGS as for test
-	go run ./cmd/dev postgres18 -- $(ARGS)
+postgres18: ## test on PostgreSQL 18
+	GOGC=400 go run ./cmd/dev test --postgres18 -- $(ARGS)
+
+torture18: ## torture on PostgreSQL 18, without the upgrades
+	go run ./cmd/dev torture --postgres18 -- $(ARGS)
+
+matrix: test upgrades torture postgres18 torture18 integration lint ## before a release: every check, on both versions of PostgreSQL
 
 lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility
 	go run ./cmd/dev lint
@@ -48,4 +57,4 @@ stop: ## stop the development server and keep its data
 	go run ./cmd/dev stop
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

@@ -64,9 +64,10 @@ func TestPackagesWithoutTestsAreNotCompiled(t *testing.T) {
 		"a/a_test.go": {Data: []byte("package a")},
 		"b/b.go":      {Data: []byte("package b")},
 		"c/c_test.go": {Data: []byte("package c_test")},
+		"c/d_test.go": {Data: []byte("package c")},
 	})}
-	if err := d.runTests(t.Context(), nil, []string{"go", "list", "./..."}); err != nil || out.String() != "m/a\nm/c\n" {
-		t.Errorf("got %q, %v; want only m/a and m/c", &out, err)
+	if err := d.runTests(t.Context(), nil, []string{"go", "list", "./..."}); err != nil || out.String() != "m/c\nm/a\n" {
+		t.Errorf("got %q, %v; want only m/c and m/a, the larger first", &out, err)
 	}
 }
 

@@ -21,8 +21,8 @@ ARGS go to go test. Package paths are relative to the directory integration:
 RabbitMQ, Redis, PgBouncer, Chromium, Prometheus, Patroni and etcd must be installed
 (on Debian, apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus
 patroni python3-etcd etcd-server procps). The tests
-start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 and PostgreSQL 18
-come from conda-forge; see CONTRIBUTING.md. Without ARGS, "dev postgres18" runs afterwards.
+start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 comes from
+conda-forge; see CONTRIBUTING.md.
 
 The database is chosen as for "dev test". Pass -race to use the race detector.
 Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
@@ -33,17 +33,10 @@ Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
 }
 
 func (d *dev) integration(ctx context.Context, args []string) error {
-	err := d.withTestServer(ctx, func(env []string) error {
+	return d.withTestServer(ctx, func(env []string) error {
 		env, args := withFastBuild(env, args)
-		return d.execute(ctx, "integration", env, integrationArgs(args)...)
+		return d.executeTests(ctx, "integration", env, integrationArgs(args))
 	})
-	if len(args) > 0 || ctx.Err() != nil {
-		return err
-	}
-	if err18 := d.postgres18(ctx, nil); err18 != nil {
-		return err18
-	}
-	return err
 }
 
 // integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -29,8 +30,15 @@ func (d *dev) lint(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("dev: lint: %w", err)
 	}
+	if err := d.shareCompilerFlags(ctx); err != nil {
+		return fmt.Errorf("dev: lint: %w", err)
+	}
+	d.env = append(d.env, "GOGC=400", "GOMEMLIMIT=6GiB")
 	failed := 0
+	last := time.Now()
 	check := func(name string, err error) {
+		fmt.Fprintf(d.out, "%7.1f s  %s\n", time.Since(last).Seconds(), name)
+		last = time.Now()
 		if err != nil {
 			failed++
 			fmt.Fprintf(d.out, "lint: %s: %v\n", name, err)
@@ -49,7 +57,7 @@ func (d *dev) lint(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.execute(ctx, dir, []string{"GOGC=400", "GOMEMLIMIT=6GiB"}, argv...))
+			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.execute(ctx, dir, nil, argv...))
 		}
 	}
 	if failed > 0 {

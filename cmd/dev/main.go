@@ -7,7 +7,6 @@
 //	go run ./cmd/dev test [-- ARGS]    run the quick tests; ARGS go to go test
 //	go run ./cmd/dev torture [-- ARGS] run all tests with the race detector
 //	go run ./cmd/dev integration       run the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus
-//	go run ./cmd/dev postgres18        run the tests of the store, projections and the CLI on PostgreSQL 18
 //	go run ./cmd/dev stop              stop the development server
 //	go run ./cmd/dev url               print the development database's URL, for psql
 //	go run ./cmd/dev lint              check format, vet, staticcheck, go.mod, file sizes and API compatibility
@@ -15,7 +14,7 @@
 //	go run ./cmd/dev figures [GROUP]   run the benchmarks and compare the results with their bounds
 //
 // The examples and tests look for a PostgreSQL server and print the one they use. Package internal/testkit/pgserver
-// describes the search order.
+// describes the search order. With --postgres18, test and torture start PostgreSQL 18 instead.
 //
 // dev exits with the code of the program that it ran, or with 130 after Ctrl-C (0 for demo). go run prints any code
 // other than 0, and exits with 1 itself.
@@ -62,7 +61,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetOut(out)
 	root.SetErr(errOut)
 	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
-		d.testCommand(), d.tortureCommand(), d.integrationCommand(), d.postgres18Command(),
+		d.testCommand(), d.tortureCommand(), d.integrationCommand(),
 		d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	cmd, err := root.ExecuteContextC(ctx)
@@ -84,6 +83,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 
 // dev holds the state that all commands share.
 type dev struct {
-	root        string // directory of the main module
+	root        string   // directory of the main module
+	env         []string // added to the environment of every program that is started
+	postgres18  bool     // tests use PostgreSQL 18 instead of the first server found
 	out, errOut io.Writer
 }

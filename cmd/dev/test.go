@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -17,7 +18,7 @@ import (
 )
 
 func (d *dev) testCommand() *cobra.Command {
-	return &cobra.Command{
+	return d.withServerFlag(&cobra.Command{
 		Use:   "test [-- ARGS]",
 		Short: "Run the quick tests of every package; ARGS go to go test",
 		Long: `Run the quick tests of every package. ARGS go to go test, packages included:
@@ -33,11 +34,11 @@ only when -run selects them or FULL=1 is set; "dev torture" runs them all.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.test(cmd.Context(), args)
 		},
-	}
+	})
 }
 
 func (d *dev) tortureCommand() *cobra.Command {
-	return &cobra.Command{
+	return d.withServerFlag(&cobra.Command{
 		Use:   "torture [-- ARGS]",
 		Short: "Run all tests, crash suites included, with the race detector; ARGS go to go test",
 		Long: `Run all tests, crash suites included, with the race detector. ARGS and the server
@@ -46,7 +47,7 @@ full size and allows each package an hour.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.torture(cmd.Context(), args)
 		},
-	}
+	})
 }
 
 func (d *dev) test(ctx context.Context, args []string) error {
@@ -61,37 +62,46 @@ func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 	return d.runTests(ctx, env, testArgs(false, packageTimeout(), args))
 }
 
-// withFastBuild leaves vet to lint, and lets the compiler and the linker rarely collect garbage, which makes them a
-// quarter faster. The tests keep the defaults.
-func withFastBuild(env, args []string) (_, _ []string) {
-	return append(env, "GOGC=off", "GOMEMLIMIT=1GiB"), append([]string{"-vet=off", "-exec=env -u GOGC -u GOMEMLIMIT"}, args...)
-}
-
 // longPackages take far longer to compile than to test, so they count as long tests.
 var longPackages = []string{"github.com/daybook-go/daybook/internal/checks/valuetest"}
+
+// upgradeTests build earlier releases. make upgrades runs them, so runs of all packages on PostgreSQL 18 leave them out.
+const upgradeTests = "github.com/daybook-go/daybook/internal/checks/release"
 
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
 // broker clients.
 func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 	if i := slices.Index(argv, "./..."); i >= 0 {
-		tested, err := d.output(ctx, d.root, "go", "list", "-find", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...")
+		packages, err := d.testedPackages(ctx)
 		if err != nil {
 			return err
 		}
-		packages := slices.DeleteFunc(strings.Fields(tested), func(pkg string) bool {
-			return slices.Contains(argv, "-short") && slices.Contains(longPackages, pkg)
+		packages = slices.DeleteFunc(packages, func(pkg string) bool {
+			return slices.Contains(argv, "-short") && slices.Contains(longPackages, pkg) || d.postgres18 && pkg == upgradeTests
 		})
 		argv = slices.Replace(argv, i, i+1, packages...)
 	}
-	return d.execute(ctx, ".", env, argv...)
+	return d.executeTests(ctx, ".", env, argv)
+}
+
+// testedPackages returns the packages that have tests, those with the most test files first. go test starts them in
+// that order, so no large package runs alone at the end.
+func (d *dev) testedPackages(ctx context.Context) ([]string, error) {
+	const linePerFile = `{{range .TestGoFiles}}{{println $.ImportPath}}{{end}}{{range .XTestGoFiles}}{{println $.ImportPath}}{{end}}`
+	lines, err := d.output(ctx, d.root, "go", "list", "-find", "-f", linePerFile, "./...")
+	files := map[string]int{}
+	for pkg := range strings.FieldsSeq(lines) {
+		files[pkg]++
+	}
+	return slices.SortedFunc(maps.Keys(files), func(a, b string) int {
+		return cmp.Or(cmp.Compare(files[b], files[a]), cmp.Compare(a, b))
+	}), err
 }
 
 // quickArgs skips long tests unless the caller selects tests by name. Tests often wait, so the
 // parallelism exceeds two cores; it is fixed so that many cores do not exhaust the server's connections.
-// Inlining costs more time to compile than it saves, except in the standard library and in pgx.
 func quickArgs(args []string) []string {
-	flags := []string{"-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
-	flags = append(flags, "-gcflags=github.com/daybook-go/daybook/internal/evolution/upcast=") // a test counts the allocations of its iterators
+	flags := []string{"-p=3", "-parallel=3"}
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
 	}
@@ -101,7 +111,7 @@ func quickArgs(args []string) []string {
 func (d *dev) torture(ctx context.Context, args []string) error {
 	race, why := canUseRaceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
-		env, args := withFastBuild(env, args)
+		env, args := withFastBuild(env, append([]string{"-p=3", "-parallel=4"}, args...))
 		return d.runTests(ctx, env, testArgs(race, packageTimeout(), args))
 	})
 	if !race {
@@ -112,15 +122,24 @@ func (d *dev) torture(ctx context.Context, args []string) error {
 
 // withTestServer finds or starts a test server, and calls run with the environment variables that point to it.
 func (d *dev) withTestServer(ctx context.Context, run func(env []string) error) (err error) {
-	own := pgserver.Temporary(pgserver.Options{Dir: memoryDir()})
-	found, err := pgserver.Find(ctx,
-		pgserver.FromEnv(pgserver.TestVariable), own, pgserver.Container(), pgserver.SystemPackages(d.out, own))
+	if err := d.shareCompilerFlags(ctx); err != nil {
+		return err
+	}
+	found, err := d.findTestServer(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
 	fmt.Fprintln(d.out, found)
 	return run(testEnv(found))
+}
+
+func (d *dev) findTestServer(ctx context.Context) (*pgserver.Found, error) {
+	if d.postgres18 {
+		return d.startPostgres18(ctx)
+	}
+	own := pgserver.Temporary(pgserver.Options{Dir: memoryDir()})
+	return pgserver.Find(ctx, pgserver.FromEnv(pgserver.TestVariable), own, pgserver.Container(), pgserver.SystemPackages(d.out, own))
 }
 
 // testEnv returns the variables that point tests at server. It clears DAYBOOK_DATABASE_URL, so that no test reaches a
