@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 const wantOutput = `#1, balance 100
@@ -28,7 +28,7 @@ state {balance 55, version 3}
 func TestRunOutput(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for range 2 { // the second run uses another account in the same database
 		out.Reset()
 		if err := run(t.Context(), pool, uuid.NewString(), &out); err != nil {

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -86,8 +86,8 @@ func (s cli) byPosition(t *testing.T, run int) map[string]string {
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t) // the program runs the migrations
-	s := cli{url: postgrestest.URL(pool), pool: pool}
+	pool := pgtest.Empty(t) // the program runs the migrations
+	s := cli{url: pgtest.URL(pool), pool: pool}
 	orders := orderCount()
 	first := s.mustRun(t, "-orders", strconv.Itoa(orders))
 	second := s.mustRun(t, "-chaos", "-outage", "3s", "-orders", strconv.Itoa(orders))

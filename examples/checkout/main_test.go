@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // runAsProgramVariable makes the test binary run as the checkout program, so that tests can start and kill processes.
@@ -39,8 +39,8 @@ type cli struct {
 // newCLI returns a cli on a new, migrated database.
 func newCLI(t *testing.T) cli {
 	t.Helper()
-	pool := postgrestest.New(t)
-	return cli{url: postgrestest.URL(pool), pool: pool}
+	pool := pgtest.New(t)
+	return cli{url: pgtest.URL(pool), pool: pool}
 }
 
 // result is the exit code and output of a run.

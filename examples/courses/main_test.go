@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 const wantOutput = `students with one address: 1 of 5 accepted; the email is already taken
@@ -20,7 +20,7 @@ courses for one student: 10 of 15 accepted; a student may take at most ten cours
 func TestRunOutput(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	if err := run(t.Context(), postgrestest.New(t), &out); err != nil || out.String() != wantOutput {
+	if err := run(t.Context(), pgtest.New(t), &out); err != nil || out.String() != wantOutput {
 		t.Errorf("got error %v and output\n%s\nwant\n%s", err, out.String(), wantOutput)
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // region golden
@@ -22,7 +22,7 @@ func TestShapes(t *testing.T) {
 func TestTotalSurvivesRenameAndErasure(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if err := run(t.Context(), pool, &out); err != nil {
 		t.Fatal(err)
 	}

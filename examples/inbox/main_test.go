@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -22,7 +22,7 @@ running: ready true, 0 gaps, in time true
 // The program runs twice, to check that the inbox resumes from its checkpoint.
 func TestRunInTwoDatabases(t *testing.T) {
 	t.Parallel()
-	ledgerPool, notifierPool := postgrestest.New(t), postgrestest.Empty(t)
+	ledgerPool, notifierPool := pgtest.New(t), pgtest.Empty(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 2 {
@@ -43,7 +43,7 @@ func TestRunInTwoDatabases(t *testing.T) {
 // The ledger and the notifier share a database, and use separate schemas.
 func TestRunInOneDatabase(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer

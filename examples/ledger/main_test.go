@@ -15,9 +15,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // runProgramEnv is the environment variable that makes the test binary run as the ledger program, so that tests can
@@ -51,15 +51,15 @@ type shell struct {
 // newShell returns a shell on a new database in which the event store is installed.
 func newShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
-	pool := postgrestest.New(t)
-	return shell{url: postgrestest.URL(pool)}, pool
+	pool := pgtest.New(t)
+	return shell{url: pgtest.URL(pool)}, pool
 }
 
 // newEmptyShell returns a shell on a new, empty database.
 func newEmptyShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
-	pool := postgrestest.Empty(t)
-	return shell{url: postgrestest.URL(pool)}, pool
+	pool := pgtest.Empty(t)
+	return shell{url: pgtest.URL(pool)}, pool
 }
 
 // result is the exit code and output of one run. The code is -1 if a signal killed the process.

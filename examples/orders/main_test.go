@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -50,7 +50,7 @@ type cli struct {
 
 func (c cli) try(args ...string) (string, error) {
 	var out strings.Builder
-	cmd := (&program{url: postgrestest.URL(c.pool)}).command()
+	cmd := (&program{url: pgtest.URL(c.pool)}).command()
 	cmd.SetArgs(args)
 	cmd.SetOut(&out)
 	err := cmd.ExecuteContext(c.t.Context())
@@ -110,7 +110,7 @@ func wantText(t *testing.T, got any, want string) {
 func TestImportIsIdempotent(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := cli{t, postgrestest.New(t)}
+	c := cli{t, pgtest.New(t)}
 	wantText(t, c.run("import", sample), "200 rows imported, 0 already present")
 	wantText(t, c.run("import", sample), "0 rows imported, 200 already present")
 	c.checkReports(sample)
@@ -119,7 +119,7 @@ func TestImportIsIdempotent(t *testing.T) {
 func TestSecondFileWithTheSameEventIDs(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := cli{t, postgrestest.New(t)}
+	c := cli{t, pgtest.New(t)}
 	c.run("import", writeLog(t, placed+"2,payment reminder,2025-03-02 09:00:00Z,,7,,\n"))
 	otherPrice := strings.Replace(placed, "1250.5", "3", 1)
 	for row, want := range map[string]string{
@@ -148,7 +148,7 @@ func TestReportsSurviveKillsAndRebuild(t *testing.T) {
 		log = largestLog()
 	}
 	t.Log("importing", log)
-	c := cli{t, postgrestest.New(t)}
+	c := cli{t, pgtest.New(t)}
 	c.killAt("append:2", "import "+log)
 	wantText(t, c.run("import", log), fmt.Sprintf(", %d already present", 2*batchSize))
 	c.checkReports(log)
@@ -180,8 +180,8 @@ func TestReportOnTheStartOfTheLog(t *testing.T) {
 	defer file.Close()
 	commands, err := readLog(file)
 	livetest.Check(t, err)
-	c := cli{t, postgrestest.New(t)}
-	p := program{url: postgrestest.URL(c.pool)}
+	c := cli{t, pgtest.New(t)}
+	p := program{url: pgtest.URL(c.pool)}
 	cmd := p.command()
 	cmd.SetContext(t.Context())
 	livetest.Check(t, p.run(cmd, func(ctx context.Context, s *shop) error {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -68,7 +68,7 @@ func TestRevenueIncludesEarlierImports(t *testing.T) {
 	commands, err := readLog(bytes.NewReader(data))
 	livetest.Check(t, err)
 
-	c := cli{t, postgrestest.New(t)}
+	c := cli{t, pgtest.New(t)}
 	app := daybook.New(c.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})
 	earlier := shop{app: app, repositories: map[kind]*aggregate.Repository[Object, Event]{
 		orderKind: daybook.Aggregate(app, orderType), itemKind: daybook.Aggregate(app, itemType),
@@ -85,7 +85,7 @@ func TestRevenueIncludesEarlierImports(t *testing.T) {
 func TestRevenueOfSeveralFiles(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := cli{t, postgrestest.New(t)}
+	c := cli{t, pgtest.New(t)}
 	c.run("import", writeLog(t, placed+"2,place order,2025-03-02 00:00:00Z,c,8,,10\n3,place order,2925-01-01 00:00:00Z,d,9,,0\n"))
 	c.run("import", writeLog(t, "1,place order,2025-03-02 00:59:59+01:00,e,10,,0.5\n2,place order,1999-12-31 09:00:00Z,f,11,,3\n"))
 	c.checkRevenue("1999-12-31,3.00\n2025-03-01,1251.00\n2025-03-02,10.00\n2925-01-01,0.00\n")

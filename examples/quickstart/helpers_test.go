@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func check(t *testing.T, err error) {
@@ -21,7 +21,7 @@ func check(t *testing.T, err error) {
 // runOnEmptyDatabase runs the program on an empty database, which leaves 100 cents in account "ada".
 func runOnEmptyDatabase(t *testing.T) (*pgxpool.Pool, *postgres.Store) {
 	t.Helper()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	check(t, run(t.Context(), pool))
 	store, err := postgres.New(t.Context(), pool, postgres.Config{})
 	check(t, err)

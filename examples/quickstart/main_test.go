@@ -17,14 +17,14 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/projectiontest"
 )
 
 // The test replaces os.Stdout, so it must not run in parallel.
 func TestRunOutput(t *testing.T) {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	out, err := os.Create(filepath.Join(t.TempDir(), "stdout"))
 	check(t, err)
 	defer out.Close()
@@ -127,8 +127,9 @@ func TestBalances(t *testing.T) {
 	if rows["ada"].Cents != 100 {
 		t.Errorf("rows: %+v", rows)
 	}
-	// Through a real table.
-	projectiontest.For(t, postgrestest.New(t), Balances).
+	// Through a real table, in the database of an empty App. The pool of postgrestest.New(t) works too.
+	pool := daybooktest.Start(t, daybook.Config{}, func(*daybook.App) {}).Pool
+	projectiontest.For(t, pool, Balances).
 		Given("account-ada", Deposited{Cents: 100}, Withdrawn{Cents: 30}).
 		Then(map[string]Balance{"ada": {Cents: 70}})
 }

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -41,7 +41,7 @@ func newFixture(t *testing.T) *fixture {
 	shop := httptest.NewServer(http.HandlerFunc(w.receiveWebhook))
 	t.Cleanup(shop.Close)
 	var err error
-	w.Provider, err = provider.Open(t.Context(), postgrestest.Empty(t), provider.Config{Webhook: shop.URL, Secret: secret, Seed: 1})
+	w.Provider, err = provider.Open(t.Context(), pgtest.Empty(t), provider.Config{Webhook: shop.URL, Secret: secret, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,11 +18,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	later "github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -41,7 +41,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &fixture{pool: postgrestest.New(t), log: new(safeBuffer)}
+	w := &fixture{pool: pgtest.New(t), log: new(safeBuffer)}
 	if err := projection.Install(t.Context(), w.pool, reports.All()...); err != nil {
 		t.Fatal(err)
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -37,7 +37,7 @@ func TestCompare(t *testing.T) {
 
 func TestFindEntry(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if err := projection.Install(t.Context(), pool, reports.All()...); err != nil {
 		t.Fatal(err)
 	}
