@@ -1,4 +1,4 @@
-package book_test
+package main_test
 
 import (
 	"context"
@@ -16,8 +16,6 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
-
-var may = journal.Date{Year: 2025, Month: 5, Day: 31}
 
 func newBook(t *testing.T) (*book.Book, *memory.Store) {
 	t.Helper()
@@ -118,7 +116,7 @@ func TestRejectedEntriesWriteNothing(t *testing.T) {
 	}
 }
 
-func TestReverse(t *testing.T) {
+func TestBookReverse(t *testing.T) {
 	t.Parallel()
 	b, store := newBook(t)
 	if _, err := b.Post(t.Context(), "k1", transfer("5.00", "equity", "cash"), book.OpeningAccounts()); err != nil {
@@ -181,7 +179,7 @@ func TestConcurrentPostsWriteOnce(t *testing.T) {
 	}
 }
 
-func TestHistory(t *testing.T) {
+func TestBookHistory(t *testing.T) {
 	t.Parallel()
 	b, _ := newBook(t)
 	for _, key := range []string{"k1", "k2"} {

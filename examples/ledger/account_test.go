@@ -1,4 +1,4 @@
-package account_test
+package main_test
 
 import (
 	"testing"
@@ -57,7 +57,7 @@ func TestPostAcceptsZero(t *testing.T) {
 		Then(posted("0.00"))
 }
 
-func TestNeverBelowZero(t *testing.T) {
+func TestAccountNeverBelowZero(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, account.Type).
 		Given(account.Opened{NeverBelowZero: true}, posted("10.00")).

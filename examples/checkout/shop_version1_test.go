@@ -1,4 +1,4 @@
-package shop_test
+package main_test
 
 //lint:file-ignore SA1019 This file tests the payment commands of version 1 of the checkout saga.
 

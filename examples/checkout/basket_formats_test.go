@@ -1,4 +1,4 @@
-package basket_test
+package main_test
 
 import (
 	"slices"

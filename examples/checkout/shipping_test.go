@@ -1,4 +1,4 @@
-package shipping_test
+package main_test
 
 import (
 	"testing"

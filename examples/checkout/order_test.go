@@ -1,4 +1,4 @@
-package order_test
+package main_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package reports_test
+package main_test
 
 import (
 	"testing"
@@ -13,23 +13,20 @@ import (
 	"github.com/daybook-go/daybook/projection/projectiontest"
 )
 
-var (
-	may  = journal.Date{Year: 2025, Month: 5, Day: 31}
-	june = journal.Date{Year: 2025, Month: 6, Day: 1}
-)
+var june = journal.Date{Year: 2025, Month: 6, Day: 1}
 
-func posted(date journal.Date, amount, commodity string) account.Posted {
+func postedOn(date journal.Date, amount, commodity string) account.Posted {
 	return account.Posted{Entry: "k1", Date: date, Amount: decimal.MustParse(amount), Commodity: commodity}
 }
 
 func sum(amount string) reports.Sum { return reports.Sum{Amount: decimal.MustParse(amount)} }
 
 var cash = projectiontest.In("account-cash",
-	account.Opened{}, posted(may, "5.00", "EUR"), posted(june, "-5.00", "EUR"), posted(june, "1.5", "USD"), posted(may, "0.250", "USD"))
+	account.Opened{}, postedOn(may, "5.00", "EUR"), postedOn(june, "-5.00", "EUR"), postedOn(june, "1.5", "USD"), postedOn(may, "0.250", "USD"))
 
 func TestBalances(t *testing.T) {
 	t.Parallel()
-	got := projectiontest.Fold(t, reports.Balances, cash, projectiontest.In("account-fees", posted(may, "0.00", "EUR")))
+	got := projectiontest.Fold(t, reports.Balances, cash, projectiontest.In("account-fees", postedOn(may, "0.00", "EUR")))
 	want := map[reports.Place]reports.Sum{{Account: "cash", Commodity: "USD"}: sum("1.750")}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("the balances (-want +got):\n%s", diff)

@@ -1,4 +1,4 @@
-package book_test
+package main_test
 
 import (
 	"strings"

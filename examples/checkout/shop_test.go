@@ -1,4 +1,4 @@
-package shop_test
+package main_test
 
 import (
 	"bytes"
@@ -113,7 +113,7 @@ func TestWebhook(t *testing.T) {
 }
 
 // The parcel and the order change together, or not at all.
-func TestHandOver(t *testing.T) {
+func TestShopHandOver(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	for _, id := range []string{"7", "8", "9"} {

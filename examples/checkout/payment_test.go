@@ -1,4 +1,4 @@
-package payment_test
+package main_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package entry_test
+package main_test
 
 import (
 	"testing"
@@ -11,9 +11,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-var may = journal.Date{Year: 2025, Month: 5, Day: 31}
-
-func lunch(amounts ...string) journal.Entry {
+func lunchEntry(amounts ...string) journal.Entry {
 	e := journal.Entry{Line: 7, Date: may, Description: "Lunch"}
 	for i, amount := range amounts {
 		e.Postings = append(e.Postings, journal.Posting{
@@ -31,14 +29,14 @@ var recorded = entry.Recorded{Date: may, Description: "Lunch", Postings: []entry
 func TestRecord(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, entry.Type).
-		When(entry.Record{Entry: lunch("12.50", "-12.50")}.Decide).
+		When(entry.Record{Entry: lunchEntry("12.50", "-12.50")}.Decide).
 		Then(recorded)
 }
 
 func TestRecordRejectsUnbalancedEntry(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, entry.Type).
-		When(entry.Record{Entry: lunch("12.50", "-12.05")}.Decide).
+		When(entry.Record{Entry: lunchEntry("12.50", "-12.05")}.Decide).
 		ThenError(journal.ErrRule)
 }
 

@@ -1,4 +1,4 @@
-package commands_test
+package main_test
 
 import (
 	"bytes"

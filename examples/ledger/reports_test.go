@@ -1,4 +1,4 @@
-package reports_test
+package main_test
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package commands_test
+package main_test
 
 import (
 	"context"
@@ -45,17 +45,6 @@ func lunch(amount string) commands.PostEntry {
 	return commands.PostEntry{Date: "2025-01-31", Description: "Lunch", Postings: []commands.Posting{
 		{Account: "expenses:food", Amount: amount, Commodity: "EUR"}, {Account: "assets:cash", Amount: "-" + amount, Commodity: "EUR"},
 	}}
-}
-
-func countEvents(t *testing.T, store eventstore.AllReader) (n int) {
-	t.Helper()
-	for _, err := range store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		n++
-	}
-	return n
 }
 
 func TestCommandsTakeEffectOnce(t *testing.T) {

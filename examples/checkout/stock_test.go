@@ -1,4 +1,4 @@
-package stock_test
+package main_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package audit_test
+package main_test
 
 import (
 	"context"
