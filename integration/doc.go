@@ -12,6 +12,8 @@
 //
 // Package brokertest holds the crash test that they share. docs/reference/brokers.md lists each broker's guarantees.
 // The directories pgbouncer, failover and demo test Daybook behind a pooler, across a failover, and in a browser.
+// The directory testdb tests postgrestest and its container, so that the main module's tests need not compile
+// testcontainers.
 //
 //	go run ./cmd/dev integration           run at a tenth of the full size
 //	FULL=1 go run ./cmd/dev integration    run at full size

@@ -32,7 +32,7 @@ func Run(ctx context.Context) (pgserver.Handle, error) {
 	if err != nil {
 		return pgserver.Handle{}, &pgserver.UnavailableError{Reason: err.Error()}
 	}
-	c, err := container.Run(ctx, image, containerOptions(host)...)
+	c, err := container.Run(ctx, image, Options(host)...)
 	if err != nil {
 		return pgserver.Handle{}, fmt.Errorf("run %s: %w", image, err)
 	}
@@ -43,9 +43,9 @@ func Run(ctx context.Context) (pgserver.Handle, error) {
 	return pgserver.Handle{URL: url, Detail: "container of " + image}, nil
 }
 
-// containerOptions sets a random password and publishes the port on 127.0.0.1. An engine on another host, as with
+// Options sets a random password and publishes the port on 127.0.0.1. An engine on another host, as with
 // Docker-in-Docker, keeps its default binding, because its loopback address is unreachable from here.
-func containerOptions(engineHost string) []testcontainers.ContainerCustomizer {
+func Options(engineHost string) []testcontainers.ContainerCustomizer {
 	options := []testcontainers.ContainerCustomizer{
 		container.WithDatabase("postgres"), container.WithUsername("postgres"), container.WithPassword(rand.Text()),
 		container.BasicWaitStrategies(),

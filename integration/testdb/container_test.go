@@ -1,4 +1,4 @@
-package pgcontainer
+package testdb_test
 
 import (
 	"testing"
@@ -6,6 +6,8 @@ import (
 	docker "github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/testcontainers/testcontainers-go"
+
+	"github.com/daybook-go/daybook/internal/testkit/pgcontainer"
 )
 
 func TestContainerHasRandomPasswordAndLoopbackPort(t *testing.T) {
@@ -13,7 +15,7 @@ func TestContainerHasRandomPasswordAndLoopbackPort(t *testing.T) {
 	passwords := map[string]bool{}
 	for engine, want := range map[string]string{"localhost": "127.0.0.1", "127.0.0.1": "127.0.0.1", "remote.invalid": ""} {
 		var request testcontainers.GenericContainerRequest
-		for _, option := range containerOptions(engine) {
+		for _, option := range pgcontainer.Options(engine) {
 			if err := option.Customize(&request); err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-package postgrestest_test
+package pgtest_test
 
 import (
 	"fmt"
@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -41,7 +41,7 @@ func TestNewIsolatesTests(t *testing.T) {
 		for i := range 4 {
 			t.Run(fmt.Sprint(i), func(t *testing.T) {
 				t.Parallel()
-				pool := postgrestest.New(t)
+				pool := pgtest.New(t)
 				store, err := postgres.New(t.Context(), pool, postgres.Config{})
 				if err != nil {
 					t.Fatal(err)
@@ -63,7 +63,7 @@ func TestNewIsolatesTests(t *testing.T) {
 	if len(names) != 4 || len(epochs) != 4 {
 		t.Errorf("%d databases and %d epochs, want 4 of each", len(names), len(epochs))
 	}
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	for name := range names {
 		if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
 			t.Errorf("database %s was not dropped", name)
@@ -71,51 +71,16 @@ func TestNewIsolatesTests(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
-	t.Parallel()
-	const schema = "Day-Book"
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, Partitions: 7}),
-		postgrestest.WithMaxConns(3),
-		postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "options" }))
-	store, err := postgres.New(t.Context(), pool, postgres.Config{Schema: schema})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer store.Close()
-	if store.Partitions() != 7 || pool.Config().MaxConns != 3 {
-		t.Errorf("got %d partitions and %d connections, want 7 and 3", store.Partitions(), pool.Config().MaxConns)
-	}
-	if got := queryValue[string](t, pool, `SELECT current_setting('application_name')`); got != "options" {
-		t.Errorf("application_name is %q, want options", got)
-	}
-}
-
-func TestEmptyAndURL(t *testing.T) {
-	t.Parallel()
-	pool := postgrestest.Empty(t)
-	if n := queryValue[int](t, pool, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
-		t.Error("Empty created the daybook schema")
-	}
-	other, err := pgxpool.New(t.Context(), postgrestest.URL(pool))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer other.Close()
-	if a, b := queryValue[string](t, pool, nameSQL), queryValue[string](t, other, nameSQL); a != b {
-		t.Errorf("URL connects to database %s, want the pool's database %s", b, a)
-	}
-}
-
 func TestCleanupEndsLeakedTransactions(t *testing.T) {
 	t.Parallel()
 	var name string
 	t.Run("leaks a connection", func(t *testing.T) {
-		pool := postgrestest.Empty(t)
+		pool := pgtest.Empty(t)
 		name = queryValue[string](t, pool, nameSQL)
 		if _, err := pool.Exec(t.Context(), `CREATE TABLE x (i int)`); err != nil {
 			t.Fatal(err)
 		}
-		conn, err := pgx.Connect(t.Context(), postgrestest.URL(pool)) // deliberately never closed
+		conn, err := pgx.Connect(t.Context(), pgtest.URL(pool)) // deliberately never closed
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +90,7 @@ func TestCleanupEndsLeakedTransactions(t *testing.T) {
 			}
 		}
 	})
-	if n := queryValue[int](t, postgrestest.Empty(t), `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
+	if n := queryValue[int](t, pgtest.Empty(t), `SELECT count(*) FROM pg_database WHERE datname = $1`, name); n != 0 {
 		t.Errorf("database %s was not dropped", name)
 	}
 }
@@ -136,7 +101,7 @@ const childVariable = "DAYBOOK_TEST_CHILD"
 func TestProcessesShareOneTemplate(t *testing.T) {
 	testscale.Long(t)
 	if os.Getenv(childVariable) != "" {
-		pool := postgrestest.New(t)
+		pool := pgtest.New(t)
 		fmt.Println("database", queryValue[string](t, pool, nameSQL))
 		return
 	}
