@@ -43,7 +43,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	}
 	var held []versions.Build
 	for done := false; !done && err == nil; {
-		err = versions.Retry(ctx, func() error {
+		err = pgsql.RetryContention(ctx, func() error {
 			// Each statement must see the changes of the transactions it waited for, regardless of the role's default
 			// isolation level.
 			return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
@@ -71,6 +71,10 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]versions.Build) (done bool, err error) {
 	store := defined[0].ref.Store
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
+		return false, err
+	}
+	// A new index or a Setup may need a table that is in use.
+	if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {
 		return false, err
 	}
 	builds, mismatches, tenants, err := inspect(ctx, tx, defined)

@@ -10,7 +10,7 @@ import (
 
 // SecureViews makes the SQL views that the current role owns obey the row-level security of their tables.
 func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
-	return Retry(ctx, func() error {
+	return pgsql.RetryContention(ctx, func() error {
 		_, err := db.Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views()", store))
 		return err
 	})

@@ -137,7 +137,7 @@ const buildsWithDefinitionSQL = `{schema}.projection_versions v JOIN {schema}.co
 // meanwhile. The locks are taken in a savepoint, so that a lock timeout during a switch can be retried without rolling
 // back tx.
 func insertMarks(ctx context.Context, tx pgx.Tx, store, query string, args ...any) error {
-	return Retry(ctx, func() error {
+	return pgsql.RetryContention(ctx, func() error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
 			if err := Adopt(ctx, tx, store); err != nil {
 				return err

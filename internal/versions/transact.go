@@ -2,12 +2,9 @@ package versions
 
 import (
 	"context"
-	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -21,20 +18,7 @@ type Beginner interface {
 // Transact calls f with the projection's builds, in a transaction that excludes other changes to them. If f has to wait
 // for a lock, the transaction is rolled back and retried until ctx ends.
 func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
-	return Retry(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
-}
-
-// Retry repeats a transaction that fails on a lock timeout or deadlock, until ctx ends.
-func Retry(ctx context.Context, transaction func() error) error {
-	for delay := (backoff.Exponential{Max: time.Second}); ; {
-		err := transaction()
-		if !pgsql.IsContention(err) {
-			return err
-		}
-		if !delay.Sleep(ctx) {
-			return fmt.Errorf("another transaction stays open: %w: %w", err, ctx.Err())
-		}
-	}
+	return pgsql.RetryContention(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
 }
 
 func transactOnce(ctx context.Context, pool Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
