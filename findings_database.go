@@ -53,6 +53,11 @@ func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	}}, nil
 }
 
+// privilegeFindings reports the roles that have more or fewer privileges than Daybook states, as after a restore.
+func (a *App) privilegeFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	return findingstore.CheckPrivileges(ctx, pool, a.cfg.Schema)
+}
+
 // accessFindings reports the tables and SQL views of projections that show readers the wrong rows, or deny them access.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	names := a.projectionNames()

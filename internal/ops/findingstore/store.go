@@ -86,7 +86,7 @@ type Stored struct {
 }
 
 // List returns the current findings of all programs, the accepted ones last. It leaves out programs that have not run
-// for a week. It checks for missing history itself, and does not rely on the recorded findings for that.
+// for a week. It checks for missing history and wrong privileges itself, and does not rely on the recorded findings.
 func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT f.finding, latest.program, latest.kind, latest.checked_at
@@ -100,6 +100,9 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at
 	})
 	if err == nil {
 		list, err = WithCurrentHistory(ctx, db, schema, list)
+	}
+	if err == nil {
+		list, err = withCurrentPrivileges(ctx, db, schema, list)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list findings: %w", err)

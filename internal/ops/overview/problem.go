@@ -191,9 +191,10 @@ func (r *reader) readFindings(ctx context.Context) error {
 	return err
 }
 
-// isHarmful reports whether readers get wrong results now. Other findings are risks.
+// isHarmful reports whether readers get wrong results now, or can change the store. Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
-	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing"
+	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
+		f.Code == findingstore.PrivilegeExcess
 }
 
 func (r *Reading) checkFindings() {
