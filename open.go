@@ -58,7 +58,7 @@ func (a *App) migrate(ctx context.Context) error {
 		return err
 	}
 	defer pool.Close()
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema}); err != nil {
+	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema, Logger: a.cfg.Logger}); err != nil {
 		return err
 	}
 	if err := a.checkTenancy(ctx, pool, true); err != nil {

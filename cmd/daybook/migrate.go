@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
@@ -13,17 +15,22 @@ import (
 
 func migrateCommand(s *settings) *cobra.Command {
 	var print, indexEvents, indexCorrelations bool
+	var timeout time.Duration
 	var cfg postgres.MigrateConfig
 	cmd := &cobra.Command{
 		Use:   "migrate",
 		Short: "Install or upgrade the database schema",
 		Long: `Install or upgrade the database schema. It is safe to run repeatedly and from
 several processes at once. Migrations only go forward; to go back, restore a
-backup.
+backup. It also restores the store's privileges after pg_restore --no-acl.
+
+Traffic continues meanwhile. If a long transaction or pg_dump holds a lock that
+a migration needs, migrate names it and waits for a minute, or for --timeout.
+Then it gives up, and you can run it again.
 
 The database role must be allowed to create the schema, or tables in an existing
 one.`,
-		Example: examples(`migrate --database postgres://localhost/shop`, `migrate --print --from 8 > upgrade.sql`),
+		Example: examples(`migrate --database postgres://localhost/shop`, `migrate --timeout 2h`, `migrate --print --from 33 > upgrade.sql`),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return fmt.Errorf("migrate: unexpected argument %q: migrations go forward only; to go back, restore a backup", args[0])
@@ -35,6 +42,12 @@ one.`,
 			if print && (indexEvents || indexCorrelations) {
 				return errors.New("migrate: indexes cannot be printed, because their SQL depends on the table partitions: omit --print")
 			}
+			if timeout < 0 {
+				return fmt.Errorf("migrate: --timeout %s is negative: give a duration such as 10m", timeout)
+			}
+			if print && timeout > 0 {
+				return errors.New("migrate: --timeout does not apply to --print: change the interval after `deadline` in the script")
+			}
 			if print {
 				script, err := postgres.MigrationScript(cfg)
 				if err == nil {
@@ -43,25 +56,27 @@ one.`,
 				return err
 			}
 			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error {
-				return s.migrate(cmd.Context(), pool, cfg, indexCorrelations, indexEvents)
+				cfg.Logger = slog.New(slog.NewTextHandler(s.errOut, nil))
+				return s.migrate(cmd.Context(), pool, cfg, timeout, indexCorrelations, indexEvents)
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it")
 	cmd.Flags().BoolVar(&indexEvents, "index-events", false, "also index events by type and category, online: faster filtered reads, slower appends")
 	cmd.Flags().BoolVar(&indexCorrelations, "index-correlations", false, "also index correlation IDs: faster traces, slower appends")
+	cmd.Flags().DurationVar(&timeout, "timeout", 0, "wait for locks until the migrations have taken this long (default: wait a minute for each)")
 	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the current schema `VERSION`, or 0 for a new store")
 	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "number of log partitions in a new store; cannot be changed later (default 64)")
 	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "log positions per table partition in a new store (default 10000000)")
 	return cmd
 }
 
-func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, indexCorrelations, indexEvents bool) error {
+func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, timeout time.Duration, indexCorrelations, indexEvents bool) error {
 	before, err := postgres.SchemaVersion(ctx, pool, s.schema)
 	if err != nil {
 		return err
 	}
-	if err := postgres.Migrate(ctx, pool, cfg); err != nil {
+	if err := migrateWithin(ctx, pool, cfg, timeout); err != nil {
 		return err
 	}
 	after, err := postgres.SchemaVersion(ctx, pool, s.schema)
@@ -85,6 +100,16 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 		}
 	}
 	return err
+}
+
+// migrateWithin applies the migrations. A timeout of 0 keeps the default limit on the wait for locks.
+func migrateWithin(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, timeout time.Duration) error {
+	if timeout == 0 {
+		return postgres.Migrate(ctx, pool, cfg)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return postgres.Migrate(ctx, pool, cfg)
 }
 
 // describeMigration returns the message for a migration, given the schema versions before and after it.

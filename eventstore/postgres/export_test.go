@@ -130,13 +130,12 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 	if err != nil {
 		return err
 	}
-	list := migrations()
-	for _, m := range list[:version] {
-		if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return m.Apply(ctx, tx, cfg.settings()) }); err != nil {
-			return err
-		}
-	}
-	return nil
+	return migrator.Run(ctx, pool, migrations()[:version], cfg.settings(), cfg.Logger)
+}
+
+// MigrationLocks returns the tables that are locked ahead of a migration: against all access, and against writes.
+func MigrationLocks(version int) (noAccess, noWrites []string) {
+	return migrator.Locks(migrations()[version-1 : version])
 }
 
 // TurnOutcomes runs the task of Run that removes expired idempotency keys.

@@ -5,14 +5,15 @@ import (
 	"context"
 	"embed"
 	"fmt"
+	"log/slog"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/privileges"
 )
 
 //go:embed migrations/*.sql
@@ -34,11 +35,14 @@ type MigrateConfig struct {
 	// From is the installed schema version, so that [MigrationScript] returns only the later migrations. [Migrate]
 	// reads the version from the database instead. Default 0, for a new store.
 	From int
+	// Logger receives a warning that names each session that [Migrate] has to wait for. Default slog.Default().
+	Logger *slog.Logger
 }
 
 func (c MigrateConfig) withDefaults() (MigrateConfig, error) {
 	c.Partitions = cmp.Or(c.Partitions, eventstore.DefaultPartitions)
 	c.RangeSize = cmp.Or(c.RangeSize, 10_000_000)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	switch {
 	case c.Partitions < 1 || c.Partitions > 4096:
 		return c, fmt.Errorf("postgres: MigrateConfig.Partitions: %d is not between 1 and 4096", c.Partitions)
@@ -65,7 +69,11 @@ func MigrationsHash() string { return migrator.Hash(migrations()) }
 
 // Migrate installs the schema or upgrades it to this release. It never downgrades, and takes no lock if the schema is
 // up to date. Any number of processes may call it concurrently: each migration runs in its own transaction under an
-// advisory lock.
+// advisory lock. Migrate also restores the store's privileges if they were lost, as in `pg_restore --no-acl`.
+//
+// Traffic continues during a migration. If another transaction holds a lock that the migration needs, as pg_dump does,
+// Migrate waits for it without blocking anyone. It gives up after a minute, or at the deadline of ctx if there is one.
+// The error then names the blocker, and Migrate can be called again.
 //
 // Migrate needs the right to create the schema, or to create tables in it if it exists. If the application's role lacks
 // that right, run `daybook migrate` with another role.
@@ -85,24 +93,21 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	if have > len(list) {
 		return checkVersion(ctx, pool, cfg.Schema, have, len(list))
 	}
-	for _, m := range list[have:] {
-		// Apply checks for the migration after waiting for the lock, so it needs a snapshot from after the wait.
-		readCommitted := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
-		if err := pgx.BeginTxFunc(ctx, pool, readCommitted, func(tx pgx.Tx) error { return m.Apply(ctx, tx, cfg.settings()) }); err != nil {
-			return fmt.Errorf("postgres: migration %s: %w", m.Name, err)
-		}
+	if err := migrator.Run(ctx, pool, list[have:], cfg.settings(), cfg.Logger); err != nil {
+		return err
 	}
-	return nil
+	return privileges.State(ctx, pool, cfg.Schema)
 }
 
 // MigrationScript returns all migrations after [MigrateConfig.From] as one SQL script, for teams that review and run
-// DDL themselves. The script can run in one transaction. Afterwards, [Migrate] has nothing to do.
+// DDL themselves. The script can run in one transaction, beside traffic: it waits for its locks as [Migrate] does, for
+// up to a minute. Afterwards, [Migrate] has nothing to do.
 func MigrationScript(cfg MigrateConfig) (string, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return "", err
 	}
-	return migrator.Script(migrations()[cfg.From:], cfg.settings()), nil
+	return migrator.Script(migrations()[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema), nil
 }
 
 // GrantsScript returns the SQL that grants role the privileges that a program needs at run time. They include no DDL
@@ -119,7 +124,8 @@ func GrantsScript(schema, role string) (string, error) {
 	for strings.Contains(role, tag) { // the role's name must not end the DO block
 		tag = "$x" + tag[1:]
 	}
-	return strings.ReplaceAll(expand(strings.ReplaceAll(grantsSQL, "$$", tag), schema), "{role}", pgsql.Quote(role)), nil
+	grants := strings.ReplaceAll(expand(strings.ReplaceAll(grantsSQL, "$$", tag), schema), "{role}", pgsql.Quote(role))
+	return grants + privileges.Script(schema), nil
 }
 
 // SchemaVersion returns the number of the last migration applied to schema, or 0 if there is no store. An empty schema

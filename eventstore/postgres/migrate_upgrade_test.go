@@ -346,7 +346,7 @@ func TestMigrationDoesNotDeadlockWithErasure(t *testing.T) {
 			mustExec(t, scan, "TABLE daybook."+tables[0])
 			var migration errgroup.Group
 			migration.Go(func() error { return postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}) })
-			livetest.Until(t, pool, "the migration waits", "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND relation = $1::text::regclass)", "daybook."+tables[0])
+			awaitWaitingMigration(t, pool)
 			mustExec(t, scan, "TABLE daybook."+tables[1])
 			mustCommit(t, scan)
 			livetest.Check(t, migration.Wait())

@@ -71,39 +71,12 @@ func Hash(list []Migration) string {
 	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
-// Apply runs the migration in tx under an advisory lock, unless another process has run it.
-func (m Migration) Apply(ctx context.Context, tx pgx.Tx, cfg Settings) error {
-	for _, sql := range []string{migrateLockSQL, migrateSchemaSQL, migrateTableSQL, migrateServesSQL} {
-		if _, err := tx.Exec(ctx, Expand(sql, cfg.Schema), pgx.QueryExecModeSimpleProtocol); err != nil {
-			return err
-		}
-	}
-	var done bool
-	if err := tx.QueryRow(ctx, Expand(migrateDoneSQL, cfg.Schema), pgx.QueryExecModeExec, m.version).Scan(&done); err != nil || done {
-		return err
-	}
-	if _, err := tx.Exec(ctx, m.expand(cfg), pgx.QueryExecModeSimpleProtocol); err != nil {
-		return err
-	}
-	_, err := tx.Exec(ctx, Expand(migrateRecordSQL, cfg.Schema), pgx.QueryExecModeExec, m.version, m.Name, m.serves)
-	return err
-}
-
-func (m Migration) expand(cfg Settings) string {
+// script returns the statements that make the migration's changes and record it.
+func (m Migration) script(cfg Settings) string {
 	sql := strings.ReplaceAll(m.sql, "{partitions}", strconv.Itoa(cfg.Partitions))
-	return Expand(strings.ReplaceAll(sql, "{range_size}", strconv.FormatInt(cfg.RangeSize, 10)), cfg.Schema)
-}
-
-// Script returns the migrations as one SQL script.
-func Script(list []Migration, cfg Settings) string {
-	var b strings.Builder
-	b.WriteString(Expand(migrateSchemaSQL, cfg.Schema) + ";\n" + Expand(migrateTableSQL, cfg.Schema) + ";\n" +
-		Expand(migrateServesSQL, cfg.Schema) + ";\n")
-	for _, m := range list {
-		fmt.Fprintf(&b, "\n-- %s\n%s\nINSERT INTO %s.migrations (version, name, serves) VALUES (%d, '%s', %d);\n",
-			m.Name, m.expand(cfg), pgsql.Quote(cfg.Schema), m.version, m.Name, m.serves)
-	}
-	return b.String()
+	sql = Expand(strings.ReplaceAll(sql, "{range_size}", strconv.FormatInt(cfg.RangeSize, 10)), cfg.Schema)
+	return fmt.Sprintf("\n-- %s\n%s\nINSERT INTO %s.migrations (version, name, serves) VALUES (%d, '%s', %d);\n",
+		m.Name, sql, pgsql.Quote(cfg.Schema), m.version, m.Name, m.serves)
 }
 
 // Version returns the number of the last migration applied, or 0. It uses two statements, because the second can be
@@ -139,30 +112,6 @@ func Expand(sql, schema string) string {
 }
 
 const (
-	migrateLockSQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook migrate {tag}', 0))`
-
-	// The schema is looked up first: a role that may create tables in it need not have the right to create schemas.
-	migrateSchemaSQL = `
-DO $$ BEGIN
-  IF to_regnamespace('{schema}') IS NULL THEN
-    CREATE SCHEMA {schema};
-  END IF;
-END $$`
-
-	migrateTableSQL = `
-CREATE TABLE IF NOT EXISTS {schema}.migrations (
-  version    int PRIMARY KEY,
-  name       text NOT NULL,
-  applied_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-  serves     int NOT NULL DEFAULT 1
-)`
-
-	// A store created by the first release lacks this column until its next migration.
-	migrateServesSQL = `ALTER TABLE {schema}.migrations ADD COLUMN IF NOT EXISTS serves int NOT NULL DEFAULT 1`
-
-	migrateDoneSQL   = `SELECT EXISTS (SELECT FROM {schema}.migrations WHERE version = $1)`
-	migrateRecordSQL = `INSERT INTO {schema}.migrations (version, name, serves) VALUES ($1, $2, $3)`
-
 	migrationsExistSQL = `
 SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE n.nspname = $1 AND c.relname = 'migrations')`
