@@ -101,7 +101,7 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 
 // MigrationScript returns all migrations after [MigrateConfig.From] as one SQL script, for teams that review and run
 // DDL themselves. The script can run in one transaction, beside traffic: it waits for its locks as [Migrate] does, for
-// up to a minute. Afterwards, [Migrate] has nothing to do.
+// up to a minute. It fails if the store is at another version than From. Afterwards, [Migrate] has nothing to do.
 func MigrationScript(cfg MigrateConfig) (string, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {

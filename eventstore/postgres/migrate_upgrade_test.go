@@ -95,6 +95,21 @@ func TestUpgradeFromTheFirstVersion(t *testing.T) {
 	}
 }
 
+func TestScriptRefusesAnotherVersion(t *testing.T) {
+	t.Parallel()
+	pool := storeAtVersion(t, 8)
+	for _, from := range []int{0, 7, 33} {
+		script, err := postgres.MigrationScript(postgres.MigrateConfig{From: from})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = pool.Exec(t.Context(), script, pgx.QueryExecModeSimpleProtocol)
+		if want := fmt.Sprintf("upgrades schema version %d, but the store is at version 8", from); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 // A store of version 2 with snapshots is migrated, and the statements of version 2 still work.
 func TestUpgradeFromVersionTwo(t *testing.T) {
 	testscale.Long(t)

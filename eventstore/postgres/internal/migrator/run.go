@@ -89,6 +89,7 @@ func Script(list []Migration, cfg Settings) string {
 	switch {
 	case len(list) == 0:
 	case list[0].version == 1:
+		b.WriteString("DO $$ BEGIN\n" + Expand(checkVersionSQL(0), cfg.Schema) + "\nEND $$;\n")
 		for _, m := range list {
 			b.WriteString(m.script(cfg))
 		}

@@ -68,10 +68,24 @@ func upgradeSQL(list []Migration, cfg Settings, patience time.Duration) string {
 	head, tail, _ := strings.Cut(upgradeTemplate, "{migrations}")
 	head = strings.NewReplacer(
 		"{patience}", fmt.Sprintf("%g seconds", patience.Seconds()),
+		"{check}", checkVersionSQL(list[0].version-1),
 		"{no_access}", noAccessSQL,
 		"{no_writes}", relationsSQL(noWrites),
 	).Replace(head)
 	return Expand(head, cfg.Schema) + body.String() + Expand(strings.TrimSpace(tail), cfg.Schema)
+}
+
+// checkVersionSQL returns a PL/pgSQL block that fails unless the store is at the given version. A script for another
+// version would repeat migrations, or leave some out.
+func checkVersionSQL(version int) string {
+	return fmt.Sprintf(`  DECLARE
+    installed constant int := (SELECT coalesce(max(version), 0) FROM {schema}.migrations);
+  BEGIN
+    IF installed <> %[1]d THEN
+      RAISE EXCEPTION 'this script upgrades schema version %[1]d, but the store is at version %%', installed
+        USING HINT = format('Print the script again with daybook migrate --print --from %%s.', installed);
+    END IF;
+  END;`, version)
 }
 
 // relationsSQL returns an array of the tables, with NULL for each that does not exist yet.

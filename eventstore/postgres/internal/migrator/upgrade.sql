@@ -17,6 +17,7 @@ DECLARE
 BEGIN
   PERFORM set_config('lock_timeout', '0', true);
   PERFORM pg_advisory_xact_lock(hashtextextended('daybook migrate {tag}', 0));
+{check}
   LOOP
     -- Traffic queues behind a lock request that waits. Request nothing until the present holders have finished.
     awaited := NULL;
