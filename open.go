@@ -49,6 +49,9 @@ type runtime struct {
 // create tables. Migrate adds a new unique key to the stored events before it returns, and needs the privacy keys for
 // events with personal fields.
 //
+// Traffic continues meanwhile. If another transaction holds a lock that a migration needs, Migrate logs it and waits for
+// a minute, or until the deadline of ctx; see [postgres.Migrate].
+//
 // It installs no projection or saga if the code would lose stored data; see [CheckShapes].
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
 
