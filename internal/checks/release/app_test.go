@@ -4,10 +4,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -33,25 +33,20 @@ segments: 4
 func TestUpgradeOfAnApp(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	released, current := buildBoth(t, release.Commit, "shop")
-	for name, c := range map[string]struct{ begins, finishes string }{
-		"upgrade":                        {released, current},
-		"release on the migrated schema": {released, released},
-		"rollback":                       {current, released},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for _, c := range upgradesFrom(release.Second) { // the first release had no App
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			url, keyset := postgrestest.URL(postgrestest.Empty(t)), filepath.Join(t.TempDir(), "keyset.json")
+			url, keyset := pgtest.URL(pgtest.Empty(t)), filepath.Join(t.TempDir(), "keyset.json")
 			livetest.Check(t, privacy.AddLocalKey(keyset))
-			run := func(program, step string) string {
+			run := func(commit, step string) string {
 				t.Helper()
-				cmd := command(t, url, program, step)
+				cmd := command(t, url, program(t, commit, shop), step)
 				cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
 				return output(t, cmd)
 			}
 			run(c.begins, "seed")
 			run(c.begins, "begin")
-			run(current, "migrate")
+			run(workingTree, "migrate")
 			if got := run(c.finishes, "finish"); got != wantShopOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
 			}

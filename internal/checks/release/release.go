@@ -15,8 +15,11 @@ import (
 const (
 	// First is the first release. It uses schema version 8.
 	First = "5f22733"
-	// Commit is the latest release. It uses schema version 15, and its API includes that of every earlier release.
-	Commit = "c481233"
+	// Second is the second release. It uses schema version 15.
+	Second = "c481233"
+	// Commit is the latest release. It uses schema version 33, and its API includes that of every earlier release. Only
+	// its binaries must run beside those of the working tree.
+	Commit = "b12a9cb"
 )
 
 // Extract writes the files of a commit from the git repository at root into the new or empty directory dir.

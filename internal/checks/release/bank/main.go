@@ -1,5 +1,5 @@
-// Command bank is the application of the upgrade test, which builds it against both the release and the working tree.
-// It may use only the released API. DAYBOOK_DATABASE_URL names its database.
+// Command bank is the application of the upgrade test, which builds it against each release and the working tree.
+// It may use only the API of the first release. DAYBOOK_DATABASE_URL names its database.
 //
 //	bank migrate        install or upgrade the schema
 //	bank begin          leave unfinished work of every kind, and print a read-your-writes token

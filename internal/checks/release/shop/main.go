@@ -1,10 +1,12 @@
-// Command shop is the App of the upgrade test, which builds it against both the latest release and the working tree.
-// It may use only the released API. DAYBOOK_DATABASE_URL names its database, and DAYBOOK_KEYSET_FILE its keys.
+// Command shop is the App of the upgrade test, which builds it against each release since c481233 and the working
+// tree. It may use only the API of c481233. DAYBOOK_DATABASE_URL names its database, and DAYBOOK_KEYSET_FILE its keys.
 //
 //	shop seed     store events in their first form
 //	shop migrate  install or upgrade the schema
 //	shop begin    leave two rebuilds, an open window and running sagas, and forget a customer
 //	shop finish   finish that work, and print the results
+//	shop open     open the store, without migrating
+//	shop run      start the workers and stop them, without migrating
 package main
 
 import (
@@ -41,12 +43,19 @@ func main() {
 		return
 	}
 	s.orders = register(s.app)
-	check(s.app.Migrate(ctx))
 	switch os.Args[1] {
+	case "open":
+		must(s.app.Open(ctx))
+	case "run":
+		check(s.app.Run(ctx, s.app.WaitIdle))
+	case "migrate":
+		check(s.app.Migrate(ctx))
 	case "begin":
+		check(s.app.Migrate(ctx))
 		check(s.app.Run(ctx, s.begin))
 		check(s.ops.Rebuild(ctx, "copies")) // the workers have stopped, so the rebuild stays pending
 	case "finish":
+		check(s.app.Migrate(ctx))
 		check(s.app.Run(ctx, s.finish))
 	}
 }

@@ -1,0 +1,178 @@
+package release_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+)
+
+const (
+	root = "../../.."
+	// workingTree stands for the working tree where a commit is expected.
+	workingTree = "working tree"
+
+	// The source of these programs always comes from the working tree. Only the library is that of the release.
+	bank  = "internal/checks/release/bank"
+	shop  = "internal/checks/release/shop"
+	fleet = "internal/checks/release/fleet"
+
+	// The source of these programs is that of the release.
+	cli    = "cmd/daybook"
+	ledger = "examples/ledger"
+)
+
+// unoptimized halves the time needed to compile a release, whose own packages are not in the build cache.
+const unoptimized = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
+
+// compilerFlags are those of `make test`, so that the dependencies and the working tree come from the build cache.
+var compilerFlags = []string{
+	"-trimpath", "-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=",
+	"-gcflags=github.com/daybook-go/daybook/internal/evolution/upcast=",
+}
+
+// buildDir holds the programs until all tests have ended.
+var buildDir string
+
+// builds has a function for each commit, which builds its programs on the first call and returns their directory.
+var builds = map[string]func() (string, error){
+	release.First:  buildOnce(release.First, bank, cli),
+	release.Second: buildOnce(release.Second, bank, shop, cli),
+	release.Commit: buildOnce(release.Commit, bank, shop, fleet, ledger),
+	workingTree:    buildOnce(workingTree, bank, shop, fleet, ledger),
+}
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "daybook-releases-")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	buildDir = dir
+	m.Run()
+}
+
+func buildOnce(commit string, packages ...string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		module, flags := root, compilerFlags
+		if commit != workingTree {
+			flags = append(slices.Clip(flags), unoptimized)
+			module = filepath.Join(buildDir, commit, "source")
+			if err := extractWithPrograms(commit, module, packages); err != nil {
+				return "", err
+			}
+		}
+		bin := filepath.Join(buildDir, commit, "bin")
+		args := append([]string{"build", "-C", module, "-buildvcs=false", "-ldflags=-s -w", "-o", bin + string(filepath.Separator)}, flags...)
+		for _, pkg := range packages {
+			args = append(args, "./"+pkg)
+		}
+		cmd := exec.Command("go", args...)
+		cmd.Env = append(os.Environ(), "GOGC=off", "GOMEMLIMIT=1GiB") // makes the compiler and the linker faster
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return "", fmt.Errorf("build %s: %w\n%s", commit, err, out)
+		}
+		return bin, nil
+	})
+}
+
+// extractWithPrograms extracts a release into dir, and gives it the working tree's source of the test programs.
+func extractWithPrograms(commit, dir string, packages []string) error {
+	err := release.Extract(context.Background(), root, commit, dir)
+	for _, pkg := range packages {
+		if err == nil && strings.HasPrefix(pkg, "internal/") {
+			target := filepath.Join(dir, pkg)
+			err = errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, pkg))))
+		}
+	}
+	return err
+}
+
+// program returns the executable of a package, built against the library at commit.
+func program(t *testing.T, commit, pkg string) string {
+	t.Helper()
+	bin, err := builds[commit]()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(bin, path.Base(pkg))
+}
+
+func command(t *testing.T, url, program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Env = append(os.Environ(), "DAYBOOK_DATABASE_URL="+url)
+	return cmd
+}
+
+func output(t *testing.T, cmd *exec.Cmd) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out)
+}
+
+// serve starts a program that reads amounts. The returned post function sends an amount, and checks the sum that the
+// process reads after that write.
+func serve(t *testing.T, cmd *exec.Cmd) (post func(cents, want int), stop func()) {
+	cmd.Stderr = t.Output()
+	in, err := cmd.StdinPipe()
+	livetest.Check(t, err)
+	out, err := cmd.StdoutPipe()
+	livetest.Check(t, err)
+	livetest.Check(t, cmd.Start())
+	post = func(cents, want int) {
+		t.Helper()
+		fmt.Fprintln(in, cents)
+		var got int
+		if _, err := fmt.Fscanln(out, &got); err != nil || got != want {
+			t.Fatalf("%s reads %d, %v, want %d", cmd, got, err, want)
+		}
+	}
+	return post, sync.OnceFunc(func() {
+		_ = in.Close() // Wait reports a failure
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("%s: %v", cmd, err)
+		}
+	})
+}
+
+// postDuring posts the amount 1 before, during and after the run of cmd. sum is the sum so far; it returns the new one.
+func postDuring(t *testing.T, cmd *exec.Cmd, post func(cents, want int), sum int) int {
+	t.Helper()
+	sum++
+	post(1, sum)
+	var out bytes.Buffer
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	livetest.Check(t, cmd.Start())
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+	for running := true; running; {
+		select {
+		case err := <-ended:
+			if err != nil {
+				t.Fatalf("%s: %v\n%s", cmd, err, &out)
+			}
+			running = false
+		default:
+		}
+		sum++
+		post(1, sum)
+	}
+	return sum
+}

@@ -1,0 +1,63 @@
+package release_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+func TestOlderReleasesRefuseToStart(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	url := pgtest.URL(pgtest.New(t))
+	keyset := filepath.Join(t.TempDir(), "keyset.json")
+	livetest.Check(t, privacy.AddLocalKey(keyset))
+	both := []string{release.First, release.Second}
+	withApp := []string{release.Second}
+	for _, c := range []struct {
+		name, pkg, subcommand string
+		commits               []string
+	}{
+		{"postgres.Migrate", bank, "migrate", both},
+		{"postgres.New", bank, "drain", both},
+		{"App.Migrate", shop, "migrate", withApp},
+		{"App.Open", shop, "open", withApp},
+		{"App.Run", shop, "run", withApp},
+		{"daybook migrate", cli, "migrate", both},
+		{"daybook check", cli, "check", both},
+		{"daybook status", cli, "status", both},
+	} {
+		for _, commit := range c.commits {
+			cmd := command(t, url, program(t, commit, c.pkg), c.subcommand)
+			cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
+			out, err := cmd.CombinedOutput()
+			if err == nil || !strings.Contains(string(out), "deploy a newer release") {
+				t.Errorf("%s of %s: got %v, want a refusal that names the remedy:\n%s", c.name, commit, err, out)
+			}
+		}
+	}
+}
+
+// The upgrade guide says to stop such a process first. One that was overlooked must not lose what it acknowledges.
+func TestOlderProcessLosesNothingInTheMigration(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	url := pgtest.URL(pgtest.Empty(t))
+	old, current := program(t, release.Second, bank), program(t, workingTree, bank)
+	output(t, command(t, url, old, "migrate"))
+	postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
+	defer stopOld()
+	sum := postDuring(t, command(t, url, current, "migrate"), postOld, 0)
+	postNew, stopNew := serve(t, command(t, url, current, "serve", "1"))
+	defer stopNew()
+	postNew(1, sum+1)
+	postOld(1, sum+2)
+	stopOld()
+	postNew(1, sum+3)
+}
