@@ -43,13 +43,13 @@ func (e *Erasures) recordDeletion(ctx context.Context, tx pgx.Tx, r Request, rea
 	var exists, isFirst bool
 	if err := tx.QueryRow(ctx, e.sql(`
 SELECT EXISTS (SELECT FROM {schema}.streams WHERE stream_id = $1 AND version > 0),
-       NOT EXISTS (SELECT FROM {schema}.migrations WHERE serves >= 26) FROM {schema}.is_deleted($1)`), r.Stream).Scan(&exists, &isFirst); err != nil {
+       NOT EXISTS (SELECT FROM {schema}.migrations WHERE version = 26 AND serves >= 26) FROM {schema}.is_deleted($1)`), r.Stream).Scan(&exists, &isFirst); err != nil {
 		return false, err
 	}
 	if !exists && !reapplied {
 		return false, fmt.Errorf("delete stream %q: %w: see `daybook stream list`", r.Stream, eventstore.ErrStreamNotFound)
 	}
-	if isFirst {
+	if isFirst { // the first deletion raises serves of migration 26
 		if err := e.refuseOlderWorkers(ctx, tx); err != nil {
 			return false, fmt.Errorf("delete stream %q: %w", r.Stream, err)
 		}
@@ -91,8 +91,9 @@ SELECT saga, key, count(*) OVER () FROM (
 		"let them finish, or end them with `daybook saga cancel SAGA KEY --reason WHY --wait`, then delete it", stream, strings.Join(named, ", "))
 }
 
-// refuseOlderWorkers returns an error if a process holds a lease but writes no report, as earlier releases do. It gives
-// a process that has just started the time to write one.
+// refuseOlderWorkers returns an error if a process holds a lease but writes no report. Releases before b12a9cb write
+// none. They cannot start on this schema, but one that was never stopped could complete a deletion without removing the
+// copies. A process that has just started gets the time to write its report.
 func (e *Erasures) refuseOlderWorkers(ctx context.Context, tx pgx.Tx) error {
 	for deadline := time.Now().Add(5 * time.Second); ; backoff.Sleep(ctx, 100*time.Millisecond) {
 		var older []string

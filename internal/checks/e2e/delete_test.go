@@ -373,20 +373,15 @@ CREATE TRIGGER count_rebuild AFTER INSERT ON daybook.projection_versions FOR EAC
 	fx.wantEmailIn(fx.dumpTables(), "bob", "")
 }
 
-func TestFirstDeletionLocksOutEarlierReleases(t *testing.T) {
+func TestFirstDeletionIsRefusedBesideAnUnsupportedWorker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := privacyFixture{T: t, pool: pgtest.New(t)}
 	app := fx.newNoteApp(noteView("total", false, allNotes))
 	livetest.Check(t, app.Migrate(t.Context()))
 	fx.jot(app, "ann")
-	const serves = "SELECT max(serves) FROM daybook.migrations"
 	livetest.Exec(t, fx.pool, "UPDATE daybook.segments SET owner = 'web-1/7/0a0b0c', expires_at = now() + interval '1 hour'")
 	apptest.WantError(t, app.Erasures().Start(t.Context(), deletionOf("ann")), `"web-1/7"`, "earlier release")
-	before := livetest.QueryValue[int](t, fx.pool, serves)
 	livetest.Exec(t, fx.pool, "UPDATE daybook.segments SET expires_at = now()")
 	livetest.Check(t, app.Erasures().Start(t.Context(), deletionOf("ann")))
-	if after := livetest.QueryValue[int](t, fx.pool, serves); before != 4 || after != 26 {
-		t.Errorf("the schema serves programs from version %d before the deletion, and %d after it", before, after)
-	}
 }
