@@ -180,10 +180,11 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 }
 
 // sagaRowsSQL reads the commands that are about to run ($1) and, with their data, the commands that they undo ($2). It
-// also checks the operation, which records a success before the saga does.
+// also checks the operation, which records a success before the saga does. With EXISTS, PostgreSQL 18 would read
+// all operations into a hash table if there were few when it made the plan.
 const sagaRowsSQL = `
 SELECT c.command::text, c.closed, c.state, c.code, c.reason,
-       u.undone AND EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.state = 'done'),
+       u.undone AND (SELECT o.state = 'done' FROM {schema}.operations o WHERE o.id = c.command) IS TRUE,
        c.saga, c.type, c.target, c.content_type, CASE WHEN u.undone THEN c.data ELSE '' END
   FROM {schema}.saga_commands c, LATERAL (SELECT c.command = ANY ($2::text[]::uuid[]) AS undone) u
  WHERE c.command = ANY ($1::text[]::uuid[] || $2::text[]::uuid[])`
