@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -207,7 +208,7 @@ func (tr *tracer) clear() {
 }
 
 var (
-	planScan    = regexp.MustCompile(`Scan .*on .*\(actual rows=(\d+) loops=(\d+)\)`)
+	planScan    = regexp.MustCompile(`Scan .*on .*\(actual rows=([\d.]+) loops=(\d+)\)`) // PostgreSQL 18 prints decimals
 	planRemoved = regexp.MustCompile(`Rows Removed by (?:Filter|Index Recheck): (\d+)`)
 )
 
@@ -217,11 +218,11 @@ func rowsRead(t testing.TB, plan string) (read int) {
 	loops := 1
 	for line := range strings.Lines(plan) {
 		number := func(text string) int {
-			n, err := strconv.Atoi(text)
+			n, err := strconv.ParseFloat(text, 64)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return n
+			return int(math.Round(n))
 		}
 		switch m, removed := planScan.FindStringSubmatch(line), planRemoved.FindStringSubmatch(line); {
 		case m != nil && strings.Contains(line, "Subquery Scan"), m != nil && strings.Contains(line, "CTE Scan"), m != nil && strings.Contains(line, "Function Scan"):

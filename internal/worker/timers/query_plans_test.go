@@ -3,6 +3,7 @@ package timers_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -18,8 +19,9 @@ import (
 )
 
 var (
-	// These patterns extract row and page counts from the output of EXPLAIN ANALYZE.
-	scanPattern    = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=(\d+) loops=(\d+)`)
+	// These patterns extract row and page counts from the output of EXPLAIN ANALYZE. PostgreSQL 18 prints the rows per
+	// loop with decimals.
+	scanPattern    = regexp.MustCompile(`Index (?:Only )?Scan using (\S+) on .*actual .*rows=([\d.]+) loops=(\d+)`)
 	filterPattern  = regexp.MustCompile(`Rows Removed by Filter: (\d+)`)
 	buffersPattern = regexp.MustCompile(`(?m)Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?`)
 )
@@ -52,9 +54,9 @@ func rowsScanned(t testing.TB, plan, index string) int {
 			continue
 		}
 		found = true
-		rows, _ := strconv.Atoi(m[2])
+		rows, _ := strconv.ParseFloat(m[2], 64)
 		loops, _ := strconv.Atoi(m[3])
-		n += rows * loops
+		n += int(math.Round(rows * float64(loops)))
 		if m := filterPattern.FindStringSubmatch(node); m != nil {
 			more, _ := strconv.Atoi(m[1])
 			n += more
