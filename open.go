@@ -49,8 +49,8 @@ type runtime struct {
 // create tables. Migrate adds a new unique key to the stored events before it returns, and needs the privacy keys for
 // events with personal fields.
 //
-// Traffic continues meanwhile. If another transaction holds a lock that a migration needs, Migrate logs it and waits for
-// a minute, or until the deadline of ctx; see [postgres.Migrate].
+// Traffic continues meanwhile. If another transaction holds a lock that Migrate needs, Migrate logs that transaction and
+// waits until ctx ends. A migration of the schema waits for at most a minute if ctx has no deadline.
 //
 // It installs no projection or saga if the code would lose stored data; see [CheckShapes].
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
@@ -64,6 +64,19 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema, Logger: a.cfg.Logger}); err != nil {
 		return err
 	}
+	stopWatch := pgsql.WatchDDL(ctx, pool, func(blocker string) {
+		a.cfg.Logger.Warn("daybook: Migrate is waiting for a lock; traffic continues", "blocker", blocker)
+	})
+	err = a.install(ctx, pool)
+	blocker := stopWatch()
+	if err != nil && ctx.Err() != nil && blocker != "" {
+		return fmt.Errorf("%w: %s: let that transaction finish, or end it, and migrate again", err, blocker)
+	}
+	return err
+}
+
+// install installs what the App has registered in a store that is up to date.
+func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := a.checkTenancy(ctx, pool, true); err != nil {
 		return err
 	}

@@ -1,6 +1,10 @@
 package e2e_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -13,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// App.Migrate also runs DDL outside the store's migrations. Writers must get past it while it waits.
+// App.Migrate also runs DDL outside the store's migrations. Writers must get past it while it waits, and it names its blocker.
 func TestWritersPassAnInstallationThatWaits(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -29,23 +33,34 @@ func TestWritersPassAnInstallationThatWaits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			pool := pgtest.New(t)
-			app := daybook.New(pool, c.config)
-			defer app.Close()
 			if !c.config.Tenants {
 				livetest.Check(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(apptest.OrderStatus) }).Migrate(t.Context()))
 			}
+			var log livetest.LogBuffer
+			c.config.Logger = log.Logger()
+			app := daybook.New(pool, c.config)
+			defer app.Close()
 			apptest.RegisterOrders(app)
 			app.Project(indexed)
 			write := "LOCK TABLE " + c.table + " IN ROW EXCLUSIVE MODE"
-			var migration errgroup.Group
 			livetest.Check(t, pgx.BeginFunc(t.Context(), pool, func(held pgx.Tx) error {
 				livetest.Exec(t, held, write)
-				migration.Go(func() error { return app.Migrate(t.Context()) })
+				ctx, giveUp := context.WithCancel(t.Context())
+				defer giveUp()
+				var migration errgroup.Group
+				migration.Go(func() error { return app.Migrate(ctx) })
 				livetest.Until(t, pool, "Migrate waits", "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND relation = $1::text::regclass)", c.table)
 				livetest.Exec(t, pool, "SET LOCAL lock_timeout = '1min'; "+write)
+
+				blocker := fmt.Sprintf("session %d (", held.Conn().PgConn().PID())
+				livetest.Eventually(t, "Migrate logs its blocker", func() bool { return strings.Contains(log.String(), blocker) })
+				giveUp()
+				if err := migration.Wait(); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), blocker) {
+					t.Errorf("got %v, want a cancellation that names %s", err, blocker)
+				}
 				return nil
 			}))
-			livetest.Check(t, migration.Wait())
+			livetest.Check(t, app.Migrate(t.Context()))
 		})
 	}
 }
