@@ -35,7 +35,8 @@ type MigrateConfig struct {
 	// From is the installed schema version, so that [MigrationScript] returns only the later migrations. [Migrate]
 	// reads the version from the database instead. Default 0, for a new store.
 	From int
-	// Logger receives a warning that names each session that [Migrate] has to wait for. Default slog.Default().
+	// Logger receives a warning that names each session that [Migrate] has to wait for, and one if the upgrade
+	// starts from a release that must not run beside this one. Default slog.Default().
 	Logger *slog.Logger
 }
 
@@ -95,6 +96,10 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	}
 	if err := migrator.Run(ctx, pool, list[have:], cfg.settings(), cfg.Logger); err != nil {
 		return err
+	}
+	if oldest := migrator.OldestServed(list); have > 0 && have < oldest {
+		cfg.Logger.WarnContext(ctx, "processes of the previous release of Daybook cannot restart on the new schema, and must not run beside this release: "+
+			"stop all of them before you start it", "schema", cfg.Schema, "from_version", have, "oldest_supported_version", oldest)
 	}
 	return privileges.State(ctx, pool, cfg.Schema)
 }

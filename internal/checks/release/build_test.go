@@ -14,8 +14,12 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 const (
@@ -115,6 +119,14 @@ func command(t *testing.T, url, program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// clientProgram returns a command that runs psql or pg_dump on the database of pool.
+func clientProgram(t *testing.T, name string, pool *pgxpool.Pool, args ...string) *exec.Cmd {
+	t.Helper()
+	found, err := pgserver.FindBinaries(t.Context())
+	livetest.Check(t, err)
+	return exec.CommandContext(t.Context(), filepath.Join(found[0].Dir, name), append(args, "--dbname="+pgtest.URL(pool))...)
+}
+
 func output(t *testing.T, cmd *exec.Cmd) string {
 	t.Helper()
 	var stderr bytes.Buffer
@@ -151,8 +163,9 @@ func serve(t *testing.T, cmd *exec.Cmd) (post func(cents, want int), stop func()
 	})
 }
 
-// postDuring posts the amount 1 before, during and after the run of cmd. sum is the sum so far; it returns the new one.
-func postDuring(t *testing.T, cmd *exec.Cmd, post func(cents, want int), sum int) int {
+// postDuring posts the amount 1 before, during and after the run of cmd. sum is the sum so far. It returns the new sum
+// and the output of cmd.
+func postDuring(t *testing.T, cmd *exec.Cmd, post func(cents, want int), sum int) (int, string) {
 	t.Helper()
 	sum++
 	post(1, sum)
@@ -174,5 +187,5 @@ func postDuring(t *testing.T, cmd *exec.Cmd, post func(cents, want int), sum int
 		sum++
 		post(1, sum)
 	}
-	return sum
+	return sum, out.String()
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -68,13 +66,8 @@ func TestLedgerImportAcrossAMigrationDuringADump(t *testing.T) {
 // startDump returns once pg_dump holds its locks. It keeps them until finish is called, because nothing reads its output.
 func startDump(t *testing.T, pool *pgxpool.Pool) (finish func()) {
 	t.Helper()
-	found, err := pgserver.FindBinaries(t.Context())
-	livetest.Check(t, err)
-	if len(found) == 0 {
-		t.Fatal("pg_dump is not installed")
-	}
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), filepath.Join(found[0].Dir, "pg_dump"), "--dbname="+pgtest.URL(pool))
+	cmd := clientProgram(t, "pg_dump", pool)
 	cmd.Stderr = &stderr
 	pipe, err := cmd.StdoutPipe()
 	livetest.Check(t, err)

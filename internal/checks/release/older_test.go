@@ -5,12 +5,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
+
+// stopOlderProcesses is part of the warning of a migration that skips the latest release.
+const stopOlderProcesses = "must not run beside this release"
 
 func TestOlderReleasesRefuseToStart(t *testing.T) {
 	testscale.Long(t)
@@ -44,20 +48,50 @@ func TestOlderReleasesRefuseToStart(t *testing.T) {
 	}
 }
 
-// The upgrade guide says to stop such a process first. One that was overlooked must not lose what it acknowledges.
+// The upgrade guide says to stop such a process before the new release starts, and the migration says so too. One that
+// was overlooked must not lose what it acknowledges.
 func TestOlderProcessLosesNothingInTheMigration(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	url := pgtest.URL(pgtest.Empty(t))
-	old, current := program(t, release.Second, bank), program(t, workingTree, bank)
+	for _, commit := range []string{release.First, release.Second} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			url := pgtest.URL(pgtest.Empty(t))
+			old, current := program(t, commit, bank), program(t, workingTree, bank)
+			output(t, command(t, url, old, "migrate"))
+			postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
+			defer stopOld()
+			sum, log := postDuring(t, command(t, url, current, "migrate"), postOld, 0)
+			if !strings.Contains(log, stopOlderProcesses) {
+				t.Errorf("the migration did not warn of the older processes:\n%s", log)
+			}
+			postNew, stopNew := serve(t, command(t, url, current, "serve", "1"))
+			defer stopNew()
+			postNew(1, sum+1)
+			postOld(1, sum+2)
+			stopOld()
+			postNew(1, sum+3)
+		})
+	}
+}
+
+// The script takes the locks of all its migrations in one transaction.
+func TestPrintedScriptAppliesUnderTheLoadOfAnOlderRelease(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.Empty(t)
+	url := pgtest.URL(pool)
+	old := program(t, release.Second, bank)
 	output(t, command(t, url, old, "migrate"))
 	postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
 	defer stopOld()
-	sum := postDuring(t, command(t, url, current, "migrate"), postOld, 0)
-	postNew, stopNew := serve(t, command(t, url, current, "serve", "1"))
+	script, err := postgres.MigrationScript(postgres.MigrateConfig{From: 15})
+	livetest.Check(t, err)
+	psql := clientProgram(t, "psql", pool, "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", "-f", "-")
+	psql.Stdin = strings.NewReader(script)
+	sum, _ := postDuring(t, psql, postOld, 0)
+	stopOld()
+	postNew, stopNew := serve(t, command(t, url, program(t, workingTree, bank), "serve", "1"))
 	defer stopNew()
 	postNew(1, sum+1)
-	postOld(1, sum+2)
-	stopOld()
-	postNew(1, sum+3)
 }

@@ -17,8 +17,8 @@ const (
 	First = "5f22733"
 	// Second is the second release. It uses schema version 15.
 	Second = "c481233"
-	// Commit is the latest release. It uses schema version 33, and its API includes that of every earlier release. Only
-	// its binaries must run beside those of the working tree.
+	// Commit is the latest release. It uses schema version 33. Only its binaries must run beside those of the working
+	// tree.
 	Commit = "b12a9cb"
 )
 

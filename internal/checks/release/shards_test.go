@@ -2,6 +2,7 @@ package release_test
 
 import (
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -65,7 +66,10 @@ func TestRollingDeploymentOfShards(t *testing.T) {
 	output(t, s.command(t, release.Commit, "migrate"))
 	postOld, stopOld := serve(t, s.command(t, release.Commit, "serve"))
 	defer stopOld()
-	sum := postDuring(t, s.command(t, workingTree, "migrate"), postOld, 0)
+	sum, log := postDuring(t, s.command(t, workingTree, "migrate"), postOld, 0)
+	if strings.Contains(log, stopOlderProcesses) {
+		t.Errorf("the migration warned of the latest release:\n%s", log)
+	}
 	postInTurn := func(processes ...func(cents, want int)) {
 		for range 3 {
 			for _, post := range processes {

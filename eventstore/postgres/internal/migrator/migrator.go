@@ -96,6 +96,15 @@ func Version(ctx context.Context, q pgsql.DB, schema string) (int, error) {
 	return version, nil
 }
 
+// OldestServed returns the oldest version whose programs work with all migrations of list.
+func OldestServed(list []Migration) int {
+	oldest := 0
+	for _, m := range list {
+		oldest = max(oldest, m.serves)
+	}
+	return oldest
+}
+
 // Serves returns the oldest version whose programs work with all migrations after the given version.
 func Serves(ctx context.Context, q pgsql.DB, schema string, after int) (oldest int, err error) {
 	if err := q.QueryRow(ctx, Expand(servesSQL, schema), pgx.QueryExecModeExec, after).Scan(&oldest); err != nil {
