@@ -100,7 +100,6 @@ type Dispatcher struct {
 
 	blocked         atomic.Pointer[handover] // a command that this leader cannot run
 	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
-	yieldedTypes    map[string]bool          // command types for which it has given up the lease; only the leader uses it
 	handledTypes    sync.Map                 // registered command types
 	unreadableSince sync.Map                 // registered command type -> time.Time of its first unreadable command
 	ranElsewhere    sync.Map                 // command type that cannot run here -> time.Time of its latest or next attempt in another process
@@ -149,7 +148,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
-		slots: make(chan struct{}, cfg.Workers+maxHung), yieldedTypes: map[string]bool{},
+		slots: make(chan struct{}, cfg.Workers+maxHung),
 		clock: retryClock{simulated: cfg.RetryClock}, retryLoggedAt: map[string]time.Time{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)

@@ -20,18 +20,12 @@ import (
 // defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only different code can read.
 const defaultWaitForReader = 2 * time.Minute
 
-// Releases before schema version 13 do not claim offers, so they can run a command only as the leader. If a command
-// that cannot run here stays unclaimed for yieldAfter, the leader gives up the lease for yieldFor. It does so once per
-// command type.
-const yieldAfter, yieldFor = 3 * time.Second, 2 * time.Second
-
 // handover is the error for a command that waits for another process, because this one cannot run it.
 type handover struct {
 	command     bus.Command
 	until       time.Time
 	reason      string
 	unknownType bool
-	yieldUntil  time.Time // if set, when this process may take the lease again
 }
 
 func (h *handover) Error() string {
@@ -69,8 +63,8 @@ func (d *Dispatcher) handles(commandType string) bool {
 	return known
 }
 
-// reviewHandovers releases the commands whose wait is over, reports the others to Health, and decides whether to give
-// up the lease.
+// reviewHandovers releases the commands whose wait is over, and reports the others to Health. A leader that cannot
+// offer them gives up the lease instead.
 func (l *leader) reviewHandovers() {
 	now := time.Now()
 	if now.Before(l.nextReview) {
@@ -93,10 +87,7 @@ func (l *leader) reviewHandovers() {
 		if !l.expectsClaim(e, now) {
 			first = cmp.Or(first, h)
 		}
-		if !l.yielding && (!l.canOffer || now.Sub(e.offer.since) > yieldAfter && !l.yieldedTypes[e.command.Type] && !l.runsSlowCommand()) {
-			if l.canOffer {
-				l.yieldedTypes[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
-			}
+		if !l.yielding && !l.canOffer {
 			l.yielding = true
 			l.yieldedFor.Store(h)
 			signal(l.wake)
@@ -106,16 +97,6 @@ func (l *leader) reviewHandovers() {
 		l.log.Warn("dispatcher waits for a handler", "reason", first.Error())
 	}
 	l.schedule()
-}
-
-// runsSlowCommand reports whether yielding, which waits for the running commands, would delay other keys for long.
-func (l *leader) runsSlowCommand() bool {
-	for e := range l.running {
-		if time.Since(e.began) > yieldFor/4 {
-			return true
-		}
-	}
-	return false
 }
 
 // handoverFor returns the reason why e must wait for another process, or nil if it can run here.
@@ -201,7 +182,7 @@ func (d *Dispatcher) waitReason(ctx context.Context, db pgsql.DB, h *handover) (
 	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, wire.DeadlineOf(c)).Scan(&waits); err != nil {
 		return "", fmt.Errorf("commands: check command %s: %w", c.ID, err)
 	}
-	if !waits || h.unknownType && d.handles(c.Type) || !h.yieldUntil.IsZero() && time.Now().After(h.yieldUntil) {
+	if !waits || h.unknownType && d.handles(c.Type) {
 		return "", nil
 	}
 	return h.Error(), nil

@@ -12,16 +12,15 @@ import (
 )
 
 // checkpoint returns the progress that can be committed with the results. The last commits of a lease term advance each
-// partition separately, because a leader of an older release reruns every command after the checkpoint. The caller
-// holds mu.
+// partition separately, so that the next leader reads fewer finished commands again. The caller holds mu.
 func (l *leader) checkpoint() lease.Progress {
 	return l.term.Before(l.read, l.queues.unfinished(), l.stopping())
 }
 
-// protectResults ensures that no rerun can change a result that is about to be committed. A leader of an older release
-// reruns finished commands after the checkpoint. For each result that is not irrevocable, protectResults advances its
-// partition's checkpoint past the command if it can, and otherwise starts a worker to finalize the result. It returns
-// the new checkpoint. The caller holds mu.
+// protectResults ensures that no rerun can change a result that is about to be committed. A dispatcher of release
+// 5f22733 that was never stopped would rerun finished commands after the checkpoint. For each result that is not
+// irrevocable, protectResults advances its partition's checkpoint past the command if it can, and otherwise starts a
+// worker to finalize the result. It returns the new checkpoint. The caller holds mu.
 func (l *leader) protectResults(to lease.Progress) lease.Progress {
 	l.finished = slices.DeleteFunc(l.finished, func(e *entry) bool {
 		res := *e.result

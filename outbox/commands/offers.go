@@ -31,7 +31,7 @@ type offer struct {
 	handover *handover // why the command cannot run here
 }
 
-// offersUsable reports whether the offers table can be used. It cannot before schema version 13, or if the role lacks
+// offersUsable reports whether the offers table can be used. It cannot if it is missing, or if the role lacks
 // privileges on it.
 func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable bool, err error) {
 	err = db.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(d.schema, "command_offers")).Scan(&usable)

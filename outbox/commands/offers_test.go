@@ -23,7 +23,6 @@ func (f *fixture) startOffering() (stop func() error) {
 	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
 	livetest.Check(f.t, err)
-	d.yieldedTypes[putType.Name()] = true
 	stop = f.start(d)
 	livetest.Eventually(f.t, "the dispatcher holds the lease", func() bool { return d.leaseWorker.Status().State == lease.Running })
 	return stop
@@ -166,13 +165,4 @@ func TestWithoutOffersTheLeaseIsHandedOver(t *testing.T) {
 	livetest.Until(t, f.pool, "the lease is released", "SELECT owner = '' FROM daybook.segments")
 	f.run(Config{})
 	f.awaitState(id, bus.OperationDone)
-}
-
-func TestUnclaimedCommandYieldsTheLease(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	f.send(add{"a", 1})
-	f.startWithoutHandlers(time.Hour)
-	livetest.Until(t, f.pool, "the command is offered under a later lease", "SELECT EXISTS (SELECT FROM daybook.command_offers WHERE epoch > 1)")
 }

@@ -72,8 +72,11 @@ func (d *Dispatcher) awaitSagaVersion(ctx context.Context, e *entry) error {
 	return errReturned
 }
 
+// claimGrace is how long other processes may take to claim a saga's command before its wait is reported.
+const claimGrace = 3 * time.Second
+
 // expectsClaim reports whether a saga's command has waited too briefly to be reported. During a rolling deploy, other
 // processes claim such commands all the time.
 func (l *leader) expectsClaim(e *entry, now time.Time) bool {
-	return e.fromSaga && now.Sub(l.waitStart(e.command.Type, e.offer.since)) < yieldAfter
+	return e.fromSaga && now.Sub(l.waitStart(e.command.Type, e.offer.since)) < claimGrace
 }

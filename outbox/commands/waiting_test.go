@@ -225,7 +225,6 @@ func TestClaimantRunsALimitedTypeThatTheLeaderLacks(t *testing.T) {
 	}, bus.WithLimit(&bus.Limit{Concurrency: 1, PerSecond: 20}))
 	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
 	livetest.Check(t, err)
-	old.yieldedTypes["provider.charge"] = true
 	f.start(old)
 	livetest.Eventually(t, "the old process leads", func() bool { return old.leading.Load() != nil })
 	f.run(Config{})

@@ -8,7 +8,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Earlier releases ignore these headers, so they can share a store with this one.
 const (
 	// HeaderRetry carries the retry policy of a saga's command, in retryFormat.
 	HeaderRetry = headerPrefix + "retry"
