@@ -155,7 +155,6 @@ func (a *App) erasingTenant(ctx context.Context) (string, error) {
 // The stream is closed at once, and its ID is never used again. Once its consumers have processed the events, loads
 // return [eventstore.ErrStreamDeleted]. A stream that has never had an event is an [eventstore.ErrStreamNotFound].
 // A stream that has started an unfinished saga instance, or has received a command from one, is refused and stays open.
-// After the first deletion, earlier releases of Daybook cannot open the store.
 //
 // DeleteStream waits, resumes and reports remaining copies as [App.Forget] does. Do not call it from a handler.
 func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, actor, reason string) (erasure.Status, error) {

@@ -227,14 +227,14 @@ func TestInlineQueueWithSharedRow(t *testing.T) {
 	}
 }
 
-func TestInlineBesideEarlierRelease(t *testing.T) {
+func TestAdoptedInlineViewIsReplacedAndGuarded(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	w := newFixture(t, v1)
 	w.exec("DELETE FROM daybook.projection_versions")
-	old, next := w.withHook(hookWithoutQueue(t, v1)), w.withHook(Inline(v2))
-	w.withHook(Inline(v1)).append("s0", added{1})
+	old, next := w.withHook(Inline(v1)), w.withHook(Inline(v2))
+	old.append("s0", added{1})
 	if got := queryValue[int64](w, "SELECT sum FROM readmodels.tally_v1"); got != 1 {
 		t.Errorf("the sum before adoption is %d, want 1", got)
 	}
@@ -245,7 +245,8 @@ func TestInlineBesideEarlierRelease(t *testing.T) {
 
 	livetest.Check(t, versions.Rollback(t.Context(), w.pool, "daybook", "tally"))
 	w.install(v1)
-	_, err := old.store.Append(t.Context(), eventstore.To(stream("s0"), eventstore.AnyVersion, encode(t, added{1})...))
+	unsupported := w.withHook(hookWithoutQueue(t, v1))
+	_, err := unsupported.store.Append(t.Context(), eventstore.To(stream("s0"), eventstore.AnyVersion, encode(t, added{1})...))
 	if err == nil || !strings.Contains(err.Error(), "would fold this event twice") {
 		t.Errorf("an append that ignores the queue: got %v, want it rejected", err)
 	}

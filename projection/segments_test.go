@@ -117,7 +117,7 @@ func TestSegmentCountKeepsUnevenCheckpoints(t *testing.T) {
 			t.Errorf("%d segments: an earlier owner could still commit", view.Segments)
 		}
 		if got := queryValue[bool](w, "SELECT min(segment) = 0 FROM daybook.segments"); got != (view.Segments == 1) {
-			t.Errorf("%d segments: segment 0 exists = %v, want true only for one segment, because earlier releases claim it", view.Segments, got)
+			t.Errorf("%d segments: segment 0 exists = %v, want true only for one segment", view.Segments, got)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"encoding/json"
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -25,7 +24,7 @@ func TestSkipFindsCauseByCodeOrText(t *testing.T) {
 	}
 }
 
-func TestCauseSurvivesOlderRelease(t *testing.T) {
+func TestCauseOfRowsWithAndWithoutACode(t *testing.T) {
 	t.Parallel()
 	timer, input := flow.Cause{Code: flow.TimerFailed, Timer: "pay/retry"}, flow.Cause{Code: flow.InputFailed}
 	byTimer, byInput := timer.Failure(3, errScript, noon), input.Failure(3, errScript, noon)
@@ -36,19 +35,7 @@ func TestCauseSurvivesOlderRelease(t *testing.T) {
 	mustEqual(t, flow.CauseOf(flow.Stuck{}, stored), flow.Cause{})
 	mustEqual(t, flow.CauseOf(flow.Stuck{Reason: flow.DeadLetter, Step: "pay", Text: byInput.Text}, stored), flow.Cause{})
 
-	// An older release decodes and re-encodes the progress with this struct whenever it replaces a cause.
-	var old struct {
-		Steps []flow.Step       `json:"steps"`
-		Extra map[string]string `json:"extra,omitempty"`
-		Plan  []string          `json:"plan,omitempty"`
-	}
-	if err := json.Unmarshal(stored, &old); err != nil {
-		t.Fatal(err)
-	}
-	rewritten, err := json.Marshal(old)
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustEqual(t, flow.CauseOf(byInput, rewritten), input)
-	mustEqual(t, flow.CauseOf(byTimer, rewritten), timer)
+	withoutCode := []byte(`{"steps":[]}`)
+	mustEqual(t, flow.CauseOf(byInput, withoutCode), input)
+	mustEqual(t, flow.CauseOf(byTimer, withoutCode), timer)
 }

@@ -197,7 +197,7 @@ func (c *Command) keyDetail(key keydetail.Key) []byte {
 		detail = requestOf(&encoded)
 	}
 	// The target is already covered if it comes from the payload or is the aggregate's stream. A command whose key is
-	// its ID omits the target, so that a dispatcher of an earlier release recognizes the request.
+	// its ID omits the target, as the requests that earlier releases stored do.
 	if c.Target != "" && route.payloadAddress == nil && route.stream == nil && key.Name != c.ID.String() {
 		detail = append(detail, keydetail.Target(c.Target)...)
 	}

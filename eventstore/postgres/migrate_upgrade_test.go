@@ -126,8 +126,6 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 			VALUES ($1, 'f', $2, $2, 'text/plain', $3, now())
 			ON CONFLICT (stream_id, fingerprint) DO UPDATE SET version = excluded.version, position = excluded.position,
 			content_type = excluded.content_type, data = excluded.data, taken_at = excluded.taken_at WHERE s.version < excluded.version`
-		load   = `SELECT version FROM {schema}.snapshots WHERE stream_id = $1 AND fingerprint = 'f'`
-		remove = `DELETE FROM {schema}.snapshots WHERE stream_id = $1`
 		append = `WITH s AS (INSERT INTO {schema}.streams AS s (stream_id, version, partition) VALUES ($1, 1, {schema}.partition_of($1, 64))
 				ON CONFLICT (stream_id) DO UPDATE SET version = s.version + 1 RETURNING version, partition)
 			INSERT INTO {schema}.events (version, id, partition, stream_id, type, data) SELECT s.version, gen_random_uuid(), s.partition, $1, 't', 'x' FROM s`
@@ -136,8 +134,6 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	mustExec(t, pool, expanded(append), old)
 	mustExec(t, pool, expanded(append), old)
 	mustExec(t, pool, expanded(save), old, 2, []byte("two"))
-	warm := namedPool(t, pool, "old") // Prepares its statements before the migration.
-	queryValue[int](t, warm, expanded(load), old)
 	if err := postgres.Serves(t.Context(), pool, cfg.Schema, 2); err != nil {
 		t.Fatal(err)
 	}
@@ -168,21 +164,11 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	}
 	c := newKey()
 	mustAppendOnce(t, store, c, eventstore.Outcome{}, eventstore.To(id, eventstore.Exactly(2), newEvent("3")))
-	// The old program's prepared statements still work.
-	if v := queryValue[int](t, warm, expanded(load), old); v != 2 {
-		t.Errorf("the old program loads version %d, want 2", v)
-	}
-	mustExec(t, warm, expanded(append), old)
-	mustExec(t, warm, expanded(save), old, 4, []byte("four"))
-	if v := queryValue[int](t, warm, expanded(load), old); v != 4 {
-		t.Errorf("the old program loads version %d, want 4", v)
-	}
-	mustExec(t, warm, expanded(remove), old)
 	if _, err := postgres.SetEpoch(t.Context(), pool, cfg.Schema, postgres.EpochKeep); err != nil {
 		t.Error(err)
 	}
-	if n := len(streamEvents(t, store, id)); n != 4 {
-		t.Errorf("got %d events, want 4", n)
+	if n := len(streamEvents(t, store, id)); n != 3 {
+		t.Errorf("got %d events, want 3", n)
 	}
 	if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}); !got.Repeated || got.Versions()[id] != 3 {
 		t.Errorf("got %+v, want a duplicate at version 3", got)

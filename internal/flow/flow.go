@@ -106,7 +106,7 @@ type Step struct {
 	SentAt       time.Time `json:"sentAt,omitzero"` // when the latest command or undo was sent
 	EndedAt      time.Time `json:"endedAt,omitzero"`
 
-	// The times of the first failures that Attempts and UndoAttempts count. Older releases drop them.
+	// The times of the first failures that Attempts and UndoAttempts count. Rows of older releases lack them.
 	FailedAt     time.Time `json:"failedAt,omitzero"`
 	UndoFailedAt time.Time `json:"undoFailedAt,omitzero"`
 }

@@ -37,7 +37,7 @@ const (
 	TimerFailed = "timer_failed" // a timer has used up its attempts
 )
 
-// Failure returns the stuck state for an input that keeps failing. Older releases parse the text, so its wording is fixed.
+// Failure returns the stuck state for an input that keeps failing.
 func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
 	subject := legacyInputName
 	if c.Code == TimerFailed {
@@ -46,7 +46,7 @@ func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
 	return Stuck{Reason: DeadLetter, Text: retry.StorableText(fmt.Sprintf("%s failed %d times: %v", subject, attempts, err)), Since: now, Cause: c}
 }
 
-// legacyInputName is the term for "the buffered input" that released versions store and parse.
+// legacyInputName is the term for "the buffered input" in stored texts.
 const legacyInputName = "what was kept for it"
 
 // legacyCause parses the text that [Cause.Failure] returns, and captures the name of a timer.

@@ -62,8 +62,7 @@ func InlineHasWork(builds []Build, b Build) bool {
 func StartQueues(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started bool, err error) {
 	active, _ := ActiveOf(builds)
 	own := InlineHasWork(builds, b) && !b.UsesQueue
-	// A version that an earlier Daybook release installed may still be used by processes of that release, which do not
-	// support queues.
+	// An adopted version may have no stored event types, without which its queue would stay empty.
 	predecessor := active.FoldsDirectly() && !active.Adopted && active.Version != b.Number()
 	if !own && !predecessor {
 		return false, nil
@@ -104,8 +103,8 @@ func QueueActive(ctx context.Context, pool Beginner, store, name string) error {
 const InlineAware = "set_config('daybook.inline_unclaimed', '', true)"
 
 // GuardInline adds a trigger to the tables of inline views. While a view uses a queue, the trigger rejects writes by
-// earlier Daybook releases, which would bypass the queue. GuardInline skips tables on which the role cannot create a
-// trigger.
+// a process of release 5f22733 that was never stopped, which would bypass the queue. GuardInline skips tables on which
+// the role cannot create a trigger.
 func GuardInline(ctx context.Context, tx pgx.Tx, builds []Build) error {
 	for _, b := range builds {
 		if !b.IsInlineView() || b.IsShadow() {

@@ -49,7 +49,7 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 				return true, true, nil
 			case b.Blocked() != "":
 				return false, false, fmt.Errorf("version %d: %s", b.Number(), b.Blocked())
-			case b.Intent == versions.Requested && !b.IsShadow(): // workers of an earlier release catch up, but cannot switch
+			case b.Intent == versions.Requested && !b.IsShadow(): // a version that has caught up needs no worker for the switch
 				_, err = switcher.Step(ctx, p.pool, builds)
 			}
 			hasWorker, checkpoint = b.Live || b.Checkpoint != checkpoint, b.Checkpoint

@@ -14,8 +14,8 @@ func sanitize(text string, limit int) string {
 	return safetext.Printable(safetext.Shorten(text, limit))
 }
 
-// storedPhrases maps the openings of stored causes to plainer wording. The stored text cannot change, because earlier
-// releases parse it.
+// storedPhrases maps the openings of stored causes to plainer wording. Rows keep the wording with which they were
+// stored.
 var storedPhrases = []struct {
 	stored *regexp.Regexp
 	plain  string

@@ -208,7 +208,7 @@ func scanAction(row pgx.CollectableRow) (x Action, err error) {
 }
 
 const (
-	// resultSQL derives the result of a request from the operation, so it holds under a dispatcher of any release.
+	// resultSQL derives the result of a request from the operation, so it holds even if the dispatcher cannot read requests.
 	resultSQL = `coalesce(nullif(a.result, ''),
        (SELECT CASE WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN o.code ELSE o.state END
           FROM {schema}.operations o WHERE o.id = a.command AND o.finished_at IS NOT NULL),

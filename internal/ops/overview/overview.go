@@ -39,7 +39,7 @@ type Reading struct {
 	Erasures      Backlog   `json:"pending_erasures"`
 	// Tags holds the tags and unique keys.
 	Tags []tagadmin.Status `json:"tags,omitempty"`
-	// Processes are ordered by start time, live ones first. Older releases do not report themselves.
+	// Processes are ordered by start time, live ones first.
 	Processes []report.Process `json:"processes"`
 
 	unread         []unreadPart

@@ -234,7 +234,7 @@ func (c Consumer) lagRemedy() string {
 	case c.reported:
 		return "Its workers report no lasting error. See whether it is catching up with `daybook status --over 10s`."
 	}
-	return "The cause is unknown, because no process reports on it; older releases do not. See its worker's log."
+	return "The cause is unknown, because no process reports on it. See its worker's log."
 }
 
 // checkWorkers reports all consumers without a worker together, because one dead process leaves many.

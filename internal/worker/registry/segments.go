@@ -62,8 +62,8 @@ func Delete(ctx context.Context, tx pgx.Tx, ref Ref) error {
 	return ref.exec(ctx, tx, `DELETE FROM {schema}.consumers WHERE consumer = $1 AND version = $2`)
 }
 
-// FirstSegment returns the number of the first of a projection's n segments. Several segments are numbered from 1,
-// because workers of earlier releases take segment 0 and apply every partition to it.
+// FirstSegment returns the number of the first of a projection's n segments. The stored form numbers a single
+// segment 0, and several segments from 1.
 func FirstSegment(n int) int { return min(n-1, 1) }
 
 // Resegment divides a projection's partitions among n segments, at most one per partition. Every partition keeps its
@@ -122,8 +122,8 @@ INSERT INTO {schema}.checkpoints (consumer, version, partition, applied)
 SELECT s.consumer, s.version, p.n, p.applied FROM s JOIN p ON p.n BETWEEN s.first_partition AND s.last_partition AND p.applied > s.floor`, applied)
 }
 
-// RetiredBy is the prefix of a retired segment's owner name. The lease is expired, so a worker of any release replaces
-// the name.
+// RetiredBy is the prefix of a retired segment's owner name. The lease is expired, so the next worker replaces the
+// name.
 const RetiredBy = "retired by "
 
 // Retire marks all versions of an inbox, relay or dispatcher as removed from the application, unless a worker holds a

@@ -13,7 +13,7 @@ import (
 )
 
 // Read returns the reports of all processes, in one statement. Live processes come first, each group by start time.
-// Up to 100 processes that have ended within a day follow. Processes of releases before schema 21 write no report.
+// Up to 100 processes that have ended within a day follow.
 func Read(ctx context.Context, db pgsql.DB, schema string) ([]Process, error) {
 	var all []Process
 	var segments []segment

@@ -134,8 +134,7 @@ SELECT n.newest, n.types, n.newest_by, n.newest_why,
 // retiredPrefix starts the pause reason of a retired saga's consumers. It is stored and matched, so it must not change.
 const retiredPrefix = "retired by "
 
-// Retire pauses the saga's consumers, which older releases respect too. Later statements in tx see everything that the
-// consumers have committed.
+// Retire pauses the saga's consumers. Later statements in tx see everything that the consumers have committed.
 func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) error {
 	reason = retiredPrefix + actor + ": " + reason
 	if err := registry.Pause(ctx, tx, s.Events(), reason); err != nil {

@@ -1,7 +1,7 @@
 // Package store owns the saga tables and the stored forms of their contents.
 //
-// An instance is locked before it is changed, always in order of key and run. Older releases read and write the same
-// rows, so stored names and encodings must not change.
+// An instance is locked before it is changed, always in order of key and run. The rows outlive a release,
+// so stored names and encodings must not change.
 package store
 
 import (
