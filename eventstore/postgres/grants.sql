@@ -5,7 +5,7 @@ GRANT USAGE, SELECT ON SEQUENCE {schema}.log_position TO {role};
 GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
 GRANT SELECT ON {schema}.store, {schema}.migrations, {schema}.ranges, {schema}.epochs, {schema}.outbox_topics, {schema}.outcome_turn,
   {schema}.projection_complete TO {role};
-GRANT SELECT, INSERT ON {schema}.events, {schema}.outbox, {schema}.outcomes TO {role};
+GRANT SELECT, INSERT ON {schema}.events, {schema}.outbox, {schema}.outcomes, {schema}.imports TO {role};
 GRANT SELECT, INSERT, UPDATE ON {schema}.streams, {schema}.keyring, {schema}.subject_keys TO {role};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {schema}.checkpoints, {schema}.outbox_tails,
   {schema}.subscribers, {schema}.snapshots, {schema}.stream_snapshots, {schema}.operations, {schema}.members, {schema}.parked,

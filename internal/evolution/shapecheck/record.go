@@ -148,7 +148,8 @@ SELECT CASE scope WHEN $1 THEN '' ELSE substr(scope, length($2::text) + 1) END, 
 // be empty.
 //
 // The row "import <category>" holds the last imported position of a category. It is separate from the row that the
-// check writes, so an import does not conflict with a concurrent check.
+// check writes, so an import does not conflict with a concurrent check. Its key "unlisted" keeps the last position that
+// an earlier release has written there; see eventrows.Imports.
 func MarkImported(ctx context.Context, tx pgsql.DB, schema string, events []eventstore.RecordedEvent) error {
 	categories := map[string]bool{}
 	for i := range events {
@@ -156,8 +157,10 @@ func MarkImported(ctx context.Context, tx pgsql.DB, schema string, events []even
 	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.shapes AS s (scope, revision, record)
-SELECT 'import ' || c, 1, jsonb_build_object('position', $2::bigint) FROM unnest($1::text[]) AS c
-    ON CONFLICT (scope) DO UPDATE SET record = excluded.record WHERE (s.record->>'position')::bigint < $2`, schema),
+SELECT 'import ' || c, 1, jsonb_build_object('position', $2::bigint, 'unlisted', 0) FROM unnest($1::text[]) AS c
+    ON CONFLICT (scope) DO UPDATE
+   SET record = excluded.record || jsonb_build_object('unlisted', coalesce(s.record->'unlisted', s.record->'position'))
+ WHERE (s.record->>'position')::bigint < $2`, schema),
 		slices.Sorted(maps.Keys(categories)), events[len(events)-1].Position.Ordinal())
 	return err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -59,8 +61,15 @@ func (c *copier) copyEvents(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var imports eventrows.Imports
+	b := &pgx.Batch{}
+	imports.Load(b, c.from.Schema, 0, end)
+	if err := c.from.Pool.SendBatch(ctx, b).Close(); err != nil {
+		return err
+	}
+	moving := eventrows.WithSource(tenantsql.WithClaim(ctx, &c.to.Claim), &imports)
 	var read int64
-	result, err := c.to.Store.Import(tenantsql.WithClaim(ctx, &c.to.Claim), func(yield func(eventstore.RecordedEvent, error) bool) {
+	result, err := c.to.Store.Import(moving, func(yield func(eventstore.RecordedEvent, error) bool) {
 		for e, err := range eventrows.OfTenant(ctx, c.from.Pool, c.from.Schema, c.from.Tenant, 0, end) {
 			if e.Flags |= eventstore.FlagMoved; c.adopts() {
 				tenancy.Adopt(c.to.Tenant, &e)

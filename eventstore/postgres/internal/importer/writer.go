@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -36,6 +37,7 @@ type Batch struct {
 	events   []eventstore.RecordedEvent
 	selected []run // selected and mapped point into events
 	mapped   []*message
+	appended []bool // by event; see [eventrows.WasAppended]
 }
 
 // Positions returns the highest number of log positions that writing the batch can use.
@@ -64,7 +66,11 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 		return Batch{}, err
 	}
 	selected, mapped, err := w.route(ctx, db, chunk)
-	return Batch{chunk, selected, mapped}, err
+	appended := make([]bool, len(chunk))
+	for i := range chunk {
+		appended[i] = eventrows.WasAppended(ctx, &chunk[i])
+	}
+	return Batch{chunk, selected, mapped, appended}, err
 }
 
 // Write stores the events of batch that are not stored yet, and returns them with their positions. It can be retried
@@ -111,6 +117,15 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 		return nil, err
 	}
 	if err := w.copyMessages(ctx, tx, mapped, positions[len(events):], now); err != nil {
+		return nil, err
+	}
+	imported := slices.Clone(positions[len(events):])
+	for i := range batch.events {
+		if e := &batch.events[i]; !stored(e) && !batch.appended[i] {
+			imported = append(imported, e.Position.Ordinal())
+		}
+	}
+	if err := eventrows.ListImported(ctx, tx, w.Schema, imported); err != nil {
 		return nil, err
 	}
 	return events, w.advance(ctx, tx, list)
