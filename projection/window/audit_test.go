@@ -4,6 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -34,6 +38,61 @@ func TestAuditComparesWindowsWithARecount(t *testing.T) {
 	}
 }
 
+// importClick imports a click into a stream of its own, and returns a token that covers it.
+func (w *fixture) importClick(second int64) eventstore.Token {
+	w.t.Helper()
+	data, err := clickEvents.Encode(click{Second: second})
+	livetest.Check(w.t, err)
+	data.ID = uuid.New()
+	e := eventstore.RecordedEvent{EventData: data, Stream: eventstore.NewStreamID("page", data.ID.String()), Version: 1, RecordedAt: time.Now()}
+	_, err = w.store.Import(w.ctx, func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, nil) }, postgres.ImportConfig{})
+	livetest.Check(w.t, err)
+	result, err := w.store.Append(w.ctx, eventstore.To(eventstore.NewStreamID("other", "1"), eventstore.AnyVersion, eventstore.EventData{Type: "other"}))
+	livetest.Check(w.t, err)
+	return result.Token
+}
+
+func TestOnlyAnImportChangesAClosedWindow(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const closed = 86400
+	cfg := counting("sales")
+	cfg.Windows = window.Days(time.UTC)
+	view := window.New(cfg)
+	w := newFixture(t, view)
+	check := func(when string, token eventstore.Token, sum, late int) {
+		t.Helper()
+		rowsOf(w, view, token)
+		expect(t, when+": sum", livetest.QueryValue[int](t, w.pool, "SELECT value::int FROM readmodels.sales WHERE window_start = to_timestamp($1)", closed), sum)
+		expect(t, when+": late", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.sales_late"), late)
+		subject, err := projection.Inspect(view)
+		livetest.Check(t, err)
+		found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})
+		livetest.Check(t, err)
+		expect(t, when+": findings", len(found), 0)
+	}
+
+	// Release b12a9cb did not list the positions of an import, and counted an appended event as history.
+	w.append("a", clicksAt(closed, 9*closed, 9*closed)...)
+	w.importClick(closed)
+	livetest.Exec(t, w.pool, "DELETE FROM daybook.imports; UPDATE daybook.shapes SET record = record - 'unlisted' WHERE scope = 'import page'")
+	token := w.append("a", clicksAt(closed)...)
+	earlier := cfg
+	earlier.HistoryAge = time.Hour
+	livetest.Check(t, w.runner(projection.Config{}, window.New(earlier)).CatchUp(w.ctx, token))
+	w.start(projection.Config{}, view)
+	check("stored by the earlier release", token, 3, 0)
+
+	check("after an append", w.append("a", clicksAt(closed)...), 3, 1)
+	check("after an import", w.importClick(closed), 4, 1)
+	token = w.append("a", clicksAt(closed)...)
+	check("after an append that follows an import", token, 4, 2)
+
+	livetest.Check(t, admin.New(w.pool, "").As("test", "test").Rebuild(w.ctx, "sales"))
+	livetest.Until(t, w.pool, "the switch", "SELECT count(*) = 1 FROM daybook.projection_versions")
+	check("after a rebuild", token, 3, 3)
+}
+
 func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -44,7 +103,7 @@ func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 	w, now := newFixture(t, window.New(cfg)), time.Now().Unix()
 	token := w.append("live", clicksAt(now, now)...)
 	for day := range int64(10) {
-		token = w.append("import", click{Second: now - (day+2)*86400})
+		token = w.importClick(now - (day+2)*86400)
 	}
 	state := func() (sum int, warned bool) {
 		reading, err := overview.Read(w.ctx, w.pool, "")
@@ -61,7 +120,7 @@ func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 	w.start(projection.Config{}, window.New(cfg))
 	livetest.Check(t, admin.New(w.pool, "").As("test", "test").Rebuild(w.ctx, "sales"))
 	livetest.Until(t, w.pool, "the switch", "SELECT count(*) = 1 FROM daybook.projection_versions")
-	rowsOf(w, window.New(cfg), w.append("import", click{Second: now - 20*86400}))
+	rowsOf(w, window.New(cfg), w.importClick(now-20*86400))
 	if sum, warned := state(); sum != 13 || warned {
 		t.Errorf("after a rebuild and another import: %d sales, warning %t, want 13 and no warning", sum, warned)
 	}

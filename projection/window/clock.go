@@ -163,8 +163,12 @@ func (s *spec[S]) historyAge() int64 {
 	return s.MaxDelay.Microseconds() + s.Lateness.Microseconds() + time.Hour.Microseconds()
 }
 
-// isImport reports whether an item is part of an import, and may therefore change closed windows.
+// isImport reports whether an item is part of an import, and may therefore change closed windows. An appended event can
+// be part of one only if HistoryAge is set.
 func (s *spec[S]) isImport(c *clock, it *item[S]) bool {
+	if s.HistoryAge == 0 && !it.imported {
+		return false
+	}
 	recorded := max(it.event.RecordedAt.UnixMicro(), c.High.Recorded) // a subscription can deliver old events after new ones
 	importing := c.importing(it.key, recorded)
 	if recorded-it.at <= s.historyAge() {

@@ -42,9 +42,10 @@ type Config[S any] struct {
 	// HistoryAge distinguishes imported history from late traffic. An event is history if it was recorded more than
 	// this long after its event time. History counts in its windows even if they are closed.
 	//
-	// The default is MaxDelay plus Lateness plus an hour. With the default, a closed window changes without firing, and
-	// a warning is logged instead of calling OnFire. If HistoryAge is set, the window fires again. With math.MaxInt64,
-	// a closed window never changes.
+	// By default, only events from postgres.Store.Import or `daybook import` can be history, and the age is MaxDelay plus
+	// Lateness plus an hour. A closed window then changes without firing, and a warning is logged instead of calling
+	// OnFire. If HistoryAge is set, the events of commands and appends can be history too, and the window fires again.
+	// With math.MaxInt64, a closed window never changes.
 	HistoryAge time.Duration
 	// MaxJump protects the watermark from an event whose date is wrongly far in the future. An event is suspect if
 	// event time jumps ahead by MaxJump more than the time that has passed on the store's clock. A suspect event moves

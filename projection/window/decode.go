@@ -76,6 +76,7 @@ type item[S any] struct {
 	fold           func(S, part) (S, error) // nil for invalid parts and control events
 	invalid        string                   // a LateEvent.Reason
 	flush, advance bool
+	imported       bool // the event was stored by an import; not determined if HistoryAge is set
 }
 
 // controlWrite returns the event that flushes the named projection, or else advances its event time.

@@ -44,7 +44,10 @@ func tickConfig(w Windows) Config[string] {
 }
 
 // tickLog is a log whose record times and partitions the test chooses.
-type tickLog struct{ events []eventstore.RecordedEvent }
+type tickLog struct {
+	events   []eventstore.RecordedEvent
+	appended map[int]bool // by index; the other events are imported
+}
 
 func importedTicks(times ...int64) *tickLog {
 	l := &tickLog{}
@@ -118,6 +121,7 @@ func (d *engineDriver) play(t *testing.T, l *tickLog, endsBatch func() bool) eng
 	livetest.Check(t, err)
 	from := 0
 	for i := range items {
+		items[i].imported = !l.appended[items[i].index]
 		if items[i].flush || i == len(items)-1 || endsBatch() {
 			d.apply(t, items[from:i+1])
 			from = i + 1

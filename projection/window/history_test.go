@@ -24,6 +24,12 @@ func liveThen(ages ...int64) *tickLog {
 	return l
 }
 
+// lastAppended marks the last event as appended.
+func (l *tickLog) lastAppended() *tickLog {
+	l.appended = map[int]bool{len(l.events) - 1: true}
+	return l
+}
+
 func valuesOf(rows []Row[string]) []Row[string] {
 	rows = slices.Clone(rows)
 	for i := range rows {
@@ -77,15 +83,18 @@ func TestOnlyHistoryChangesClosedWindows(t *testing.T) {
 		log        *tickLog
 		late       int
 	}{
-		"late traffic":             {log: liveThen(600, hourSeconds+5), late: 2},
-		"history":                  {log: liveThen(hourSeconds + 6)},
-		"seconds out of order":     {log: importedTicks(590, 595, 610, 599)},
-		"during an import":         {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+59, 0)},
-		"after an import":          {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+60, 0), late: 1},
-		"another key":              {log: liveThen(daySeconds, daySeconds).tick("other", importedAt-600, importedAt, 0), late: 1},
-		"an import of many keys":   {log: manyKeys.tick("other", importedAt-600, importedAt, 0)},
-		"shorter HistoryAge":       {historyAge: 5 * time.Minute, log: liveThen(600)},
-		"closed windows are final": {historyAge: math.MaxInt64, log: liveThen(daySeconds), late: 1},
+		"late traffic":              {log: liveThen(600, hourSeconds+5), late: 2},
+		"history":                   {log: liveThen(hourSeconds + 6)},
+		"appended":                  {log: liveThen(daySeconds).lastAppended(), late: 1},
+		"appended during an import": {log: liveThen(daySeconds, daySeconds).lastAppended(), late: 1},
+		"appended with HistoryAge":  {historyAge: time.Hour, log: liveThen(daySeconds).lastAppended()},
+		"seconds out of order":      {log: importedTicks(590, 595, 610, 599)},
+		"during an import":          {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+59, 0)},
+		"after an import":           {log: liveThen(daySeconds).tick("", importedAt-600, importedAt+60, 0), late: 1},
+		"another key":               {log: liveThen(daySeconds, daySeconds).tick("other", importedAt-600, importedAt, 0), late: 1},
+		"an import of many keys":    {log: manyKeys.tick("other", importedAt-600, importedAt, 0)},
+		"shorter HistoryAge":        {historyAge: 5 * time.Minute, log: liveThen(600)},
+		"closed windows are final":  {historyAge: math.MaxInt64, log: liveThen(daySeconds), late: 1},
 	} {
 		cfg := tickConfig(Tumbling(time.Minute))
 		cfg.HistoryAge = c.historyAge
