@@ -83,7 +83,8 @@ type Config struct {
 	// Clock is the time source of events, timers and schedules. Set it in tests. Advancing it also shortens the waits
 	// between the attempts of a command. Default: real time.
 	Clock func() time.Time
-	// Strict makes Migrate and Run fail if a start-up check reports a [Finding]. Use it in new applications.
+	// Strict makes Migrate and Run fail if a start-up check reports a [Finding] that is not a guess. Use it in new
+	// applications.
 	Strict bool
 	// Accept lists the findings whose risk you accept, each as "code" or "code:subject". They are not logged, and do not
 	// stop a Strict start.

@@ -69,7 +69,7 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 }
 
 // checkFindings runs the start-up checks, and logs and stores their findings. With Config.Strict, it fails on any
-// finding that is neither accepted nor explained by a rollback.
+// finding that is not accepted, a guess, or explained by a rollback.
 func (a *App) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	if !a.cfg.Strict {
 		if _, err := a.refreshFindings(ctx, pool, findingstore.Start); err != nil && ctx.Err() == nil {
@@ -83,7 +83,7 @@ func (a *App) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	}
 	var refused []error
 	for _, f := range found {
-		allowed := f.Accepted
+		allowed := f.Accepted || f.Guess
 		if !allowed && f.AfterRollback {
 			if allowed, err = a.findingStore(pool).StartedWithout(ctx, f); err != nil {
 				return err

@@ -107,6 +107,17 @@ func TestRenamedCategoryIsRefused(t *testing.T) {
 	livetest.Check(t, f.newApp(daybook.Config{Strict: true, Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
 }
 
+func TestAnotherProgramMayUseTheSameEvents(t *testing.T) {
+	testscale.Long(t)
+	f := newDeployFixture(t)
+	livetest.Check(t, f.migrate(withAggregate[paidAmount]("fine", "fine.paid")))
+	f.write(finePaid[paidAmount](), paidAmount{1})
+	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate fine,programs}', '["example.com/fines"]') WHERE scope = 'names'`)
+	penalties := withAggregate[paidAmount]("penalty", "fine.paid")
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, penalties).Migrate(t.Context()))
+	f.wantFindings("renamed-aggregate:fine", penalties)
+}
+
 func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
@@ -116,9 +127,7 @@ func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	f.category = "note" // a category that is written without an aggregate
 	f.write(apptest.Events, apptest.Shipped{})
 
-	if err := f.newApp(daybook.Config{Strict: true}, withOrders, tolls).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("replacing a category in strict mode: got %v, want ErrFinding", err)
-	}
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, tolls).Migrate(t.Context()))
 	f.wantFindings("renamed-aggregate:fine", withOrders, tolls)
 	f.category = "toll"
 	f.write(eventstore.NewCatalog(eventstore.TypeOf[paidNoted]("toll.paid")), paidNoted{})
@@ -148,7 +157,8 @@ func newChannelBroker(t *testing.T) *gochannel.GoChannel {
 	return broker
 }
 
-func TestRenamedWorkersAreRefused(t *testing.T) {
+// Unrelated workers can have the same schedule, topic or events, so even Strict lets one replace another.
+func TestReplacedWorkersAreFindings(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
 	broker := newChannelBroker(t)
@@ -162,24 +172,35 @@ func TestRenamedWorkersAreRefused(t *testing.T) {
 	livetest.Until(t, f.pool, "all workers have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
-	for range 2 { // first while the old release runs, then with no recorded names
-		f.wantMigrateRefused("`Name: \"mail\"`", withOrders, withMailer("letters"), withNightlyJob("report"), stock("stock"))
-		f.wantMigrateRefused("`Name: \"report\"`", withOrders, withMailer("mail"), withNightlyJob("summary"), stock("stock"))
-		f.wantMigrateRefused("`Name: \"stock\"`", withOrders, withMailer("mail"), withNightlyJob("report"), stock("inventory"))
+	for _, suffix := range []string{"1", "2"} { // first while the old release runs, then with no recorded names
+		replaced := []registration{withOrders, withMailer("letters" + suffix), withNightlyJob("summary" + suffix), stock("inventory" + suffix)}
+		app := f.newApp(daybook.Config{Strict: true}, replaced...)
+		livetest.Check(t, app.Migrate(t.Context()))
+		found, err := app.Findings(t.Context())
+		livetest.Check(t, err)
+		for _, id := range []string{"renamed-inbox:stock", "renamed-job:report", "renamed-projection:mail"} {
+			if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == id && f.Guess }) {
+				t.Errorf("findings %v, want the guess %s", found, id)
+			}
+		}
 		old.Close()
 		f.deleteRecordedNames()
 		livetest.Exec(t, f.pool, "UPDATE daybook.schedules SET seen_at = seen_at - interval '10 minutes'")
 	}
-	apptest.WantError(t, f.newApp(daybook.Config{Roles: []daybook.Role{daybook.API}}, withOrders, stock("inventory")).Migrate(t.Context()), "renamed-inbox:stock")
+	apptest.Start(t, f.newApp(daybook.Config{Strict: true, Roles: []daybook.Role{daybook.API}}, withOrders, withNightlyJob("backup"))).Close()
 
-	f.wantFindings("", withOrders, withMailer("mail"), withMailer("letters"), withNightlyJob("report"), stock("stock"))
-	f.wantFindings("unclaimed-inbox:stock unclaimed-job:report unclaimed-projection:letters", withOrders, withMailer("mail"))
+	mailers := func(app *daybook.App) {
+		for _, name := range []string{"mail", "letters1", "letters2"} {
+			withMailer(name)(app)
+		}
+	}
+	f.wantFindings("", withOrders, mailers, withNightlyJob("report"), stock("stock"))
+	f.wantFindings("unclaimed-inbox:stock unclaimed-job:report unclaimed-projection:letters2", withOrders, withMailer("mail"), withMailer("letters1"))
 	_, _, err := registry.Retire(t.Context(), f.pool, "daybook", "stock", "ann", "replaced")
 	livetest.Check(t, err)
-	f.wantFindings("", withOrders, withMailer("mail"), withMailer("letters"), withNightlyJob("report"), stock("inventory"))
+	f.wantFindings("", withOrders, mailers, withNightlyJob("report"), stock("inventory"))
 }
 
-// A rename is refused only if the new projection handles all events of the old one. Any other replacement is a finding.
 func TestReplacedProjectionIsAFinding(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
@@ -232,13 +253,11 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
 	recordAsAnotherProgram()
 	f.wantFindings("", program("billing"))
-	f.wantMigrateRefused("`Name: \"billing\"`", program("invoices"))
+	f.wantFindings("renamed-projection:billing", program("invoices"))
 
 	f.deleteRecordedNames() // the store no longer knows which program is running
-	if err := f.newApp(daybook.Config{Strict: true}, program("audit"), withMailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("strict mode: got %v, want ErrFinding", err)
-	}
-	both := []registration{program("audit"), withMailer("billing")}
+	both := []registration{program("audit"), withMailer("billing"), withMailer("invoices")}
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, both...).Migrate(t.Context()))
 	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
 	recordAsAnotherProgram()
 	f.wantFindings("", both...)
@@ -266,6 +285,7 @@ func TestRenamedCommandIsDetected(t *testing.T) {
 
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
 	old.Close()
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, withCommand[settle]("fine.settle")).Migrate(ctx))
 	f.wantFindings("renamed-command:fine.pay", withOrders, withCommand[settle]("fine.settle"))
 	apptest.WantError(t, errors.New(f.log.String()), "idempotency key")
 	livetest.Exec(t, f.pool, "UPDATE daybook.outcome_turn SET turn = turn + 2")

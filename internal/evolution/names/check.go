@@ -167,8 +167,11 @@ func (c Checker) renames(ctx context.Context, state *comparison) (found []rename
 			if call { // all calls of a saga have the same payload, so the successor is only a guess
 				f[0].Cause, f[0].Remedy = fmt.Sprintf("the call %q is no longer defined, so its queued commands fail", old.Name.Name), remedy
 			}
+			certain := state.certain[old.Name] && old.state != empty
+			commandsFail := old.Kind == Command && old.state != empty // whether or not this is a rename
+			f[0].Guess = !certain && !commandsFail
 			finding.Accept(f, c.Accept)
-			found = append(found, rename{f[0], state.certain[old.Name] && old.state != empty, call})
+			found = append(found, rename{f[0], certain, call})
 		}
 	}
 	return found, nil

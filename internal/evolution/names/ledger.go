@@ -143,7 +143,8 @@ func (c *comparison) advance() {
 	}
 }
 
-// detectRename returns the added name that may replace old, and how strong the evidence is.
+// detectRename returns the added name that may replace old. The rename is certain only if the new name takes over stored
+// data of the old one: the events of an aggregate, or the payload of a command.
 func (c *comparison) detectRename(old *storedName, e entry) (successor string, suspected, certain bool) {
 	successor, l := c.successor(old)
 	own := c.owns(e)
@@ -151,17 +152,15 @@ func (c *comparison) detectRename(old *storedName, e entry) (successor string, s
 	swapped := successor != "" && own && !e.Dropped && (!old.undeclared || e.Application > 0)
 	switch old.Kind {
 	case Aggregate:
-		return successor, l > unlike || swapped, l == same
+		return successor, l > unlike || swapped, l == same && !c.isForeign(e)
 	case Topic:
 		return successor, swapped, false
 	case Command:
 		return successor, own && l == same || swapped && old.state != empty, l == same
 	}
-	// If the ledger has no application for the name, it may belong to this one, so a rename is suspected. If a process
-	// is using the name, that process may be another program. The rename is then certain only if this program has
-	// registered the name before.
-	certain = own && l == same && (old.state != running || slices.Contains(e.Programs, c.program))
-	return successor, l > unlike && old.state != expired && (own || e.Application == 0), certain
+	// Unrelated workers can have the same schedule, topic or events, so a match proves nothing. If the ledger has no
+	// application for the name, it may belong to this one.
+	return successor, l > unlike && old.state != expired && (own || e.Application == 0), false
 }
 
 // application returns the ledger's number for this release's application, or an unused number if the application is

@@ -21,6 +21,8 @@ type Finding struct {
 	// AfterRollback is set if a rollback or a rolling deployment can cause the finding, because the subject may belong
 	// to a newer release. Such a finding does not stop a release whose first start did not have it.
 	AfterRollback bool `json:"afterRollback"`
+	// Guess is set if the cause is inferred from a resemblance, and may not exist. Such a finding never stops a start.
+	Guess bool `json:"guess,omitempty"`
 }
 
 // ID returns "code:subject". Listing it in Config.Accept accepts only this finding.
