@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/big"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -220,7 +221,10 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	}
 }
 
-func TestFindRejectsUnsortableColumns(t *testing.T) {
+func TestFindSortsOtherColumnsByTheirStoredForm(t *testing.T) {
+	var log livetest.LogBuffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(log.Logger())
 	type row struct {
 		Level   slog.Level
 		Address netip.Addr
@@ -232,15 +236,22 @@ func TestFindRejectsUnsortableColumns(t *testing.T) {
 		Label  slog.Level `db:",text"`
 		Stream eventstore.StreamID
 	}
-	table, err := View[slog.Level, row]{}.table()
+	table, err := View[slog.Level, row]{Name: fmt.Sprint("levels", rand.Uint32())}.table()
 	livetest.Check(t, err)
-	for order, refused := range map[string]bool{
-		"key": true, "level": true, "address": true, "ratio": true, "release": true, "money": true, "numbers": true,
-		"": false, "label": false, "stream": false,
+	for order, findings := range map[string]int{
+		"key": 1, "level": 1, "address": 1, "release": 1, "money": 1, "numbers": 1,
+		"": 0, "label": 0, "stream": 0,
 	} {
-		_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
-		if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok != refused || ok && invalid.Value != order {
-			t.Errorf("by %q: got %v, want rejected = %t", order, err, refused)
+		for range 2 {
+			_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
+			livetest.Check(t, err)
 		}
+		if got := strings.Count(log.String(), "subject="+table.Name+"."+order+" "); got != findings {
+			t.Errorf("by %q: %d findings, want %d in %s", order, got, findings, log.String())
+		}
+	}
+	_, err = mapping.NewSearch(table, mapping.Query{OrderBy: []string{"ratio"}})
+	if invalid, ok := errors.AsType[*eventstore.InvalidError](err); !ok || invalid.Value != "ratio" {
+		t.Errorf("by a number that is stored as a fraction: got %v, want a refusal", err)
 	}
 }

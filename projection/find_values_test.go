@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"math"
@@ -90,7 +91,7 @@ func TestValuesThatPostgreSQLCannotHoldAreInvalid(t *testing.T) {
 		"amount": {Range{Max: "1e2000000000"}, Range{Max: "1e200000"}},
 		"parts":  {[]decimal.Decimal{huge}},
 		"big":    {long, long[:131073], new(big.Int).Lsh(big.NewInt(1), 1<<28)},
-		"note":   {long, Prefix(long), "a\x00", "\xff", In(strings.Fields(strings.Repeat(long[:200_000]+" ", 30))...)},
+		"note":   {Prefix(long), "a\x00", "\xff", In(strings.Fields(strings.Repeat(long[:200_000]+" ", 30))...)},
 		"raw":    {json.RawMessage(`[1e200000]`), json.RawMessage(`"\ud800"`), json.RawMessage(`"\u0000"`), json.RawMessage(`{`)},
 		"at":     {time.Date(300_000, 1, 1, 0, 0, 0, 0, time.UTC)},
 	} {
@@ -101,12 +102,34 @@ func TestValuesThatPostgreSQLCannotHoldAreInvalid(t *testing.T) {
 			}
 		}
 	}
-	for _, key := range []string{long, "a\x00", "\xff"} {
+	for _, key := range []string{"a\x00", "\xff"} {
 		_, err := v.Get(t.Context(), noDatabase{}, key)
 		wantInvalid(t, err, "key")
 		for _, err := range v.Watch(t.Context(), new(pgxpool.Pool), key) {
 			wantInvalid(t, err, "key")
 		}
+	}
+}
+
+func TestLargeValuesAreFound(t *testing.T) {
+	t.Parallel()
+	type document struct {
+		Text  string
+		Data  []byte
+		Lines []string
+	}
+	text := strings.Repeat("x", 300<<10)
+	v := successor(1, func(int64) document { return document{text, []byte(text), []string{text}} })
+	w := newFixture(t, v)
+	table, err := v.table()
+	livetest.Check(t, err)
+	livetest.Exec(t, w.pool, "INSERT INTO "+table.Quoted+" VALUES ('k', $1::text, convert_to($1::text, 'UTF8'), jsonb_build_array($1::text))", text)
+	page, err := v.Find(t.Context(), w.pool, Query{Where: map[string]any{"text": text, "data": []byte(text), "lines": []string{text}}})
+	if err != nil || len(page.Rows) != 1 {
+		t.Errorf("Find returned %d rows and %v, want one row", len(page.Rows), err)
+	}
+	if _, err := v.Get(t.Context(), w.pool, text); !errors.Is(err, ErrNotFound) {
+		t.Errorf("Get returned %v, want ErrNotFound", err)
 	}
 }
 
@@ -121,7 +144,7 @@ func TestCursorValuesAreChecked(t *testing.T) {
 		"price":  {[]string{"-0.5", "1e131071", "1e-16383", "NaN"}, []string{"1e131072", "1e-16384", "1e99999999999", "", "."}},
 		"amount": {[]string{"1.5"}, []string{"x", "1e200000"}},
 		"fee":    {[]string{`{"V": "1.5", "Valid": true}`}, []string{`{"V": "x", "Valid": true}`, `{"V": "1e200000", "Valid": true}`, `{`}},
-		"note":   {[]string{""}, []string{"\x00", strings.Repeat("x", 4<<20)}},
+		"note":   {[]string{"", strings.Repeat("x", 4<<20)}, []string{"\x00"}},
 		"at": {
 			[]string{"2024-02-29 01:02:03.5+00", "4713-01-01 00:00:00+00 BC", "0001-02-29 00:00:00+00 BC", "294000-12-31 23:59:59.999999+00"},
 			[]string{"2023-02-29 01:02:03+00", "300000-01-01 00:00:00+00", "0000-01-01 00:00:00+00", "soon"},

@@ -11,11 +11,12 @@ import (
 type Query struct {
 	// Where maps each column to the value it must equal, or to a [Range], [In] or [Prefix]. Nil matches NULL. A value must
 	// have the field's type, be a number that fits the field, or be a string if the field has UnmarshalText. A type like
-	// sql.Null also accepts its inner value. A value has at most 256 KiB, and those of an In 4 MiB together.
+	// sql.Null also accepts its inner value. The values of an In have at most 4 MiB together.
 	Where map[string]any
 	// OrderBy lists the columns to sort by. A "-" before a name, as in "-cost", sorts that column in descending order.
 	// The key breaks ties, in the direction of the last column. Columns sort like their Go values, and NULL sorts above
-	// all values. Find rejects a column if SQL cannot derive that order from the stored form.
+	// all values. If SQL cannot derive that order, as for an enum's name, Find sorts by the stored form and logs a
+	// finding. It rejects such a column only if its type is a number with a Cmp method, such as big.Rat.
 	OrderBy []string
 	// Descending reverses the whole order.
 	Descending bool

@@ -57,7 +57,7 @@ import (
 //	a pointer                         as its element type, NULL for nil
 //
 // Tag options override the mapping, as in `db:"balance,numeric"` and `db:"lines,jsonb"`. The option in
-// `db:"state,text"` lets [View.Find] sort by the stored text.
+// `db:"state,text"` declares that the stored text is the order for [View.Find].
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
 // nanoseconds. Only the changed elements of lists and maps are encoded for this. The whole row is encoded once per

@@ -68,7 +68,7 @@ func (s *Search) in(c *Column, set Set) (string, error) {
 		if text != nil {
 			texts, size = append(texts, *text), size+len(*text)
 		}
-		if size > wire.MaxListBytes {
+		if len(texts) > 1 && size > wire.MaxListBytes {
 			return "", fmt.Errorf("pass at most %d bytes to In", wire.MaxListBytes)
 		}
 	}

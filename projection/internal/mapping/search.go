@@ -3,14 +3,17 @@ package mapping
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -131,8 +134,8 @@ func (c *Column) term(index int, order wire.Order, reversed bool) wire.Term {
 // appends the remaining key columns in the direction of the last named column, so that no two rows tie.
 //
 // Some columns need an SQL expression to sort like their Go values, such as a number that is stored as text. If exact
-// is true, the named columns always use that expression, and a column that cannot be sorted is an error. All other
-// columns use their expression only if it can be indexed, and are otherwise sorted by their stored value.
+// is true, the named columns always use that expression, and a number that has none is an error. All other
+// columns use their expression only if it can be indexed. A column without an expression is sorted by its stored value.
 func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire.Term, err error) {
 	columns, named := t.Columns(), len(names)
 	names = slices.Clone(names)
@@ -154,9 +157,12 @@ func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire
 			continue
 		}
 		order, err := columns[i].Order(columns[i].typ)
-		if required := exact && n < named; required && err != nil {
+		switch required := exact && n < named; {
+		case required && err != nil && wire.IsNumber(columns[i].typ):
 			return nil, &eventstore.InvalidError{Field: field, Value: name, Reason: "does not sort by its values", Remedy: err.Error()}
-		} else if !required && !order.Indexable || order.OnlyCollates && i < len(t.Keys) {
+		case required && err != nil:
+			t.reportStoredOrder(&columns[i], err)
+		case !required && !order.Indexable, order.OnlyCollates && i < len(t.Keys):
 			order = wire.Order{}
 		}
 		terms = append(terms, columns[i].term(i, order, reversed))
@@ -167,6 +173,21 @@ func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire
 		}
 	}
 	return terms, nil
+}
+
+// storedOrders holds the columns that reportStoredOrder has logged. A view is a value, so it cannot remember them.
+var storedOrders sync.Map
+
+// reportStoredOrder logs once that a column is sorted by its stored form. That order is right for some uses, such as an
+// enum's names in alphabetical order. A view has no logger of its own, so it uses the default logger.
+func (t *Table) reportStoredOrder(c *Column, remedy error) {
+	subject := t.Name + "." + c.Name
+	if _, logged := storedOrders.LoadOrStore(subject, true); !logged {
+		finding.Log(slog.Default(), finding.Finding{
+			Code: "order-by-stored-form", Subject: subject, Remedy: remedy.Error(),
+			Cause: fmt.Sprintf("column %q of table %q is sorted by its stored form, which may differ from the order of its values", c.Name, t.Name),
+		})
+	}
 }
 
 // Index is an index on a view's table.

@@ -14,11 +14,11 @@ import (
 	"github.com/google/uuid"
 )
 
-// MaxValueBytes limits one value of a query or a key. MaxListBytes limits the values of one set or cursor together.
+// MaxValueBytes limits a prefix, or the text of a number. MaxListBytes limits the values of one set together.
 const MaxValueBytes, MaxListBytes = 256 << 10, 4 << 20
 
 var (
-	errHuge   = fmt.Errorf("the value has more than %d bytes, or more digits than numeric can hold", MaxValueBytes)
+	errHuge   = fmt.Errorf("the number has more than %d bytes, or more digits than numeric can hold", MaxValueBytes)
 	errNumber = fmt.Errorf("the value is not a number with at most %d digits before the point and %d after it", maxWholeDigits, maxFractionDigits)
 )
 
@@ -39,48 +39,54 @@ func Problem(err error) error {
 	return err
 }
 
-// CheckSize fails for a value that would take long to encode. A decimal like 1e10000000 is small until then.
+// CheckSize fails for a value with a number that would take long to encode. A decimal like 1e10000000 is small until then.
 func CheckSize(v reflect.Value) error {
-	if textSize(v, 0) > MaxValueBytes {
+	if hasHugeNumber(v, 0) {
 		return errHuge
 	}
 	return nil
 }
 
-// textSize estimates the length of the strings, lists and big numbers in v as text. It skips unexported fields.
-func textSize(v reflect.Value, depth int) (n int) {
-	if v = reflect.Indirect(v); !v.IsValid() || !v.CanInterface() || depth > 8 {
-		return 0
+// hasHugeNumber looks for a number with too many digits in v. It skips unexported fields.
+func hasHugeNumber(v reflect.Value, depth int) bool {
+	v = reflect.Indirect(v)
+	if !v.IsValid() || !v.CanInterface() || depth > 8 {
+		return false
 	}
 	digits := func(i *big.Int) int { return int(float64(i.BitLen())*0.30103) + 1 }
 	switch v.Kind() {
-	case reflect.String:
-		return v.Len()
 	case reflect.Slice, reflect.Array, reflect.Map:
-		if n = v.Len(); v.Type().Elem().Kind() > reflect.Complex128 { // not bools or plain numbers
-			for _, element := range v.Seq2() {
-				n += textSize(element, depth+1)
+		if v.Type().Elem().Kind() <= reflect.Complex128 { // bools or plain numbers
+			return false
+		}
+		for _, element := range v.Seq2() {
+			if hasHugeNumber(element, depth+1) {
+				return true
 			}
 		}
 	case reflect.Struct:
 		switch number := v.Interface().(type) {
 		case big.Int:
-			return digits(&number)
+			return digits(&number) > MaxValueBytes
 		case big.Rat:
-			return digits(number.Num()) + digits(number.Denom())
+			return digits(number.Num())+digits(number.Denom()) > MaxValueBytes
 		case scaledNumber:
 			var length, exponent int
 			succeeds(func() bool { length, exponent = digits(number.Coefficient()), int(number.Exponent()); return true }) // it may embed nil
-			if length+exponent > maxWholeDigits || -exponent > maxFractionDigits {
-				return MaxValueBytes + 1
-			}
-			return length + max(exponent, -exponent)
+			return length+exponent > maxWholeDigits || -exponent > maxFractionDigits
 		}
 		for i := range v.NumField() {
-			n += textSize(v.Field(i), depth+1)
+			if hasHugeNumber(v.Field(i), depth+1) {
+				return true
+			}
 		}
 	}
-	return n
+	return false
+}
+
+// isHugeNumberText reports whether text may be a number of type t that would take long to parse.
+func isHugeNumberText(t reflect.Type, text string) bool {
+	return len(text) > MaxValueBytes && holdsNumbers(t, map[reflect.Type]bool{})
 }
 
 // scaledNumber is a decimal like that of shopspring, whose text has no exponent.
@@ -159,7 +165,7 @@ func (w *Codec) Accepts(t reflect.Type, o Order, text string) bool {
 	if o.expression == nil || !w.IsDocument() {
 		return true
 	}
-	if len(text) > MaxValueBytes {
+	if isHugeNumberText(t, text) {
 		return false
 	}
 	v, ok := w.valueOf(t, text) // the expression casts a part of the document

@@ -146,6 +146,12 @@ func isUnordered(t reflect.Type) bool {
 	return collection && !hasOrderMethod(t)
 }
 
+// IsNumber reports whether t has the method Cmp, as the types of math/big and of decimal packages do.
+func IsNumber(t reflect.Type) bool {
+	_, found := reflect.PointerTo(t).MethodByName("Cmp")
+	return found
+}
+
 func hasOrderMethod(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
 	_, compare := p.MethodByName("Compare")

@@ -77,9 +77,6 @@ func (p *Paging) In(t Term, texts []string) string {
 // is one range of an index on the terms, which their disjunction would not be. ok is false if the cursor does not belong
 // to this order.
 func (p *Paging) After(cursor string) (conditions []string, ok bool) {
-	if len(cursor) > MaxListBytes {
-		return nil, false
-	}
 	var values []*string
 	encoded, sum, _ := strings.Cut(cursor, ".")
 	data, err := base64.RawURLEncoding.DecodeString(encoded)

@@ -80,8 +80,8 @@ func (w *Codec) literal(t reflect.Type, value any) (*string, error) {
 	if !from.IsValid() {
 		return nil, nil
 	}
-	if err := CheckSize(from); err != nil { // before parsing
-		return nil, err
+	if from.Kind() == reflect.String && isHugeNumberText(t, from.String()) {
+		return nil, errHuge
 	}
 	if err := w.convert(from, to); err != nil {
 		return nil, err
@@ -96,9 +96,7 @@ func (w *Codec) literal(t reflect.Type, value any) (*string, error) {
 	if err := data.Add(to); err != nil {
 		return nil, err
 	}
-	if text, ok := data.LiteralAt(0); len(text) > MaxValueBytes {
-		return nil, errHuge
-	} else if ok {
+	if text, ok := data.LiteralAt(0); ok {
 		return &text, nil
 	}
 	return nil, nil
