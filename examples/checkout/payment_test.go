@@ -1,3 +1,5 @@
+//lint:file-ignore SA1019 Stored sagas of version 1 still send the deprecated commands.
+
 package main_test
 
 import (
