@@ -17,14 +17,24 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
 
-// checkAPI rejects changes that break programs written against the last release.
+// checkAPI rejects changes that break programs written against any release.
 func (d *dev) checkAPI(ctx context.Context) error {
+	var errs []error
+	for _, commit := range []string{release.Commit, release.Second, release.First} {
+		if err := d.checkAPIOf(ctx, commit); err != nil {
+			errs = append(errs, fmt.Errorf("release %s: %w", commit, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (d *dev) checkAPIOf(ctx context.Context, commit string) error {
 	released, err := os.MkdirTemp("", "daybook-release-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(released)
-	if err := release.Extract(ctx, d.root, release.Commit, released); err != nil {
+	if err := release.Extract(ctx, d.root, commit, released); err != nil {
 		return err
 	}
 	return errors.Join(
@@ -131,10 +141,14 @@ var (
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
 	// internalType matches a type of an internal package, or a pointer to or slice of one. It captures package and name.
 	internalType = regexp.MustCompile(`^[*\[\]]*(\S+/internal/[\w/]+)\.(\w+)$`)
-	// exposedType matches the internal types that the release exposes through aliases and signatures. apidiff reports
+	// exposedType matches the internal types that the releases expose through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
 	exposedType = regexp.MustCompile(`^- \./(` +
 		`internal/consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
+		`internal/ctxvalue/tenancy\.(\(\*)?State|` +
+		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
+		`internal/ops/finding\.(\(\*)?Finding|` +
+		`internal/pg/tenantsql\.(\(\*)?Row|` +
 		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason)|` +
 		`saga/internal/store\.(\(\*)?Installed)\b`)
 )
