@@ -118,7 +118,10 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := installSagas(false); err != nil {
 		return err
 	}
-	return listMistakes(recordShapes())
+	if err := listMistakes(recordShapes()); err != nil {
+		return err
+	}
+	return pgsql.AwaitStandbys(ctx, pool)
 }
 
 // connect checks the wiring and returns a temporary pool whose settings suit the App's connections.

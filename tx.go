@@ -3,6 +3,7 @@ package daybook
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -20,7 +21,8 @@ import (
 // an [*eventstore.InvalidError] and write nothing.
 //
 // Events, idempotency keys, inline views and messages commit with the application's rows. After the commit, consumers
-// wake and snapshots are stored. Wait for a reply's token only after the commit.
+// wake and snapshots are stored. Wait for a reply's token only after the commit. With synchronous replication, call
+// [App.Confirm] after the commit.
 //
 // A conflict is retried inside the transaction. A refusal or any other rejected write leaves the transaction usable.
 // After [eventstore.ErrBusy], such as a deadlock, roll back and retry the whole transaction.
@@ -45,6 +47,22 @@ func (a *App) WithSQLTx(tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }) Tx {
 	return Tx{a, callertx.FromSQL(tx)}
+}
+
+// Confirm returns nil when the synchronous standbys, if any, have every transaction that has committed. Otherwise the
+// error matches [eventstore.ErrUnconfirmed], and Confirm can be called again.
+//
+// Call it after committing your own transaction, before you acknowledge that commit. PostgreSQL reports a commit as
+// successful even if its wait for a standby was cancelled. Transactions that Daybook commits need no call.
+func (a *App) Confirm(ctx context.Context) error {
+	err := pgsql.AwaitStandbys(ctx, a.pool)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, eventstore.ErrUnconfirmed):
+		return fmt.Errorf("daybook: confirm: %w", err)
+	}
+	return fmt.Errorf("daybook: confirm: %w: %w", eventstore.ErrUnconfirmed, err)
 }
 
 // Context returns a context that joins the transaction. [App.Send], [App.Enqueue], [App.Store], the App's repositories

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 
@@ -257,6 +258,9 @@ const maxResend = 5
 // The store then finds the earlier append, stores the new one, or rejects it because nothing was stored.
 func resend(ctx context.Context, retry Retry, limit int, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
 	var result eventstore.Outcome
+	if errors.Is(unconfirmed, outage.ErrWaitCancelled) {
+		return result, unconfirmed
+	}
 	var err error
 	for i := range limit {
 		if err = retry.Wait(ctx, 1+i%maxResend); err != nil {
@@ -264,7 +268,7 @@ func resend(ctx context.Context, retry Retry, limit int, unconfirmed error, send
 		}
 		result, err = send()
 		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) ||
-			errors.Is(err, eventstore.ErrTaken) {
+			errors.Is(err, eventstore.ErrTaken) || errors.Is(err, outage.ErrWaitCancelled) {
 			return result, err
 		}
 	}

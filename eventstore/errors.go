@@ -43,9 +43,10 @@ var (
 	// ErrHistory means that a position or token comes from a different log, or that the log has lost commits.
 	// Continuing would skip or repeat events, so stop and follow the remedy in [*HistoryError].
 	ErrHistory = errors.New("eventstore: history changed")
-	// ErrUnconfirmed means that the connection broke during the commit, so the append may or may not be stored. If the
-	// caller set the event IDs, it can safely retry the same append; see [Appender]. Otherwise read the stream first.
-	ErrUnconfirmed = errors.New("eventstore: append not confirmed")
+	// ErrUnconfirmed means that a write may or may not be stored: the connection broke during the commit, or the wait for
+	// a synchronous standby was cancelled, so that a failover can lose the write. Retry with the same idempotency key or
+	// the same event IDs; see [Appender]. The retry succeeds only when the standby has the write.
+	ErrUnconfirmed = outage.ErrUnconfirmed
 	// ErrReusedID means that an append has the event IDs of an earlier append, but different events, content or
 	// idempotency key. This is a bug in the caller.
 	ErrReusedID = errors.New("eventstore: event ids used before with other content")

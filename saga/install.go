@@ -94,7 +94,7 @@ func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg Install
 			return err
 		}
 	}
-	if err := tx.Commit(ctx); err != nil {
+	if err := pgsql.Commit(ctx, tx); err != nil {
 		return fmt.Errorf("saga: install: %w", err)
 	}
 	return nil

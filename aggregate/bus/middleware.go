@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -126,7 +127,7 @@ func Admit(gate *admission.Gate) Middleware {
 // Retry returns middleware that retries a command after a conflict or a busy database; see [eventstore.IsRetryable]. It
 // also retries after [eventstore.ErrUnconfirmed], but only if [Idempotent] follows it in the chain. Without an
 // idempotency key, the command might take effect twice. If Idempotent stores no outcome for the command, these
-// retries resend the append instead of running the handler.
+// retries resend the append instead of running the handler. A cancelled wait for a synchronous standby is not retried.
 //
 // Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
 // outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
@@ -151,7 +152,7 @@ func Retry(policy aggregate.Retry) Middleware {
 }
 
 func shouldRetry(c *Command, err error) bool {
-	if errors.As(err, new(*sentinel.Permanent)) || errors.As(err, new(*sentinel.RetryAfter)) {
+	if errors.As(err, new(*sentinel.Permanent)) || errors.As(err, new(*sentinel.RetryAfter)) || errors.Is(err, outage.ErrWaitCancelled) {
 		return false
 	}
 	if errors.Is(err, eventstore.ErrUnconfirmed) {

@@ -182,6 +182,7 @@ func poolConfig(url string) (*pgxpool.Config, error) {
 		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
+	pgsql.FailCancelledWaits(cfg)
 	return cfg, nil
 }
 

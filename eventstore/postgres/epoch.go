@@ -114,7 +114,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if version >= rebuildsVersion {
 		steps = append(steps, restoreInlineTriggerSQL)
 	}
-	b := &pgx.Batch{} // one transaction
+	b := &pgx.Batch{}
 	for _, sql := range steps {
 		b.Queue(pgsql.Expand(sql, schema))
 	}
@@ -122,7 +122,8 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if action == EpochNew {
 		registry.QueueFenceAll(b, schema)
 	}
-	if err := pool.SendBatch(ctx, b).Close(); err != nil {
+	send := func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() }
+	if err := pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, send); err != nil {
 		return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
 	}
 	return readEpoch(ctx, pool, schema)

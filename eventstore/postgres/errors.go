@@ -1,10 +1,8 @@
 package postgres
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -92,28 +90,10 @@ func (s *Store) resetOnStalePlan(err error) bool {
 	return true
 }
 
-// unconfirmed reports whether the connection was lost at a point at which a commit may have happened.
-func unconfirmed(err error) bool {
-	if pgconn.SafeToRetry(err) || pgsql.Is(err, pgsql.IdleInTransaction) { // An idle timeout precedes any COMMIT.
-		return false
-	}
-	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return !rolledBack(err)
-	}
-	var connectErr *pgconn.ConnectError
-	return !errors.As(err, &connectErr)
-}
-
-// rolledBack reports whether the server aborted the transaction. Class 08 may come from a pooler that lost the server.
-func rolledBack(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && cmp.Or(pgErr.SeverityUnlocalized, pgErr.Severity) == "ERROR" && !strings.HasPrefix(pgErr.Code, "08")
-}
-
 // appendError wraps the error of a round trip that included the commit.
 func appendError(err error) error {
-	if unconfirmed(err) {
-		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
+	if pgsql.Unconfirmed(err) {
+		return pgsql.MarkUnconfirmed(err)
 	}
 	return wrapAppend(err)
 }

@@ -3,6 +3,7 @@ package postgres
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -109,8 +110,10 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	}
 	s.sql.tags.QueueGroup(b, members, func() { s.sql.appends.QueueGroup(b, g) })
 	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
-	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {
+	if err := conn.SendBatch(ctx, b).Close(); pgsql.RolledBack(err) {
 		return nil, nil
+	} else if errors.Is(err, eventstore.ErrUnconfirmed) { // the wait for a standby was cancelled
+		return nil, err
 	} else if err != nil {
 		return nil, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -89,6 +90,11 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		}
 		result.Imported += int64(len(written))
 		result.Skipped += int64(len(chunk) - len(written))
+	}
+	if result.Skipped > 0 { // the import that stored them may not have been confirmed
+		if err := pgsql.AwaitStandbys(ctx, s.pool); err != nil {
+			return result, fmt.Errorf("postgres: import: %w", err)
+		}
 	}
 	return result, nil
 }

@@ -210,6 +210,7 @@ func (s *Store) listenOnce(ctx context.Context, onListening func()) error {
 	channel := expand(channelName, s.cfg.Schema)
 	cfg := s.pool.Config()
 	pgsql.Configure(cfg, func(c *pgx.ConnConfig) {
+		c.BuildContextWatcherHandler = pgsql.InterruptAtOnce // a cancel request does not end the wait for a notification
 		appHandler := c.OnNotification
 		c.OnNotification = func(conn *pgconn.PgConn, note *pgconn.Notification) {
 			switch {

@@ -132,6 +132,7 @@ func restoreSessionAfterHooks(cfg *pgxpool.Config) {
 //   - jit: an unavoidable sequential scan then looks so costly that it would be compiled.
 //   - isolation: events read with the snapshot of the head would miss those committed in between.
 //   - synchronous_commit: after a crash, the positions of an acknowledged append could be assigned again.
+//   - client_min_messages: only a warning reports that the wait for a synchronous standby was cancelled.
 func setSession(ctx context.Context, conn *pgx.Conn) error {
 	if _, err := conn.Exec(ctx, connectSQL); err != nil {
 		return fmt.Errorf("postgres: prepare connection: %w", err)
@@ -144,6 +145,7 @@ SELECT set_config('daybook.seqscan_outside', coalesce(nullif(current_setting('da
        set_config('enable_seqscan', 'off', false),
        set_config('daybook.jit_outside', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), false),
        set_config('jit', 'off', false),
+       ` + pgsql.ShowSessionWarningsSQL + `,
        set_config('default_transaction_isolation', 'read committed', false),
        set_config('synchronous_commit',
                   CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, false)`

@@ -289,7 +289,7 @@ const (
 SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),
        set_config('enable_seqscan', 'off', true),
        set_config('daybook.jit', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), true),
-       set_config('jit', 'off', true),
+       set_config('jit', 'off', true), ` + pgsql.ShowWarningsSQL + `,
        set_config('synchronous_commit',
                   CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, true)`
 

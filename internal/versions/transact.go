@@ -22,7 +22,7 @@ func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx 
 }
 
 func transactOnce(ctx context.Context, pool Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
-	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		// Readers queue behind a waiting DDL statement, so the lock timeout bounds their delay.
 		if _, err := tx.Exec(ctx, "SELECT set_config('lock_timeout', '200ms', true), set_config('statement_timeout', '0', true)"); err != nil {
 			return err

@@ -76,7 +76,7 @@ func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, k
 // Enqueue is idempotent for as long as the operation is retained. If the same ID, or the same scope and key, was
 // enqueued before, it stores nothing and returns the first ID. If that command had a different type or data, it returns
 // an [*eventstore.ReusedKeyError]. A failed call is therefore safe to retry, provided that the command has an ID or a
-// key.
+// key. After [eventstore.ErrUnconfirmed], the command may or may not be stored.
 //
 // In a store with tenants, the command's tenant must be served, and must be that of ctx if ctx has one. An ID from
 // [bus.WithID] is then unique only within the tenant, so the operation and the reply get an ID that is derived from it.

@@ -125,7 +125,7 @@ func (d *driver) insert(ctx context.Context, topic, name string, messages []*mes
 		return err
 	}
 	if !d.cfg.AllowDataLoss {
-		insert.Query = durableSQL + insert.Query + " RETURNING (SELECT count(*) FROM durable)"
+		insert.Query = durableSQL + insert.Query + " RETURNING (SELECT count(*) FROM durable), " + pgsql.ShowWarningsSQL
 	}
 	_, err = d.pool.Exec(ctx, insert.Query, insert.Args...)
 	return err

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -111,7 +112,7 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			db = p.recording(verb, name, b.Version)
 		}
 		var request viewcheck.Request
-		err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
+		err = pgsql.Transact(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
 			request, err = viewcheck.Submit(ctx, tx, b.Ref, key)
 			return err
 		})

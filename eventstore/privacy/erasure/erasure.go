@@ -117,7 +117,7 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 // A repeated request keeps the first audit record. It restarts the erasure if that is outdated, which means that an
 // earlier release completed it or that the personal tags have changed since.
 func (e *Erasures) Start(ctx context.Context, r Request) error {
-	return e.wrapError(e.transact(ctx, func(tx pgx.Tx) error {
+	return e.wrapError(e.request(ctx, func(tx pgx.Tx) error {
 		_, err := e.record(ctx, tx, r, false)
 		return err
 	}))
@@ -174,8 +174,8 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 		if status.outlook == working {
 			progressAt = time.Now()
 		}
-		if status.Complete() {
-			return status, nil
+		if status.Complete() { // the steps' commits are visible, but the standbys may lack them
+			return status, e.wrapError(pgsql.AwaitStandbys(ctx, e.pool))
 		}
 		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(progressAt) > stallTimeout {
 			format, name := "erasure: subject %q: %w: %s", r.key()
@@ -198,11 +198,12 @@ func (e *Erasures) check() error {
 	return pgsql.CheckSchema(e.schema)
 }
 
-func (e *Erasures) transact(ctx context.Context, f func(pgx.Tx) error) error {
+// request runs a transaction that records requests. It returns nil only if a failover cannot lose them.
+func (e *Erasures) request(ctx context.Context, f func(pgx.Tx) error) error {
 	if err := e.check(); err != nil {
 		return err
 	}
-	return pgx.BeginTxFunc(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, f)
+	return pgsql.Transact(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, f)
 }
 
 func (e *Erasures) wrapError(err error) error {

@@ -44,7 +44,7 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 // returns their count with an error that names the tenant.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	notHeld := map[string]bool{}
-	err = e.transact(ctx, func(tx pgx.Tx) error {
+	err = e.request(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {
 			isNew, err := e.record(ctx, tx, request, true)
 			if tenant, ok := errors.AsType[notHeldError](err); ok {

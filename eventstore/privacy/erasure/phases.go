@@ -106,7 +106,7 @@ func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 		for began, again := time.Now(), true; again; {
 			a := attempt{step: s, awaited: awaited}
 			more = false
-			err := e.transact(ctx, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) })
+			err := pgx.BeginTxFunc(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) })
 			if !pgsql.IsContention(err) {
 				failed = cmp.Or(failed, err, a.failed)
 			}

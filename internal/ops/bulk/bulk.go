@@ -46,13 +46,14 @@ func (t Tx) Run(ctx context.Context, db DB, f func(pgx.Tx) error) (err error) {
 	if err := f(tx); err != nil || t.ReadOnly {
 		return err
 	}
+	if _, own := db.(pgsql.Beginner); own {
+		return pgsql.Commit(ctx, tx)
+	}
 	return tx.Commit(ctx)
 }
 
 func (t Tx) begin(ctx context.Context, db DB) (pgx.Tx, error) {
-	conn, ok := db.(interface {
-		BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
-	})
+	conn, ok := db.(pgsql.Beginner)
 	switch {
 	case !ok:
 		return db.Begin(ctx)

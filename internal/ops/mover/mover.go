@@ -56,7 +56,7 @@ func shortTx() pgx.TxOptions {
 
 // transact calls f in a transaction, unless a later call has taken over the move.
 func (s *Side) transact(ctx context.Context, f func(pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error {
+	return pgsql.Transact(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error {
 		if err := s.Hold(ctx, tx); err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (s *Side) transact(ctx context.Context, f func(pgx.Tx) error) error {
 
 // Take takes over the move on this side, and reads the tenant's state.
 func (s *Side) Take(ctx context.Context) error {
-	return pgx.BeginTxFunc(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error { return s.Claim.Take(ctx, tx) })
+	return pgsql.Transact(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error { return s.Claim.Take(ctx, tx) })
 }
 
 func (s *Side) become(ctx context.Context, state tenancy.State) error {

@@ -12,6 +12,13 @@ import (
 // ErrUnavailable is exported as eventstore.ErrUnavailable.
 var ErrUnavailable = errors.New("eventstore: database unavailable")
 
+// ErrUnconfirmed is exported as eventstore.ErrUnconfirmed.
+var ErrUnconfirmed = errors.New("eventstore: append not confirmed")
+
+// ErrWaitCancelled is the cause of [ErrUnconfirmed] if a caller or an operator has ended the wait for a standby. An
+// automatic retry would only wait again.
+var ErrWaitCancelled = errors.New("the wait for a synchronous standby was cancelled, so a failover can lose the commit")
+
 // Mark returns an error with the text of err that also matches [ErrUnavailable]. The caller must know that err comes
 // from the store's database, because workers retry a marked error without limit.
 func Mark(err error) error {

@@ -1,6 +1,7 @@
 package pgsql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -39,6 +40,12 @@ func IsContention(err error) bool { return Is(err, "40001", Deadlock, LockNotAva
 func IsTransient(err error) bool {
 	server, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && (IsContention(server) || IsOutage(server))
+}
+
+// RolledBack reports whether the server aborted the transaction. Class 08 may come from a pooler that lost the server.
+func RolledBack(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && cmp.Or(pgErr.SeverityUnlocalized, pgErr.Severity) == "ERROR" && !strings.HasPrefix(pgErr.Code, "08")
 }
 
 // Code returns the SQLSTATE by which to classify err. It differs from err.Code where the server's code hides the cause.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -18,9 +19,11 @@ const readOnlyLifetime = time.Second
 const openedKey = "daybook.opened"
 
 // NewPool opens a pool that recovers from a failover. It replaces all connections when the server rejects a write as
-// read-only, and any read-only connection after a second. The hooks of cfg stay in effect.
+// read-only, and any read-only connection after a second. Its connections have [FailCancelledWaits]. The hooks of cfg
+// stay in effect.
 func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	own := cfg.Copy()
+	FailCancelledWaits(own)
 	var opened atomic.Pointer[pgxpool.Pool] // MinConns connects before NewWithConfig returns
 	Configure(own, func(c *pgx.ConnConfig) {
 		next := c.OnPgError
@@ -72,6 +75,11 @@ func WithConn(ctx context.Context, cfg *pgxpool.Config, f func(*pgx.Conn) error)
 	}
 	defer pool.Close()
 	return pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return f(conn.Conn()) })
+}
+
+// InterruptAtOnce is pgx's default for BuildContextWatcherHandler: the end of a context interrupts the socket.
+func InterruptAtOnce(conn *pgconn.PgConn) ctxwatch.Handler {
+	return &pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn()}
 }
 
 // ReadOnly reports whether the server has announced that conn is read-only. It sends nothing.

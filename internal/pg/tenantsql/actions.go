@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Add adds an active tenant. It succeeds if the tenant is already active.
@@ -30,7 +33,7 @@ func (t Table) Resume(ctx context.Context, name, actor, reason string) error {
 }
 
 func (t Table) act(ctx context.Context, action, name string, c Change) error {
-	state, err := t.Change(ctx, name, c)
+	state, err := t.changeConfirmed(ctx, name, c)
 	if err == nil && state != c.To {
 		err = state.Refusal(name)
 	}
@@ -38,6 +41,19 @@ func (t Table) act(ctx context.Context, action, name string, c Change) error {
 		return fmt.Errorf("%s tenant: %w", action, err)
 	}
 	return nil
+}
+
+// changeConfirmed is [Table.Change] with the commit of [pgsql.Commit], unless t.DB is a transaction.
+func (t Table) changeConfirmed(ctx context.Context, name string, c Change) (state tenancy.State, _ error) {
+	db, ok := t.DB.(pgsql.Beginner)
+	if !ok {
+		return t.Change(ctx, name, c)
+	}
+	err := pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+		state, err = Table{DB: tx, Schema: t.Schema}.Change(ctx, name, c)
+		return err
+	})
+	return state, pgsql.MarkOwn(err)
 }
 
 // All iterates over the tenants by name. It holds no connection between pages.

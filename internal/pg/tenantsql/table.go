@@ -49,7 +49,7 @@ SELECT s.tenants, EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = '{schema}.e
 // Enable gives an empty store tenants, and reports whether the store has them now. It needs the role that migrates.
 func Enable(ctx context.Context, db pgsql.Conn, schema string) (enabled bool, err error) {
 	err = pgsql.RetryContention(ctx, func() error {
-		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		return pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {
 				return err
 			}

@@ -12,8 +12,9 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// durable makes the commit wait for the disk even where synchronous_commit is off.
-const durable = `set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
+// durable makes the commit wait for the disk even where synchronous_commit is off, and reports a cancelled wait for a
+// standby.
+const durable = `set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true), ` + pgsql.ShowWarningsSQL
 
 // HasTenantsSQL is true if stored subjects begin with a tenant. It also works on a schema from before tenants.
 const HasTenantsSQL = `EXISTS (SELECT FROM {schema}.store x WHERE to_jsonb(x) @> '{"tenants": true}')`

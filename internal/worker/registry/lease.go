@@ -81,7 +81,7 @@ r AS (
 SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store),
        EXISTS (SELECT FROM {schema}.segments
                 WHERE consumer = $1 AND version = $2 AND segment = $3 AND restarted_at > clock_timestamp() - interval '10 minutes')
-  FROM c, u`,
+  FROM c, u WHERE `+pgsql.ShowWarningsSQL+` <> ''`,
 		l.Segment, l.Owner, l.Duration.Seconds(), l.AfterOutage).
 		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Checkpoint, &t.First, &t.Last, &t.Restarts, &t.Crashed,
 			&t.StoreEpoch, &t.Partitions, &t.CrashedBefore)

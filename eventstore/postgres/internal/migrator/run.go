@@ -68,7 +68,7 @@ func gaveUp(blocked *pgconn.PgError) error {
 // apply runs the migration, unless another process has run it.
 func (m Migration) apply(ctx context.Context, db pgsql.Conn, cfg Settings, wait time.Duration) error {
 	// The check for the migration follows the wait for the advisory lock, so it needs a snapshot from after the wait.
-	return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, preambleSQL(cfg), pgx.QueryExecModeSimpleProtocol); err != nil {
 			return err
 		}
