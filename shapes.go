@@ -169,7 +169,7 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck
 }
 
 func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shapecheck.Checker {
-	return shapecheck.Checker{DB: pool, Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
+	return shapecheck.Checker{DB: pgsql.Maintenance(pool), Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
 }
 
 // scopes returns the groups of types to check: one for each aggregate, consumer and saga state, one for the results of

@@ -26,8 +26,8 @@ func (d Defect) String() string {
 	return fmt.Sprintf("stream %q: %s", d.Stream, d.Detail)
 }
 
-// Check verifies the stored data and returns at most limit defects. It reads the whole log, and blocks no appends. It
-// checks that:
+// Check verifies the stored data and returns at most limit defects. It reads the whole log, and blocks no appends. The
+// role's timeouts do not end it. It checks that:
 //
 //   - the versions of each stream start at 1, have no gaps and increase with position;
 //   - each row in the streams table has the version of the stream's last event;
@@ -38,7 +38,7 @@ func (d Defect) String() string {
 // A manual INSERT into the events table must also update the streams table. Check reports a missing update. While a
 // table partition is missing, Check reports only that defect.
 func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
-	defects, err := findDefects(ctx, s.pool, s.cfg.Schema, s.partitions, limit)
+	defects, err := findDefects(ctx, s.pool.maintenance(ctx), s.cfg.Schema, s.partitions, limit)
 	if err != nil {
 		return defects, fmt.Errorf("postgres: check: %w", err)
 	}

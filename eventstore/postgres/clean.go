@@ -37,7 +37,8 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 		}
 	}
 	now := s.now()
-	rows, _ := s.pool.Query(ctx, s.sql.declareLost, retention, now) // CollectRows returns the error
+	db := s.pool.maintenance(ctx)
+	rows, _ := db.Query(ctx, s.sql.declareLost, retention, now) // CollectRows returns the error
 	report.Lost, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (eventstore.LostSubscriber, error) {
 		var l eventstore.LostSubscriber
 		var floor int64
@@ -49,7 +50,7 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 		return report, fmt.Errorf("postgres: clean the outbox: %w", err)
 	}
 	var cleaned int64
-	if err := s.pool.QueryRow(ctx, s.sql.raiseCleaned, min(retention, unsubscribedRetention), now).Scan(&cleaned); err != nil {
+	if err := db.QueryRow(ctx, s.sql.raiseCleaned, min(retention, unsubscribedRetention), now).Scan(&cleaned); err != nil {
 		return report, fmt.Errorf("postgres: clean the outbox: %w", err)
 	}
 	report.Cleaned = eventstore.PositionAt(cleaned)
@@ -57,7 +58,7 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 		var removed int64
 		var emptied int
 		start := time.Now()
-		if err := s.pool.QueryRow(ctx, s.sql.dropCleaned, cleanBatch).Scan(&removed, &emptied, &more); err != nil {
+		if err := db.QueryRow(ctx, s.sql.dropCleaned, cleanBatch).Scan(&removed, &emptied, &more); err != nil {
 			return report, fmt.Errorf("postgres: clean the outbox: %w", err)
 		}
 		report.Rows += removed

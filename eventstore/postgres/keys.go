@@ -119,7 +119,7 @@ func (s *Store) rotationInterval() time.Duration {
 func (s *Store) rotateOutcomes(ctx context.Context) error {
 	s.rotation.lastCheck.Store(int64(time.Since(processStart)))
 	var turned *bool
-	if err := s.pool.QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, s.now()).Scan(&turned); err != nil {
+	if err := s.pool.maintenance(ctx).QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, s.now()).Scan(&turned); err != nil {
 		return fmt.Errorf("postgres: remove expired idempotency keys: %w", err)
 	}
 	if turned == nil {

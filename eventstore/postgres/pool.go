@@ -92,6 +92,15 @@ func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults 
 	return pgsql.OnClose(h.tx.SendBatch(ctx, b), h.mu.Unlock)
 }
 
+// maintenance returns a DB for statements that the role's timeouts must not end. Inside WithStreamsLocked, they belong to
+// the caller's transaction.
+func (p *ownPool) maintenance(ctx context.Context) pgsql.DB {
+	if p.held(ctx) != nil {
+		return p
+	}
+	return pgsql.Maintenance(p.Pool)
+}
+
 // withConn runs f on the connection of WithStreamsLocked, if ctx has one, or else on any connection.
 func (p *ownPool) withConn(ctx context.Context, f func(conn *pgx.Conn) error) error {
 	if h := p.held(ctx); h != nil {

@@ -46,7 +46,7 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 		return err
 	}
 	var added int
-	if err := s.pool.QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
+	if err := s.pool.maintenance(ctx).QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
 		return fmt.Errorf("postgres: add table partitions: %w", markOutage(err))
 	}
 	if fault != "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -170,8 +171,8 @@ func settingsSQL(spec Spec, cfg Config) string {
 	leaseMillis := cfg.LeaseOrDefault().Milliseconds()
 	limit := min(leaseMillis+cfg.Timeout.Milliseconds(), math.MaxInt32)
 	sql := fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
-		"set_config('lock_timeout', '%d', true), pg_try_advisory_xact_lock_shared(%d)",
-		limit, limit, max(leaseMillis/2, 1), lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
+		"set_config('lock_timeout', '%d', true), %s, pg_try_advisory_xact_lock_shared(%d)",
+		limit, limit, max(leaseMillis/2, 1), pgsql.NoTransactionTimeoutSQL, lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
 	if spec.Applier.Relaxed() {
 		// Only views are relaxed. Their statements must use indexes even if a table was analysed while empty. Planning
 		// them for each batch would take longer than running them. Disabling scans inflates their cost, which would

@@ -25,7 +25,7 @@ func Adopt(ctx context.Context, db pgsql.DB, store string, names ...string) erro
 	if err != nil || !needed {
 		return err
 	}
-	_, err = db.Exec(ctx, pgsql.Expand(`
+	_, err = pgsql.Maintenance(db).Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.projection_versions (consumer, version, role, home, adopted, retired_at)
 SELECT consumer, version, role, coalesce(substring(fingerprint FROM ' in schema (.*)$'), 'readmodels'), true, CASE role WHEN 'retired' THEN created_at END
   FROM (SELECT c.*, CASE WHEN EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.role = 'active') THEN 'building'

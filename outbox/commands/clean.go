@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -50,7 +51,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	}
 	for {
 		var removed int
-		if err := d.db.QueryRow(ctx, d.expand(sql), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
+		if err := pgsql.Maintenance(d.db).QueryRow(ctx, d.expand(sql), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // checkTables renumbers tables that came from another cluster, and returns the settings that only AllowDataLoss
@@ -41,8 +42,8 @@ func (d *driver) checkTables(ctx context.Context, name string) (losses []broker.
 
 // renumber gives all messages one old transaction ID, which orders them by offset and before all later messages.
 func (d *driver) renumber(ctx context.Context, name string) error {
-	return pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, expand("SET LOCAL statement_timeout = 0; LOCK {offsets}, {messages} IN EXCLUSIVE MODE", name)); err != nil {
+	return pgx.BeginTxFunc(ctx, d.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, expand("LOCK {offsets}, {messages} IN EXCLUSIVE MODE", name)); err != nil {
 			return err
 		}
 		var moved bool

@@ -170,7 +170,7 @@ func (r *Runner) maintain(ctx context.Context) {
 // deleteOldFirings deletes, in batches, the firings that ended more than Config.Keep ago.
 func (r *Runner) deleteOldFirings(ctx context.Context) error {
 	for ctx.Err() == nil {
-		tag, err := r.life.DB(r.pool).Exec(ctx, r.sql(deleteOldSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
+		tag, err := pgsql.Maintenance(r.life.DB(r.pool)).Exec(ctx, r.sql(deleteOldSQL), pgx.QueryExecModeExec, r.cfg.now(), r.cfg.Keep)
 		if err != nil || tag.RowsAffected() == 0 {
 			return err
 		}

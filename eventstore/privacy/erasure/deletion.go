@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -136,7 +137,7 @@ func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	if s.removesTenant() {
 		sql, whose = tenantConsumersSQL, "tenant's"
 	}
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
 	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &kind, &state, &parked}, func() error {
 		outlook, waits := stalled, "has yet to process the "+whose+" events: start its workers"+ifRemoved(kind, ref)
 		if parked {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -107,14 +108,14 @@ func (e *Erasures) sweep(ctx context.Context, tx pgx.Tx, subjects []string, part
 // purgeViews deletes the rows of removed tenants from read models. It is no step, because it locks one projection at a
 // time. If awaited is not empty, it handles only that removal.
 func (e *Erasures) purgeViews(ctx context.Context, awaited string) error {
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'views' AND $1 IN ('', subject)"), awaited)
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'views' AND $1 IN ('', subject)"), awaited)
 	subjects, failed := pgx.CollectRows(rows, pgx.RowTo[string])
 	for _, subject := range subjects {
 		r := Request{Subject: subject}
 		r.splitSubject(true)
-		_, err := versions.PurgeTenant(ctx, whilePurging{e, subject}, e.pool, e.schema, r.Tenant)
+		_, err := versions.PurgeTenant(ctx, whilePurging{e, subject}, pgsql.Maintenance(e.pool), e.schema, r.Tenant)
 		if err == nil {
-			_, err = e.pool.Exec(ctx, e.sql("UPDATE {schema}.erasures SET phase = 'copies' WHERE subject = $1 AND phase = 'views'"), subject)
+			_, err = pgsql.Maintenance(e.pool).Exec(ctx, e.sql("UPDATE {schema}.erasures SET phase = 'copies' WHERE subject = $1 AND phase = 'views'"), subject)
 		}
 		if !errors.Is(err, pgx.ErrNoRows) {
 			failed = cmp.Or(failed, err)

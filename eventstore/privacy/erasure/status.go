@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -113,7 +114,7 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 	if err := e.check(); err != nil {
 		return nil, err
 	}
-	rows, _ := e.pool.Query(ctx, e.sql(openSQL+`
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(openSQL+`
 SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+outdatedSQL+`, phase,
        `+keyring.HasTenantsSQL+`,
        CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
@@ -161,7 +162,7 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 		s.outlook, s.Pending = stalled, []string{fmt.Sprintf("transactions that may have read the values are still open, in the backends %d", s.backends)}
 		return nil
 	}
-	progress, err := versions.ListReaders(ctx, e.pool, e.schema, []string{s.key()})
+	progress, err := versions.ListReaders(ctx, pgsql.Maintenance(e.pool), e.schema, []string{s.key()})
 	if err != nil {
 		return err
 	}
@@ -169,12 +170,12 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	if len(progress) > 0 { // empty if the erasure has just completed
 		readers = progress[0]
 	}
-	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.key())
+	marked, err := versions.ListUnerased(ctx, pgsql.Maintenance(e.pool), e.schema, s.key())
 	if err != nil {
 		return err
 	}
 	if len(marked) == 0 && s.phase == phaseProjections {
-		if views, err := e.refreshingViews(ctx, e.pool); err != nil || len(views) > 0 {
+		if views, err := e.refreshingViews(ctx, pgsql.Maintenance(e.pool)); err != nil || len(views) > 0 {
 			s.outlook, s.Pending = stalled, []string{"materialized views are being refreshed: " + strings.Join(views, ", ")}
 			return err
 		}

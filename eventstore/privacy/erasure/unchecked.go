@@ -67,7 +67,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	}
 	var subject, kind, deletion string
 	var ref registry.Ref
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version), k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version), k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion))
 		return nil
@@ -75,7 +75,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 		return err
 	}
 	var c outsideCopy
-	rows, _ = e.pool.Query(ctx, e.sql(outsideSQL+`
+	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT subject, o.name, o.consumer IS NULL FROM {schema}.erasures e, outside o WHERE subject = ANY ($1) AND `+stillHoldsCopiesSQL+` ORDER BY 2`), subjects)
 	_, err := pgx.ForEachRow(rows, []any{&subject, &c.Name, &c.IsView}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, c.finding())
@@ -101,13 +101,13 @@ func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 
 func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
 	var completed, stale, withCleartext int
-	if err := e.pool.QueryRow(ctx, e.sql(`
+	if err := pgsql.Maintenance(e.pool).QueryRow(ctx, e.sql(`
 SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}' AND NOT `+control.IsDeletionSQL+`)
   FROM {schema}.erasures e WHERE completed_at IS NOT NULL`)).Scan(&completed, &stale, &withCleartext); err != nil || completed == 0 {
 		return nil, err
 	}
 	var c outsideCopy
-	rows, _ := e.pool.Query(ctx, e.sql(outsideSQL+`
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT o.name, o.consumer IS NULL FROM outside o
  WHERE EXISTS (SELECT FROM {schema}.erasures e WHERE e.completed_at IS NOT NULL AND `+stillHoldsCopiesSQL+`) ORDER BY 1`))
 	if _, err := pgx.ForEachRow(rows, []any{&c.Name, &c.IsView}, func() error {
@@ -124,7 +124,7 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	}
 	var kind, deletion string
 	var ref registry.Ref
-	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version)), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
+	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version)), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		found = append(found, uncheckedFinding(kind, ref, deletion))
 		return nil

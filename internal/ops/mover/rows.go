@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
@@ -45,12 +46,12 @@ func (c *copier) copyRows(ctx context.Context, queries ...string) error {
 	var table string
 	var data []byte
 	var size int
-	tx, err := c.from.Pool.Begin(ctx)
+	tx, err := c.from.Pool.BeginTx(ctx, pgsql.SnapshotTx())
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback(ctx)
-	if _, err := tx.Exec(ctx, `SET LOCAL bytea_output = hex; SET LOCAL statement_timeout = 0`); err != nil {
+	if _, err := tx.Exec(ctx, `SET LOCAL bytea_output = hex`); err != nil {
 		return err
 	}
 	rows, _ := tx.Query(ctx, c.from.sql(strings.Join(queries, " UNION ALL ")), c.from.Tenant)

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
@@ -121,7 +122,7 @@ func (d Database) events(ctx context.Context, after, end int64) iter.Seq2[events
 	if d.Tenant == "" {
 		return d.Store.ReadAll(ctx, eventstore.PositionAt(after), eventstore.Filter{})
 	}
-	return eventrows.OfTenant(ctx, d.Pool, d.Schema, d.Tenant, after, end)
+	return eventrows.OfTenant(ctx, pgsql.Maintenance(d.Pool), d.Schema, d.Tenant, after, end)
 }
 
 // export writes everything that follows the events that result already counts.
@@ -186,7 +187,7 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 // awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the
 // position of the last one.
 func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
-	if err := eventrows.RequireHistory(ctx, d.Pool, d.Schema, 0, 1<<62); err != nil {
+	if err := eventrows.RequireHistory(ctx, pgsql.Maintenance(d.Pool), d.Schema, 0, 1<<62); err != nil {
 		return 0, err
 	}
 	var stored, expected int64
@@ -198,7 +199,7 @@ SELECT coalesce(max(position), 0), count(*), (
 	if d.Tenant != "" {
 		sql, args = eventrows.TenantCountSQL, []any{d.Tenant}
 	}
-	if err := d.Pool.QueryRow(ctx, d.sql(sql), args...).Scan(&end, &stored, &expected); err != nil {
+	if err := pgsql.Maintenance(d.Pool).QueryRow(ctx, d.sql(sql), args...).Scan(&end, &stored, &expected); err != nil {
 		return 0, err
 	}
 	if stored != expected {
@@ -222,7 +223,7 @@ SELECT coalesce(max(position), 0), count(*), (
 
 // exportKeys writes the root keyset and the subjects' keys from one snapshot, so that a rotation cannot separate them.
 func (d Database) exportKeys(ctx context.Context, records *json.Encoder, tenants []tenantState) (count int64, err error) {
-	err = pgx.BeginTxFunc(ctx, d.Pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, d.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
 		table := keyring.Table{DB: tx, Schema: d.Schema}
 		ring, root, err := table.Root(ctx)
 		if err != nil || root == nil {

@@ -30,7 +30,7 @@ import (
 // tenant's state is in type, and its reason in data. An event's version, id and recorded_at are NULL if its line omits them.
 // encrypted and cleartext list the subjects of its personal values.
 const stageSQL = `
-SET statement_timeout = 0; SET jit = off;
+SET jit = off;
 CREATE TEMP TABLE lines (
   position bigint PRIMARY KEY, kind text, subject text COLLATE "C", data bytea,
   stream_id text COLLATE "C", version bigint, id uuid, recorded_at timestamptz, type text COLLATE "C", schema_version int, flags int,
@@ -59,6 +59,9 @@ type input struct {
 
 // stage validates each line of r by itself, and copies it to the table lines.
 func (im *importer) stage(ctx context.Context, r io.Reader) error {
+	if err := pgsql.DedicateToMaintenance(ctx, im.conn); err != nil {
+		return err
+	}
 	if _, err := im.conn.Exec(ctx, stageSQL); err != nil {
 		return fmt.Errorf("create a temporary table, which needs the TEMPORARY privilege on the database: %w", err)
 	}

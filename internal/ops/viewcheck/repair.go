@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -74,7 +75,7 @@ func (c *check) foldSettled(ctx context.Context, rows Rows, folded applied) (now
 		now, err = c.readApplied(ctx, tx)
 		return err
 	}
-	if err := pgx.BeginTxFunc(ctx, c.Pool.Work, snapshot, read); err != nil {
+	if err := pgx.BeginTxFunc(ctx, c.Pool.Work, pgsql.SnapshotTx(), read); err != nil {
 		return now, err
 	}
 	if safe := now.settled; c.Build.IsInline() && safe > 0 {
@@ -82,7 +83,7 @@ func (c *check) foldSettled(ctx context.Context, rows Rows, folded applied) (now
 		if _, err := c.readSource(ctx, safe-1); err != nil {
 			return now, err
 		}
-		if err := pgx.BeginTxFunc(ctx, c.Pool.Work, snapshot, read); err != nil {
+		if err := pgx.BeginTxFunc(ctx, c.Pool.Work, pgsql.SnapshotTx(), read); err != nil {
 			return now, err
 		}
 		now.settled = min(now.settled, safe)
@@ -91,7 +92,7 @@ func (c *check) foldSettled(ctx context.Context, rows Rows, folded applied) (now
 		return now, errViewChanged
 	}
 	c.total.Store(now.settled)
-	return now, c.fold(ctx, c.Pool.Work, rows, now, folded.settled, now.settled, c.done.Store)
+	return now, c.fold(ctx, pgsql.Maintenance(c.Pool.Work), rows, now, folded.settled, now.settled, c.done.Store)
 }
 
 // lockKey takes locks in the order of the view's writers. The fence rejects a batch that has loaded the old row.

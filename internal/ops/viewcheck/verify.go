@@ -73,12 +73,9 @@ func (r Report) json() string {
 	return string(data)
 }
 
-var snapshot = pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
-
-// settingsSQL lets a transaction stay idle while events are folded, and makes the text of a key the same everywhere.
+// settingsSQL makes the text of a key the same everywhere.
 const settingsSQL = `
-SELECT set_config('idle_in_transaction_session_timeout', '0', true), set_config('statement_timeout', '0', true),
-       set_config('TimeZone', 'UTC', true), set_config('DateStyle', 'ISO', true), set_config('jit', 'off', true)`
+SELECT set_config('TimeZone', 'UTC', true), set_config('DateStyle', 'ISO', true), set_config('jit', 'off', true)`
 
 // verify compares rows and checkpoints of one snapshot with the events. If the rows do not fit into memory, it reads
 // the events once for each range of key hashes.
@@ -88,7 +85,7 @@ func (c *check) verify(ctx context.Context) (report Report, err error) {
 		return report, err
 	}
 	defer conn.Release()
-	err = pgx.BeginTxFunc(ctx, conn, snapshot, func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, conn, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, settingsSQL); err != nil {
 			return err
 		}

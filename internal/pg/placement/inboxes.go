@@ -33,7 +33,7 @@ func (c *Cluster) FinishDeletion(ctx context.Context, tenant, home string) (unch
 
 // PurgeInboxes removes from shard the dead letters and blocked messages of tenants that other shards have deleted.
 func (c *Cluster) PurgeInboxes(ctx context.Context, shard string, tenants []string) (hasInbox bool, err error) {
-	err = c.Pools[shard].QueryRow(ctx, c.sql(`SELECT {schema}.purge_inboxes($1::text[])`), tenants).Scan(&hasInbox)
+	err = pgsql.Maintenance(c.Pools[shard]).QueryRow(ctx, c.sql(`SELECT {schema}.purge_inboxes($1::text[])`), tenants).Scan(&hasInbox)
 	return hasInbox, pgsql.MarkOwn(err)
 }
 

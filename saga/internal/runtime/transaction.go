@@ -74,7 +74,7 @@ func (sg *Saga) begin() *pgx.Batch {
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
 	ms := sg.cfg.Lease.Milliseconds()
 	b.Queue(fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
-		"set_config('lock_timeout', '%d', true)", ms, ms, max(ms/2, 1)))
+		"set_config('lock_timeout', '%d', true), %s", ms, ms, max(ms/2, 1), pgsql.NoTransactionTimeoutSQL))
 	return b
 }
 

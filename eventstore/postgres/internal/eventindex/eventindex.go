@@ -36,7 +36,7 @@ var Correlations = Set{
 // Build creates the indexes that are missing. It changes session settings and takes a session lock, so the caller must
 // close conn afterwards.
 func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) error {
-	if _, err := conn.Exec(ctx, `SET statement_timeout = 0; SET lock_timeout = 0`); err != nil {
+	if err := pgsql.DedicateToMaintenance(ctx, conn); err != nil {
 		return err
 	}
 	// Poll for the lock instead of blocking. A blocked statement holds a snapshot, and the CREATE INDEX CONCURRENTLY of

@@ -1,0 +1,130 @@
+package pgsql
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// The timeouts and the default isolation level of a role or a database are chosen for the application's commands and
+// queries. Maintenance, such as a check, an import or an operator's action, must not depend on them. It changes the
+// settings for one transaction at a time, which works behind a pooler and leaves nothing in the application's pool.
+
+const (
+	// NoTransactionTimeoutSQL is an expression that stops the timer of transaction_timeout, which starts with the
+	// transaction. Servers before version 17 lack the setting.
+	NoTransactionTimeoutSQL = `CASE WHEN current_setting('transaction_timeout', true) <> '0' THEN set_config('transaction_timeout', '0', true) END`
+
+	// liftTimeoutsSQL is a statement that lifts the timeouts for the rest of its transaction. A limit on idle time stays,
+	// because it frees the locks of a frozen process, but it becomes at least a minute.
+	liftTimeoutsSQL = `SELECT set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), ` + NoTransactionTimeoutSQL + `,
+       CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval BETWEEN '1ms' AND '1min'
+            THEN set_config('idle_in_transaction_session_timeout', '1min', true) END`
+)
+
+// MaintenanceTx returns the options of a read committed transaction that the role's timeouts do not end.
+func MaintenanceTx() pgx.TxOptions {
+	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; " + liftTimeoutsSQL}
+}
+
+// MaintenanceTxIdleFor is [MaintenanceTx] with its own limit on the time between two statements.
+func MaintenanceTxIdleFor(limit time.Duration) pgx.TxOptions {
+	options := MaintenanceTx()
+	options.BeginQuery += fmt.Sprintf("; SET LOCAL idle_in_transaction_session_timeout = %d", limit.Milliseconds())
+	return options
+}
+
+// SnapshotTx returns the options of a read-only transaction without any timeout. It takes its snapshot at once.
+func SnapshotTx() pgx.TxOptions {
+	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; " + liftTimeoutsSQL}
+}
+
+// Maintenance returns a DB that runs each statement or batch in a [MaintenanceTx], and plans it with its arguments. That
+// takes one more round trip. If db is not a pool, it may be in the caller's transaction, and is returned unchanged.
+func Maintenance(db DB) DB {
+	pool, ok := db.(*pgxpool.Pool)
+	if !ok {
+		return db
+	}
+	begin := MaintenanceTxIdleFor(time.Minute).BeginQuery + "; SET LOCAL plan_cache_mode = force_custom_plan"
+	return Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+		conn, err := pool.Acquire(ctx)
+		if err != nil {
+			return failedBatch{err: err}
+		}
+		release := func() {
+			if conn.Conn().PgConn().TxStatus() != 'I' {
+				_, _ = conn.Exec(ctx, "ROLLBACK") // if this fails too, the pool closes the connection
+			}
+			conn.Release()
+		}
+		// The settings cannot be part of the batch: pgx prepares its statements first, and that already waits for locks.
+		if _, err := conn.Exec(ctx, begin); err != nil {
+			release()
+			return failedBatch{err: err}
+		}
+		// The commit is part of it, so that a frozen process cannot keep the locks that the statements take.
+		all := &pgx.Batch{QueuedQueries: slices.Clone(b.QueuedQueries)}
+		all.Queue("COMMIT")
+		return OnClose(conn.SendBatch(ctx, all), release)
+	})
+}
+
+// failedBatch is the result of a batch that was not sent. It has only the methods that read results.
+type failedBatch struct {
+	pgx.BatchResults
+	err error
+}
+
+func (b failedBatch) Exec() (pgconn.CommandTag, error) { return pgconn.CommandTag{}, b.err }
+func (b failedBatch) Query() (pgx.Rows, error)         { return failedRows{err: b.err}, b.err }
+func (b failedBatch) QueryRow() pgx.Row                { return failedRows{err: b.err} }
+func (b failedBatch) Close() error                     { return b.err }
+
+type failedRows struct {
+	pgx.Rows
+	err error
+}
+
+func (r failedRows) Close()                        {}
+func (r failedRows) Err() error                    { return r.err }
+func (r failedRows) CommandTag() pgconn.CommandTag { return pgconn.CommandTag{} }
+func (r failedRows) Next() bool                    { return false }
+func (r failedRows) Scan(...any) error             { return r.err }
+
+const (
+	// timeoutSettings lists the settings that end a statement, a transaction or a session, for use with IN.
+	timeoutSettings = `('statement_timeout', 'lock_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout')`
+
+	defaultReadCommittedSQL = `set_config('default_transaction_isolation', 'read committed', false)`
+)
+
+// DedicateToMaintenance lifts all timeouts of a session, and makes read committed its default. conn must not lead through
+// a pooler in transaction mode, and the caller must close it afterwards.
+func DedicateToMaintenance(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, `SELECT `+defaultReadCommittedSQL+`,
+       (SELECT count(set_config(name, '0', false)) FROM pg_settings WHERE name IN `+timeoutSettings+`)`)
+	return err
+}
+
+// RaiseTimeouts is for the pool of a tool. Its connections default to read committed, and each timeout that the role or
+// the server sets becomes at least a minute. A timeout in the connection string stays. Behind a pooler, it does nothing.
+func RaiseTimeouts(cfg *pgxpool.Config) {
+	setIfDirect(cfg, defaultReadCommittedSQL+`,
+       (SELECT count(set_config(name, '1min', false)) FROM pg_settings
+         WHERE CASE WHEN name IN `+timeoutSettings+` AND source <> 'client' THEN setting::int BETWEEN 1 AND 60000 END)`)
+}
+
+// setIfDirect evaluates a list of expressions on each new connection, unless it leads through a pooler, whose sessions
+// other clients share. A pooler announces its own process ID instead of the backend's.
+func setIfDirect(cfg *pgxpool.Config, expressions string) {
+	AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {
+		sql := fmt.Sprintf("SELECT %s WHERE pg_backend_pid() = %d", expressions, conn.PgConn().PID())
+		return conn.PgConn().Exec(ctx, sql).Close()
+	})
+}
