@@ -280,6 +280,7 @@ SELECT CASE WHEN has_schema_privilege(to_regnamespace(quote_ident($1)), 'USAGE')
          (SELECT bool_and(has_table_privilege(to_regclass(quote_ident($1) || '.' || t), 'SELECT') IS TRUE)
             FROM unnest('{consumers,segments,projection_versions,projection_pending}'::text[]) t) ELSE false END,
        has_table_privilege(to_regclass($2), 'SELECT') IS TRUE, has_table_privilege(to_regclass($3), 'SELECT') IS TRUE,
-       (SELECT coalesce(max(substring(d.refobjid::regclass::text FROM '_v([0-9]{1,7})$')::int), 0)
+       (SELECT coalesce(max(substring(c.relname FROM '_v([0-9]{1,7})$')::int), 0)
           FROM pg_rewrite w JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid AND d.refclassid = 'pg_class'::regclass
+          JOIN pg_class c ON c.oid = d.refobjid
          WHERE w.ev_class = to_regclass($3))`

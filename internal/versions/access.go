@@ -8,10 +8,12 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// SecureViews makes the SQL views that the current role owns obey the row-level security of their tables.
+// SecureViews makes the SQL views that the current role owns obey the row-level security of their tables. It also
+// converts the digests that release b12a9cb recorded of those tables' policies and other objects, which a restore would
+// make unrecognizable. The migration does both only for the role that runs it.
 func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	return pgsql.RetryContention(ctx, func() error {
-		_, err := db.Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views()", store))
+		_, err := db.Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views(), {schema}.replace_digests()", store))
 		return err
 	})
 }

@@ -14,13 +14,15 @@ var closedFunctions = []string{
 
 // openFunctions are the functions that the migrations grant to PUBLIC. They run with their caller's rights.
 var openFunctions = []string{
-	"admit_message", "attachments", "confine_handlers", "copy_grants", "copy_indexes", "deletion_subject",
-	"drop_version_schema", "ensure_timeline", "export_tenant_sagas", "follow", "guard_inline", "has_own_policy",
-	"import_tenant_rows", "import_tenant_sagas", "inherit", "is_deleted", "is_generated", "key_holders",
-	"lagging_identities", "last_drawn", "log_end", "made_by_hand", "obey_row_security", "point_view", "position_deleted",
-	"position_lost", "projection_ddl", "publish_table", "refuse_dependents", "refuse_other_tenant", "refuse_tenant",
-	"release_all_key", "remembered", "require_complete", "require_history", "require_row_security", "require_tenant",
-	"restrict_to_tenant", "retarget", "role_name", "saga_target_key", "secure_views", "segments_of", "sequence_target",
-	"serves_tenants", "sql_views", "start_timeline", "tagging_lock", "target_key", "tenant_command_work", "tenant_of",
-	"tenant_ranges", "tenant_saga_work", "tenant_state", "undeclared", "views_on", "wal_timeline", "window_ddl",
+	"admit_message", "attachments", "compared", "confine_handlers", "copy_grants", "copy_indexes", "deletion_subject",
+	"digest_spellings", "drop_version_schema", "ensure_timeline", "export_tenant_sagas", "follow", "former_digests",
+	"guard_inline", "has_own_policy", "heading", "import_tenant_rows", "import_tenant_sagas", "index_definitions",
+	"inherit", "is_deleted", "is_digest", "is_generated", "key_holders", "lagging_identities", "last_drawn", "log_end",
+	"made_by_hand", "obey_row_security", "point_view", "position_deleted", "position_lost", "projection_ddl",
+	"publish_table", "recalled", "refuse_dependents", "refuse_other_tenant", "refuse_tenant", "release_all_key",
+	"remembered", "replace_digests", "reprint", "require_complete", "require_history", "require_row_security",
+	"require_tenant", "restrict_to_tenant", "retarget", "role_name", "saga_target_key", "secure_views", "segments_of",
+	"sequence_target", "serves_tenants", "spellings", "sql_views", "start_timeline", "tagging_lock", "target_key",
+	"tenant_command_work", "tenant_of", "tenant_ranges", "tenant_saga_work", "tenant_state", "undeclared", "views_on",
+	"wal_timeline", "window_ddl",
 }
