@@ -6,10 +6,11 @@ package privileges
 // closedFunctions are the functions that the migrations revoke from PUBLIC. Most run with their owner's rights.
 var closedFunctions = []string{
 	"check_tenant_return", "declare_lost", "delete_streams", "drop_cleaned", "enable_tenants", "erase_all_copies",
-	"erase_copies", "erase_reports", "erase_tags", "fence_projection", "first_not_passed", "guard_tags",
-	"note_tenant_change", "purge_inboxes", "purge_tenant_commands", "purge_tenant_letters", "purge_tenant_sagas",
-	"queue_inline", "raise_cleaned", "refuse_known_key", "refuse_older_programs", "register_position", "remove_tenant",
-	"reopen_command", "resume_tenant_timers", "sequence_behind", "start_deletion", "track_inline", "turn_outcomes",
+	"erase_copies", "erase_reports", "erase_tags", "fence_projection", "finish_subscriber", "first_not_passed",
+	"follow_range", "guard_tags", "note_tenant_change", "prepare_subscriber", "publish_store", "purge_inboxes",
+	"purge_tenant_commands", "purge_tenant_letters", "purge_tenant_sagas", "queue_inline", "raise_cleaned",
+	"refuse_known_key", "refuse_older_programs", "register_position", "remove_tenant", "reopen_command",
+	"resume_tenant_timers", "sequence_behind", "start_deletion", "track_inline", "turn_outcomes",
 }
 
 // openFunctions are the functions that the migrations grant to PUBLIC. They run with their caller's rights.
