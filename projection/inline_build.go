@@ -59,7 +59,7 @@ func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defin
 			active, _ := versions.ActiveOf(builds)
 			return cmp.Or(foldErr, err, requireInHook(active, defined))
 		}
-		builds, err := versions.Poll(ctx, pool, 0, []registry.Ref{ref})
+		builds, err := versions.Poll(ctx, pgsql.Maintenance(pool), 0, []registry.Ref{ref})
 		if err != nil {
 			return errors.Join(foldErr, err)
 		}
@@ -120,7 +120,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 		return err
 	})
 	if stall != nil && ctx.Err() == nil {
-		return false, errors.Join(err, recordStall(ctx, pool, ref, stall))
+		return false, errors.Join(err, recordStall(ctx, pgsql.Maintenance(pool), ref, stall))
 	}
 	backoff.Sleep(ctx, delay)
 	return more, err

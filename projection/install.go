@@ -46,7 +46,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 		err = pgsql.RetryContention(ctx, func() error {
 			// Each statement must see the changes of the transactions it waited for, regardless of the role's default
 			// isolation level.
-			return pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+			return pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
 				done, err = installAll(ctx, tx, defined, &held)
 				return err
 			})

@@ -64,7 +64,7 @@ func (s Schema) InstallWith(ctx context.Context, pool *pgxpool.Pool, cfg Install
 	slices.Sort(names)
 	schema := cmp.Or(string(s), pgsql.DefaultSchema)
 	// Each statement must see what it has waited for, whatever the role's default isolation.
-	tx, err := pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	tx, err := pool.BeginTx(ctx, pgsql.MaintenanceTx())
 	if err != nil {
 		return fmt.Errorf("saga: install: %w", err)
 	}

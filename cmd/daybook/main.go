@@ -183,6 +183,7 @@ func poolConfig(url string) (*pgxpool.Config, error) {
 	}
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
 	pgsql.FailCancelledWaits(cfg)
+	pgsql.RaiseTimeouts(cfg)
 	return cfg, nil
 }
 

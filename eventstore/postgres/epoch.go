@@ -123,7 +123,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 		registry.QueueFenceAll(b, schema)
 	}
 	send := func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() }
-	if err := pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, send); err != nil {
+	if err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), send); err != nil {
 		return EpochInfo{}, fmt.Errorf("postgres: set epoch: %w", err)
 	}
 	return readEpoch(ctx, pool, schema)

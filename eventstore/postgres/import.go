@@ -77,7 +77,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		var written []eventstore.RecordedEvent
 		var batch importer.Batch
 		if err == nil {
-			batch, err = w.Prepare(ctx, s.pool, chunk)
+			batch, err = w.Prepare(ctx, s.pool.maintenance(ctx), chunk)
 		}
 		if err == nil {
 			err = s.retryTx(ctx, batch.Positions(), func(bool) (err error) {
@@ -116,7 +116,7 @@ SELECT (SELECT tenants FROM {schema}.store), array_agg(DISTINCT consumer) FILTER
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.
 func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch importer.Batch) ([]eventstore.RecordedEvent, error) {
-	tx, err := s.pool.BeginTx(ctx, s.idleTimeoutTxOptions())
+	tx, err := s.pool.BeginTx(ctx, pgsql.MaintenanceTxIdleFor(s.idleLimit))
 	if err != nil {
 		return nil, err
 	}

@@ -22,9 +22,9 @@ func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx 
 }
 
 func transactOnce(ctx context.Context, pool Beginner, store, name string, f func(pgx.Tx, []Build) error) error {
-	return pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		// Readers queue behind a waiting DDL statement, so the lock timeout bounds their delay.
-		if _, err := tx.Exec(ctx, "SELECT set_config('lock_timeout', '200ms', true), set_config('statement_timeout', '0', true)"); err != nil {
+		if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {
 			return err
 		}
 		builds, err := Lock(ctx, tx, store, name)
@@ -51,7 +51,7 @@ func update(ctx context.Context, db pgsql.DB, ref registry.Ref, assignments stri
 
 // exec runs a statement whose first two parameters are the name and version of ref.
 func exec(ctx context.Context, db pgsql.DB, ref registry.Ref, sql string, args ...any) error {
-	_, err := db.Exec(ctx, pgsql.Expand(sql, ref.Store), append([]any{ref.Name, ref.Version}, args...)...)
+	_, err := pgsql.Maintenance(db).Exec(ctx, pgsql.Expand(sql, ref.Store), append([]any{ref.Name, ref.Version}, args...)...)
 	return err
 }
 

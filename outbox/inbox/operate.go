@@ -151,7 +151,7 @@ func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, action string, par
 		return fmt.Errorf("inbox: %s: By.Actor or By.Reason is empty: name the operator and the reason", action)
 	}
 	ref := registry.Ref{Store: cmp.Or(r.Schema, pgsql.DefaultSchema), Name: r.Name, Version: cmp.Or(r.Version, 1)}
-	err := pgsql.Transact(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		if stored, err := registry.Lookup(ctx, tx, ref); err != nil || stored.Kind != consumerKind {
 			return cmp.Or(err, errors.New("no such inbox"))
 		}

@@ -112,7 +112,7 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			db = p.recording(verb, name, b.Version)
 		}
 		var request viewcheck.Request
-		err = pgsql.Transact(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
+		err = pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
 			request, err = viewcheck.Submit(ctx, tx, b.Ref, key)
 			return err
 		})

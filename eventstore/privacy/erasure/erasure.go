@@ -203,7 +203,7 @@ func (e *Erasures) request(ctx context.Context, f func(pgx.Tx) error) error {
 	if err := e.check(); err != nil {
 		return err
 	}
-	return pgsql.Transact(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, f)
+	return pgsql.Transact(ctx, e.pool, pgsql.MaintenanceTx(), f)
 }
 
 func (e *Erasures) wrapError(err error) error {

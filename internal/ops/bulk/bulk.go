@@ -22,10 +22,13 @@ type DB interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
 
-// Tx configures a transaction. A zero timeout keeps the session's setting.
+// Tx configures a transaction. A zero timeout means none, except that a short read keeps the session's setting, and so
+// does a savepoint.
 type Tx struct {
 	// ReadOnly selects one snapshot for all statements. Otherwise the isolation level is read committed.
-	ReadOnly                      bool
+	ReadOnly bool
+	// Long marks a read whose duration grows with the store.
+	Long                          bool
 	StatementTimeout, LockTimeout time.Duration
 }
 
@@ -57,10 +60,12 @@ func (t Tx) begin(ctx context.Context, db DB) (pgx.Tx, error) {
 	switch {
 	case !ok:
 		return db.Begin(ctx)
+	case t.ReadOnly && (t.Long || t.StatementTimeout > 0):
+		return conn.BeginTx(ctx, pgsql.SnapshotTx())
 	case t.ReadOnly:
 		return conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
 	}
-	return conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	return conn.BeginTx(ctx, pgsql.MaintenanceTx())
 }
 
 const settingsSQL = `

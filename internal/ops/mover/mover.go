@@ -51,7 +51,7 @@ func (s *Side) sql(text string) string { return pgsql.Expand(text, s.Schema) }
 
 // shortTx ends the transaction of a process that hangs, which would keep others from taking over.
 func shortTx() pgx.TxOptions {
-	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '1min'"}
+	return pgsql.MaintenanceTxIdleFor(time.Minute)
 }
 
 // transact calls f in a transaction, unless a later call has taken over the move.

@@ -192,7 +192,7 @@ func (a Admin) compute(e eventstore.RecordedEvent) (tagsql.Event, error) {
 // it cannot decode, which a newer release may have written.
 func (a Admin) checkSample(ctx context.Context) error {
 	declared := declaredBy(a.Writers...)
-	return bulk.Tx{ReadOnly: true}.Run(ctx, a.DB, func(tx pgx.Tx) error {
+	return bulk.Tx{ReadOnly: true, Long: true}.Run(ctx, a.DB, func(tx pgx.Tx) error {
 		rows, err := a.rows(ctx, tx)
 		if err != nil || len(rows) == 0 {
 			return err

@@ -147,10 +147,11 @@ func (a Admin) Install(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = pgx.BeginFunc(ctx, a.DB, func(tx pgx.Tx) (err error) {
-			if _, err = tx.Exec(ctx, `SET LOCAL statement_timeout = 0; SET LOCAL jit = off`); err == nil {
-				unused, err = a.withoutEvents(ctx, tx, unused, scanned)
+		err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
+			if _, err := tx.Exec(ctx, `SET LOCAL enable_seqscan = on`); err != nil {
+				return err
 			}
+			unused, err = a.withoutEvents(ctx, tx, unused, scanned)
 			return err
 		})
 		if err != nil {

@@ -56,7 +56,7 @@ func (a Admin) List(ctx context.Context) ([]Status, error) {
 		if i == 0 || r.Name != rows[i-1].Name {
 			list = append(list, Status{Name: r.Name, Kind: kindOf(r.Unique), State: Ready, Percent: 100})
 			if r.Unique && err == nil {
-				err = bulk.Tx{ReadOnly: true}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
+				err = bulk.Tx{ReadOnly: true, Long: true}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
 					list[len(list)-1].Duplicates, err = tagsql.Duplicates(ctx, tx, a.Schema, r.Name)
 					return err
 				})

@@ -126,7 +126,7 @@ func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
 
 // withTenantsLocked calls f in a transaction during which no tenant is added to shard.
 func (c *Cluster) withTenantsLocked(ctx context.Context, shard string, f func(pgx.Tx) error) error {
-	return Blame(shard, pgsql.MarkOwn(pgsql.Transact(ctx, c.Pools[shard], pgx.TxOptions{}, func(tx pgx.Tx) error {
+	return Blame(shard, pgsql.MarkOwn(pgsql.Transact(ctx, c.Pools[shard], pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, c.sql(`LOCK TABLE {schema}.tenants IN SHARE MODE`)); err != nil {
 			return err
 		}

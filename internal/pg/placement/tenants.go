@@ -50,7 +50,7 @@ INSERT INTO {schema}.placements AS m (tenant, shard) VALUES ($1, $2) ON CONFLICT
 // Admit is [tenantsql.Table.Change] for a change that can add tenant to shard. The directory must name shard as the
 // tenant's shard or target.
 func (c *Cluster) Admit(ctx context.Context, shard, tenant string, change tenantsql.Change) (state tenancy.State, err error) {
-	err = pgsql.Transact(ctx, c.Pools[shard], pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+	err = pgsql.Transact(ctx, c.Pools[shard], pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
 		if _, err = tx.Exec(ctx, `SELECT set_config('daybook.placed', $1, true)`, tenant); err == nil {
 			state, err = tenantsql.Table{DB: tx, Schema: c.Schema}.Change(ctx, tenant, change)
 		}
@@ -98,7 +98,7 @@ func (c *Cluster) change(ctx context.Context, shard, sql, tenant string, more ..
 	if err != nil {
 		return p, err
 	}
-	err = pgsql.Transact(ctx, c.Pools[directory], pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	err = pgsql.Transact(ctx, c.Pools[directory], pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		return tx.QueryRow(ctx, c.sql(sql+` RETURNING m.shard, coalesce(m.target, ''), m.mover`), append([]any{tenant, shard}, more...)...).Scan(&p.Shard, &p.Target, &p.Mover)
 	})
 	if errors.Is(err, pgx.ErrNoRows) {

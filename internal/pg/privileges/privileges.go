@@ -39,7 +39,7 @@ SELECT role, excess, bool_and(correction IS NOT NULL), array_agg(object ORDER BY
 
 // State corrects the differences on the objects that the role owns. It writes nothing if there are none.
 func State(ctx context.Context, db pgsql.Conn, schema string) error {
-	err := pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	err := pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, Script(schema), pgx.QueryExecModeSimpleProtocol)
 		return err
 	})

@@ -49,7 +49,7 @@ func (t Table) changeConfirmed(ctx context.Context, name string, c Change) (stat
 	if !ok {
 		return t.Change(ctx, name, c)
 	}
-	err := pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+	err := pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
 		state, err = Table{DB: tx, Schema: t.Schema}.Change(ctx, name, c)
 		return err
 	})
