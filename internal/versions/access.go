@@ -13,7 +13,7 @@ import (
 // make unrecognizable. The migration does both only for the role that runs it.
 func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	return pgsql.RetryContention(ctx, func() error {
-		_, err := db.Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views(), {schema}.replace_digests()", store))
+		_, err := pgsql.Maintenance(db).Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views(), {schema}.replace_digests()", store))
 		return err
 	})
 }

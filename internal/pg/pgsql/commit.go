@@ -42,7 +42,7 @@ func Transact(ctx context.Context, db Beginner, options pgx.TxOptions, f func(pg
 // confirmed. That takes extra round trips; see [CommitConn].
 func Commit(ctx context.Context, tx pgx.Tx) error {
 	var synchronous bool
-	if err := tx.QueryRow(ctx, "SELECT "+HasStandbysSQL).Scan(&synchronous); Is(err, InFailedTransaction) {
+	if err := tx.QueryRow(ctx, "SELECT "+HasStandbysSQL, pgx.QueryExecModeExec).Scan(&synchronous); Is(err, InFailedTransaction) {
 		return tx.Commit(ctx) // reports the rollback
 	} else if err != nil {
 		return err
