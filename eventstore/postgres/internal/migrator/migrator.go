@@ -34,7 +34,8 @@ type Migration struct {
 
 // servesPattern matches the line that declares a migration compatible with older programs, which can then keep running
 // and restart during a rolling deployment. Without that line, a migration requires its own release or a newer one.
-var servesPattern = regexp.MustCompile(`(?m)^-- Serves programs from version (\d+) on\.$`)
+// servesPattern starts with a line break instead of ^, because only a literal prefix is searched for quickly.
+var servesPattern = regexp.MustCompile(`(?m)\n-- Serves programs from version (\d+) on\.$`)
 
 // Parse reads the files in the directory "migrations". It panics on a malformed file, which is a build error.
 func Parse(files fs.FS) []Migration {
@@ -52,9 +53,9 @@ func Parse(files fs.FS) []Migration {
 			panic(fmt.Errorf("postgres: migration %q is not number %d", name, i+1))
 		}
 		m := Migration{version, base, string(text), version}
-		if line := servesPattern.FindSubmatch(text); line != nil {
-			if m.serves, err = strconv.Atoi(string(line[1])); err != nil || m.serves < 1 || m.serves > version {
-				panic(fmt.Errorf("postgres: migration %q: %q must name a version between 1 and its own", name, line[0]))
+		if line := servesPattern.FindStringSubmatch("\n" + m.sql); line != nil {
+			if m.serves, err = strconv.Atoi(line[1]); err != nil || m.serves < 1 || m.serves > version {
+				panic(fmt.Errorf("postgres: migration %q: %q must name a version between 1 and its own", name, line[0][1:]))
 			}
 		}
 		list = append(list, m)
