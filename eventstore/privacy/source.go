@@ -218,7 +218,7 @@ const batchSize = 1000
 type cache struct {
 	mu        sync.Mutex
 	keys      *simplelru.LRU[string, personal.Key]
-	checkedAt time.Time
+	expiresAt time.Time
 	version   version
 
 	// Subjects that are passed to Expect together form a batch. A cache miss loads the subject's whole batch.
@@ -240,7 +240,7 @@ func newCache(size int) *cache {
 	return c
 }
 
-func (c *cache) leased() bool { return time.Since(c.checkedAt) < keyring.Lease }
+func (c *cache) leased() bool { return time.Now().Before(c.expiresAt) }
 
 func (c *cache) state() (v version, leased bool) {
 	c.mu.Lock()
@@ -283,7 +283,8 @@ func (c *cache) renew(began time.Time, changes keyring.Changes) {
 	for _, subject := range changes.Forgotten {
 		c.keys.Remove(subject)
 	}
-	c.checkedAt, c.version = began, next
+	c.expiresAt = began.Add(changes.Lease)
+	c.version = next
 }
 
 // Expect adds a subject whose key is not cached to the open batch; see personal.Source.

@@ -142,7 +142,11 @@ func (t Table) Secret(ctx context.Context, name string) (secret []byte, err erro
 // Settle waits until every change that has committed is in effect: all caches have expired, and every transaction that
 // had appended, enqueued or stored an outcome by then has ended. t.DB must not be a transaction.
 func (t Table) Settle(ctx context.Context) error {
-	if !backoff.Sleep(ctx, CacheTime) {
+	var cacheTime int64
+	if err := t.DB.QueryRow(ctx, "SELECT "+cacheTimeSQL).Scan(&cacheTime); err != nil {
+		return pgsql.MarkOwn(err)
+	}
+	if !backoff.Sleep(ctx, time.Duration(cacheTime)) {
 		return ctx.Err()
 	}
 	var open []string

@@ -20,6 +20,9 @@ import (
 // Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.
 const Lease = 2 * time.Second
 
+// LeaseSQL is [Lease] in nanoseconds, or less in a test; see [pgsql.TestCacheSetting].
+var LeaseSQL = pgsql.CacheTimeSQL(Lease)
+
 // Conns is the number of connections that an open keyring may use.
 const Conns = 2
 

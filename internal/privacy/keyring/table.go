@@ -3,6 +3,7 @@ package keyring
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -127,13 +128,15 @@ type Changes struct {
 	Forgotten []string
 	// Server changes with a restart, failover or restore, which may have lost keys.
 	Server string
+	// Lease is how long the answer may be relied on.
+	Lease time.Duration
 }
 
 // ChangesSince returns up to limit subjects that were forgotten after the given number of erasures.
 func (t Table) ChangesSince(ctx context.Context, erasures uint64, limit int) (c Changes, err error) {
 	err = t.row(ctx, `
 SELECT erasures, ARRAY(SELECT subject FROM {schema}.subject_keys WHERE erasure > $1 ORDER BY erasure LIMIT $2),
-       concat(tableoid, ' ', extract(epoch FROM pg_postmaster_start_time()))
-  FROM {schema}.keyring`, int64(erasures), limit).Scan(&c.Erasures, &c.Forgotten, &c.Server)
+       concat(tableoid, ' ', extract(epoch FROM pg_postmaster_start_time())), `+LeaseSQL+`
+  FROM {schema}.keyring`, int64(erasures), limit).Scan(&c.Erasures, &c.Forgotten, &c.Server, (*int64)(&c.Lease))
 	return c, err
 }

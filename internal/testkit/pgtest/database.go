@@ -72,6 +72,13 @@ func (db database) connect(ctx context.Context, cfg config) (*pgxpool.Pool, erro
 	return pgxpool.NewWithConfig(ctx, pc)
 }
 
+func (db database) shortenCaches(ctx context.Context) error {
+	return admins.with(ctx, db.adminURL, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s SET %s = %d", pgsql.Quote(db.name), pgsql.TestCacheSetting, shortCacheTime.Milliseconds()))
+		return err
+	})
+}
+
 // drop removes the database, terminating its sessions and rolling back its prepared transactions.
 func (db database) drop(ctx context.Context) error {
 	return admins.with(ctx, db.adminURL, func(conn *pgx.Conn) error {

@@ -23,15 +23,17 @@ const (
 	releaseTimeout = 10 * time.Second
 
 	defaultMaxConns = 16
+	shortCacheTime  = 200 * time.Millisecond
 )
 
 // Option configures [New] and [Empty].
 type Option func(*config)
 
 type config struct {
-	migrate    postgres.MigrateConfig
-	maxConns   int32
-	changePool func(*pgxpool.Config)
+	migrate     postgres.MigrateConfig
+	maxConns    int32
+	changePool  func(*pgxpool.Config)
+	shortCaches bool
 }
 
 // WithMigrate sets the migration configuration, for example to use another schema. The default is the zero value.
@@ -46,6 +48,10 @@ func WithMaxConns(n int) Option { return func(c *config) { c.maxConns = int32(n)
 func WithPoolConfig(change func(*pgxpool.Config)) Option {
 	return func(c *config) { c.changePool = change }
 }
+
+// WithShortCaches makes every process that uses the database cache tenants and keys only briefly. Moves, suspensions
+// and erasures then wait less for those caches. The test role must be a superuser.
+func WithShortCaches() Option { return func(c *config) { c.shortCaches = true } }
 
 // New returns a pool on a new database with all migrations applied. The pool is closed and the database dropped when
 // the test ends. If setup fails, New calls t.Fatalf.
@@ -91,6 +97,9 @@ func (s *server) open(t testing.TB, sources []pgserver.Source, migrated bool, op
 		t.Fatalf("postgrestest: %v", err)
 	}
 	pool, err := db.connect(ctx, cfg)
+	if err == nil && cfg.shortCaches {
+		err = db.shortenCaches(ctx) // the pool has no connection yet
+	}
 	if err == nil && migrated {
 		// The copy has the template's epoch, and a store refuses to open a copied database until it has a new one.
 		_, err = postgres.SetEpoch(ctx, pool, cfg.migrate.Schema, postgres.EpochNew)
