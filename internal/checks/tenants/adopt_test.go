@@ -8,7 +8,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -16,7 +15,7 @@ func TestAdoptStoreWithoutTenants(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx, acme := t.Context(), daybook.WithTenant(t.Context(), "acme")
-	shop, oldPool, pool := newMoveShop(t), pgtest.New(t), pgtest.New(t)
+	shop, oldPool, pool := newMoveShop(t), newDatabase(t), newDatabase(t)
 	old, s := daybook.New(oldPool, shop.cfg), daybook.NewShards(shardsPools{"s1": pool}, shop.cfg, shop.register)
 	t.Cleanup(old.Close)
 	t.Cleanup(s.Close)

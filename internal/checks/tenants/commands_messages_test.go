@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -26,7 +25,7 @@ import (
 
 func TestMessagesKeepTheirTenant(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
 	livetest.Exec(t, pool, `CREATE TABLE received (tenant text, key text)`)

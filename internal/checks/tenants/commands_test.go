@@ -22,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -37,7 +36,7 @@ type commandsApp struct {
 }
 
 func newCommandsApp(t *testing.T) *commandsApp {
-	a := &commandsApp{pool: pgtest.New(t)}
+	a := &commandsApp{pool: newDatabase(t)}
 	a.App = daybook.New(a.pool, daybook.Config{
 		Tenants: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), Commands: commands.Config{Workers: 4, BatchSize: 10, Attempts: 1},
 	})

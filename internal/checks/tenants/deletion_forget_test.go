@@ -20,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -69,7 +68,7 @@ func deletionAppWith(t *testing.T, pool *pgxpool.Pool, keyset string) (*daybook.
 func TestErasuresActOnOneTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	app, members := deletionApp(t, pool)
 	apptest.Start(t, app)
 	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
@@ -137,7 +136,7 @@ func TestErasuresActOnOneTenant(t *testing.T) {
 
 func TestTagsOfStoredEventsNameTheirSubject(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	events := eventstore.NewCatalog(eventstore.TypeOf[deletionJoined]("guest.joined",
 		eventstore.Claims(eventstore.UniqueKey{Name: "email"}, func(e deletionJoined) string { return e.Email })))
 	app, _ := deletionApp(t, pool)

@@ -164,7 +164,7 @@ func TestDeletedTenantLeavesNoTrace(t *testing.T) {
 	t.Parallel()
 	const gone, kept = "M4RKgone", "M4RKkept"
 	markers := map[string]string{"acme": gone, "acme-2": kept} // one name is a prefix of the other
-	pool, keyset := pgtest.New(t), filepath.Join(t.TempDir(), "keyset.json")
+	pool, keyset := newDatabase(t), filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
@@ -298,7 +298,7 @@ SELECT (SELECT xmin::text FROM readmodels.own_v2 WHERE tenant = 'acme-2' AND not
 func TestTenantRemovalResumesInBatches(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	app, members := deletionApp(t, pool)
 	livetest.Check(t, app.Migrate(t.Context()))
 	ctx := t.Context()

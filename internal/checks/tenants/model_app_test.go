@@ -21,7 +21,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
@@ -58,7 +57,7 @@ type modelApp struct {
 }
 
 func newModelApp(t *testing.T, tenants bool) *modelApp {
-	a, keyset := &modelApp{pool: pgtest.New(t), usage: meterUsage(1, new(atomic.Bool))}, filepath.Join(t.TempDir(), "keyset.json")
+	a, keyset := &modelApp{pool: newDatabase(t), usage: meterUsage(1, new(atomic.Bool))}, filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	livetest.Exec(t, a.pool, effectsSQL)
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})

@@ -59,7 +59,7 @@ CREATE TRIGGER point AFTER UPDATE ON daybook.placements FOR EACH ROW WHEN (NEW.t
 func TestMoveSurvivesKillsAndRivals(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pools, restricted := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}, shardsPools{}
+	pools, restricted := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}, shardsPools{}
 	for name, pool := range pools {
 		livetest.Exec(t, pool, "CREATE SCHEMA IF NOT EXISTS readmodels;"+movePointsSQL)
 		restricted[name] = livetest.RuntimeRole(t, pool, "daybook", "ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES")

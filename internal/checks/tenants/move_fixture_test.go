@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
@@ -47,7 +48,9 @@ type moveShop struct {
 }
 
 func moveConfig(t *testing.T) daybook.Config {
-	return daybook.Config{Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	return daybook.Config{
+		MaxConns: apptest.FewConns, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+	}
 }
 
 func newMoveShop(t *testing.T) *moveShop {
@@ -58,6 +61,7 @@ func newMoveShop(t *testing.T) *moveShop {
 		members: map[*daybook.App]*aggregate.Repository[deletionMember, deletionJoined]{},
 	}
 	m.cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
+	m.cfg.MaxConns += keyring.Conns
 	return m
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
@@ -31,13 +30,13 @@ func TestMoveKeepsTheSegmentsOfWindows(t *testing.T) {
 				func(n int, _ projection.Event[meterRead]) (int, error) { return n + 1, nil })},
 		}))
 	}
-	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t), "s3": pgtest.New(t)}
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t), "s3": newDatabase(t)}
 	livetest.Exec(t, pools["s3"], `UPDATE daybook.store SET partitions = 16`)
 	s, acme := moveStart(t, pools, moveConfig(t), register)
 	apptest.WantError(t, s.Move(acme, "acme", "s3"), "window usage has several Segments")
 	livetest.Check(t, s.Move(acme, "acme", "s2"))
 
-	old := daybook.New(pgtest.New(t), moveConfig(t))
+	old := daybook.New(newDatabase(t), moveConfig(t))
 	t.Cleanup(old.Close)
 	register(old)
 	apptest.WantError(t, s.Apps()["s1"].Tenants().Adopt(acme, "old", apptest.Start(t, old)), "window usage has several Segments")
@@ -66,7 +65,7 @@ func TestAdoptionAndMoveKeepLateEventsLate(t *testing.T) {
 		}
 	}
 
-	source := pgtest.New(t)
+	source := newDatabase(t)
 	old := daybook.New(source, moveConfig(t))
 	t.Cleanup(old.Close)
 	register(old)
@@ -86,7 +85,7 @@ func TestAdoptionAndMoveKeepLateEventsLate(t *testing.T) {
 	viewsSend(t, t.Context(), old, "m", meterRead{meterStart, 256})
 	wantRows(source)
 
-	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
 	s, _ := moveStart(t, pools, moveConfig(t), register)
 	livetest.Check(t, s.Apps()["s1"].Tenants().Adopt(t.Context(), "old", old))
 	wantRows(pools["s1"])

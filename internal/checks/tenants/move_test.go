@@ -22,7 +22,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -34,7 +33,7 @@ import (
 func TestTenantMovesThereAndBack(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	shop, pools := newMoveShop(t), shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	shop, pools := newMoveShop(t), shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
 	shop.cfg.Schedules.Refresh = 500 * time.Millisecond
 	s, acme := moveStart(t, pools, shop.cfg, func(app *daybook.App) {
 		shop.register(app)
@@ -95,7 +94,7 @@ SELECT max(slot) > (SELECT since FROM daybook.tenants WHERE name = 'acme') AND m
 func TestMoveObstacles(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t), "s3": pgtest.New(t)}
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t), "s3": newDatabase(t)}
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
 	var holdsTarget atomic.Bool
@@ -205,7 +204,7 @@ INSERT INTO daybook.projection_versions (consumer, version, role) VALUES ('remot
 func TestRetiredVersionHoldsUpNoTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pools, cfg := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}, newMoveShop(t).cfg
+	pools, cfg := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}, newMoveShop(t).cfg
 	version := func(n int) func(*daybook.App) {
 		return func(app *daybook.App) {
 			daybook.Command(app, "member.join", daybook.Aggregate(app, deletionType), deletionJoin.Decide)
@@ -237,7 +236,7 @@ SELECT 'own', 1, stream_id, partition, split_part(stream_id, '/', 2), position, 
 
 func TestTailEndsWhenItsTenantLeaves(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	app := daybook.New(pool, daybook.Config{Tenants: true, Logger: moveConfig(t).Logger})
 	t.Cleanup(app.Close)
 	registerMeters(app)

@@ -23,7 +23,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -58,7 +57,7 @@ type sagasFixture struct {
 
 func newSagasFixture(t *testing.T, keyset string, register func(*sagasFixture)) *sagasFixture {
 	const poll = 20 * time.Millisecond
-	f := &sagasFixture{pool: pgtest.New(t), calls: map[string][]string{}}
+	f := &sagasFixture{pool: newDatabase(t), calls: map[string][]string{}}
 	cfg := daybook.Config{
 		Tenants: true, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Sagas: saga.Config{Poll: poll, LocalBudget: time.Second}, Schedules: schedule.Config{Poll: poll, Refresh: 5 * poll},
@@ -390,7 +389,7 @@ func TestSchedulesFollowTenants(t *testing.T) {
 		t.Errorf("a tenant of another store has %d rows", n)
 	}
 
-	runner, err := schedule.NewRunner(pgtest.New(t), schedule.Config{}, schedule.Job{
+	runner, err := schedule.NewRunner(newDatabase(t), schedule.Config{}, schedule.Job{
 		Name: "each", Cron: "* * * * *", EveryTenant: true, Run: func(context.Context, schedule.Firing) error { return nil },
 	})
 	livetest.Check(t, err)

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -46,7 +45,7 @@ func TestShardsDirectory(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx := t.Context()
-	p1, p2, p3 := pgtest.New(t), pgtest.New(t), pgtest.New(t)
+	p1, p2, p3 := newDatabase(t), newDatabase(t), newDatabase(t)
 	single := apptest.NewWithTenants(t, p2, shardsOrders)
 	livetest.Check(t, single.Migrate(ctx))
 	apptest.AddTenant(t, single, "old")

@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -24,7 +23,7 @@ import (
 
 // mailSender starts another service, and returns a function that publishes its messages to the topic mail.
 func mailSender(t *testing.T, broker message.Publisher) func(tenant, messageType string) {
-	pool, cfg := pgtest.New(t), moveConfig(t)
+	pool, cfg := newDatabase(t), moveConfig(t)
 	cfg.Tenants, cfg.Relay.HeadTopics = true, []string{"mail"}
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
@@ -41,7 +40,7 @@ func mailSender(t *testing.T, broker message.Publisher) func(tenant, messageType
 func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	ctx, pools := t.Context(), shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	ctx, pools := t.Context(), shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
 	start := func() (s *daybook.Shards) {

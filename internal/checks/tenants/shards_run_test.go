@@ -24,7 +24,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -93,7 +92,7 @@ func TestShardsRun(t *testing.T) {
 	person := aggregate.Define("person", func(_ string, e shardsNamed) string { return e.Name },
 		eventstore.NewCatalog(eventstore.TypeOf[shardsNamed]("person.named")))
 	people := map[*daybook.App]*aggregate.Repository[string, shardsNamed]{}
-	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
 	cfg := daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
 	cfg.Relay.HeadTopics = []string{"mail.{shard}"}
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})

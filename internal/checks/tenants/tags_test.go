@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 type seatTaken struct{ Seat, Show string }
@@ -27,7 +26,7 @@ var (
 
 func TestTagsAndUniqueKeysArePerTenant(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	var tickets *aggregate.Repository[int, seatTaken]
 	app := apptest.NewWithTenants(t, pool, func(app *daybook.App) { tickets = daybook.Aggregate(app, ticketType) })
 	livetest.Check(t, app.Migrate(t.Context()))

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -80,7 +79,7 @@ func TestViewsSeparateTenants(t *testing.T) {
 		apptest.RegisterOrders(app)
 		app.Project(async, inline, global)
 	}
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	app := apptest.Start(t, apptest.NewWithTenants(t, pool, register))
 	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
 	viewsSend(t, acme, app, "42", apptest.Place{Cents: 100})
@@ -145,7 +144,7 @@ func TestViewsSeparateTenants(t *testing.T) {
 		}
 	})
 	t.Run("the same view without tenants", func(t *testing.T) {
-		plain := pgtest.New(t)
+		plain := newDatabase(t)
 		app := apptest.New(t, plain, register)
 		livetest.Check(t, app.Migrate(t.Context()))
 		viewsSend(t, acme, app, "42", apptest.Place{Cents: 7})

@@ -17,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -46,7 +45,7 @@ func viewsRole(t *testing.T, owner *pgxpool.Pool, grants string) *pgxpool.Pool {
 func TestRowSecurityInEveryVersion(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	livetest.Exec(t, pool, "CREATE SCHEMA IF NOT EXISTS readmodels;"+effectsSQL)
 	workers := livetest.RuntimeRole(t, pool, "daybook", "ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES")
 	analyst := viewsRole(t, pool, viewsSQLGrants)
@@ -109,7 +108,7 @@ func TestRowSecurityInEveryVersion(t *testing.T) {
 
 func TestUnprotectedTablesAreFindings(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := newDatabase(t)
 	shared, undeclared, global := meterCopies(1), meterCopies(1), meterTotals(1)
 	shared.Name, shared.Tables, shared.Setup = "shared", []string{"shared"}, deletionCopy("shared", "owner", true).Setup
 	undeclared.Name, undeclared.Tables, undeclared.Setup = "undeclared", nil, nil
@@ -142,7 +141,7 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 func TestHandlersCannotChangeAnotherTenantsRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, careless := pgtest.New(t), modelEmails
+	pool, careless := newDatabase(t), modelEmails
 	careless.OnForget = func(ctx context.Context, tx pgx.Tx, subject string) error {
 		_, err := tx.Exec(ctx, "DELETE FROM emails WHERE subject = $1", subject)
 		return err

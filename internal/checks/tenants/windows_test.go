@@ -20,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -86,7 +85,7 @@ func TestWindowsSeparateTenants(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var fixed atomic.Bool
-	pool, usage := pgtest.New(t), meterUsage(1, &fixed)
+	pool, usage := newDatabase(t), meterUsage(1, &fixed)
 	livetest.Exec(t, pool, effectsSQL)
 	app := daybook.New(pool, daybook.Config{Tenants: true, Projections: projection.Config{Attempts: 1}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	t.Cleanup(app.Close)

@@ -23,6 +23,10 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
+// FewConns is the least Config.MaxConns, for tests in which no handler waits for another. Most of what a test costs is
+// the work that PostgreSQL does for each new connection.
+const FewConns = 6
+
 // New returns an App that is neither migrated nor running.
 func New(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ...daybook.Role) *daybook.App {
 	app := daybook.New(pool, daybook.Config{Roles: roles, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
@@ -31,9 +35,11 @@ func New(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ..
 	return app
 }
 
-// NewWithTenants is like [New], but sets Config.Tenants.
+// NewWithTenants is like [New], but sets Config.Tenants and [FewConns].
 func NewWithTenants(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ...daybook.Role) *daybook.App {
-	app := daybook.New(pool, daybook.Config{Tenants: true, Roles: roles, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	app := daybook.New(pool, daybook.Config{
+		Tenants: true, MaxConns: FewConns, Roles: roles, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
 	t.Cleanup(app.Close)
 	register(app)
 	return app
