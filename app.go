@@ -43,7 +43,8 @@ type App struct {
 	loggedFindings sync.Map // the IDs of the findings that were logged
 	viewAudits     viewcheck.Audits
 
-	latency pgsql.Latency // measured on all of the App's connections
+	latency  pgsql.Latency  // measured on all of the App's connections
+	watchdog pgsql.Watchdog // watches all of them
 
 	checkWiring func() error
 	opening     chan struct{} // held while opening; a channel, so that a context can cancel the wait

@@ -109,7 +109,7 @@ func (a *App) watchFindings(ctx context.Context) error {
 	}
 	views, _ := inspectAll(a.wiring.projections()) // the definitions were validated at start
 	for kinds := audits; ctx.Err() == nil; {       // the start-up checks have just run
-		if _, err := a.refreshFindings(ctx, pool, kinds...); err != nil && ctx.Err() == nil {
+		if err := a.reviewFindings(ctx, pool, kinds); err != nil && ctx.Err() == nil {
 			a.cfg.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
 		}
 		kinds = append([]findingstore.Kind{findingstore.Start}, audits...)
@@ -119,6 +119,17 @@ func (a *App) watchFindings(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// reviewFindings is refreshFindings with a deadline on the application's pool, which has no watchdog.
+func (a *App) reviewFindings(ctx context.Context, pool *pgxpool.Pool, kinds []findingstore.Kind) error {
+	if pool == a.pool {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reviewInterval)
+		defer cancel()
+	}
+	_, err := a.refreshFindings(ctx, pool, kinds...)
+	return err
 }
 
 func (a *App) refreshFindings(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {

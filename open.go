@@ -132,6 +132,8 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 	cfg := a.pool.Config()
 	pgsql.CloseIdle(cfg, idleConnTime)
 	a.latency.Watch(cfg)
+	a.watchdog.Limit(a.cfg.Lease)
+	a.watchdog.Watch(cfg)
 	if pooler = a.cfg.Store.TransactionPooler; !pooler && !a.cfg.Store.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return nil, false, err
@@ -228,6 +230,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		return err
 	}
 	r.pool.Hooks, r.pool.Roles = a.hooks, a.roleNames()
+	r.pool.Watchdog = &a.watchdog
 	r.letters, err = deadletter.New(r.pool.Background, a.cfg.DeadLetters)
 	return err
 }

@@ -235,9 +235,7 @@ func (s *Store) receive(ctx context.Context, conn *pgx.Conn, onListening func())
 	s.wake.Broadcast()
 	for {
 		// A connection can die without an error, so ping it periodically.
-		wait, cancel := context.WithTimeout(ctx, time.Minute)
-		err := conn.PgConn().WaitForNotification(wait)
-		cancel()
+		err := pgsql.WaitForNotification(ctx, conn.PgConn())
 		switch {
 		case err == nil:
 		case ctx.Err() != nil:

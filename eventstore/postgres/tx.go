@@ -29,8 +29,8 @@ type TxStore struct {
 
 // WithTx returns a view of the store inside tx, which must be a READ COMMITTED transaction on the store's database. An
 // append leaves the settings of tx unchanged, except that it turns synchronous_commit on if it is off, and lowers
-// client_min_messages from error to warning. The store
-// notices the commit and wakes the readers. With an App, use App.WithTx, which also supports keys and snapshots.
+// client_min_messages from error to warning. The store notices the commit and wakes the readers. With an App, use
+// App.WithTx, which also supports keys and snapshots.
 func (s *Store) WithTx(tx pgx.Tx) *TxStore { return &TxStore{store: s, tx: tx, watch: true} }
 
 var (

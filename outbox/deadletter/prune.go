@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -47,17 +48,27 @@ func (l *Letters) lockName(operation string) string {
 
 // Run prunes with Config.Retention until ctx ends, and then returns nil. It logs a warning when a parked partition key
 // exceeds Config.AlarmAfter. After a failure it retries, and logs only the first of consecutive failures. Run may be
-// called in every process. An App calls it for you.
+// called in every process. An App calls it for you. Without an App, it opens one connection of its own, with the
+// settings of the pool.
 func (l *Letters) Run(ctx context.Context) error {
-	alarmed := false
 	reporter, leave := service.Reporter(ctx, l.cfg.Schema, l.pool)
 	defer leave()
+	worker := l
+	if env, _ := instrument.EnvFrom(ctx); env.Pool == nil {
+		pool, err := service.OpenSide(l.pool.Config())
+		if err != nil {
+			return l.wrap("prune", err)
+		}
+		defer pool.Close()
+		worker = &Letters{pool: pool, cfg: l.cfg}
+	}
+	alarmed := false
 	service.Periodic{
 		Every: l.cfg.Every, Logger: l.cfg.Logger, Reporter: reporter, Name: "dead letter pruning",
 		Failed: "pruning dead letters failed; retrying", Recovered: "pruning dead letters recovered",
 		Do: func(ctx context.Context) error {
-			_, err := l.Prune(ctx, l.cfg.Retention)
-			switch h := l.Health(ctx); {
+			_, err := worker.Prune(ctx, l.cfg.Retention)
+			switch h := worker.Health(ctx); {
 			case !h.Ready && h.State == "parked" && !alarmed:
 				alarmed = true
 				l.cfg.Logger.Warn("partition keys parked for too long; redrive or discard their dead letters", "reason", h.Reason)

@@ -44,7 +44,8 @@ const (
 )
 
 // Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and
-// retried. Any number of processes may call Run. An App calls it if it has workers.
+// retried. Any number of processes may call Run. An App calls it if it has workers. Run opens one connection of its own,
+// with the settings of the pool.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
@@ -52,15 +53,26 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	reporter, leave := service.Reporter(ctx, e.schema, e.pool)
 	defer leave()
 	env, _ := instrument.EnvFrom(ctx)
-	polled := e.pool
-	if workers, ok := env.Pool.(*service.Pool); ok { // an App without erasures then needs no connection for them
+	workers, inApp := env.Pool.(*service.Pool)
+	settings := e.pool
+	if inApp {
+		settings = workers.Background
+	}
+	pool, err := service.OpenSide(settings.Config())
+	if err != nil {
+		return e.wrapError(err)
+	}
+	defer pool.Close()
+	polled := pool
+	if inApp { // an App without erasures then needs no connection for them
 		polled = workers.Background
 	}
+	worker := New(pool, e.schema)
 	advance := func(ctx context.Context) error {
 		var pending bool
 		err := polled.QueryRow(ctx, e.sql("SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL)")).Scan(&pending)
 		if pending {
-			err = e.advance(ctx, "")
+			err = worker.advance(ctx, "")
 		}
 		return e.wrapError(err)
 	}
@@ -119,11 +131,12 @@ func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 // runStep runs a step for the erasures that are ready, unless another process is already running it.
 func (e *Erasures) runStep(ctx context.Context, tx pgx.Tx, a *attempt) error {
 	// The lock timeout is below the default deadlock timeout, so that in a deadlock the erasure fails instead of a
-	// worker.
+	// worker. The idle timeout frees the step if the connection of a caller of Forget goes silent.
 	var locked bool
 	err := tx.QueryRow(ctx, `
-SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true)`,
-		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil)
+SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true),
+       set_config('idle_in_transaction_session_timeout', '10s', true)`,
+		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil, nil)
 	if err != nil || !locked {
 		return err
 	}

@@ -19,10 +19,11 @@ const readOnlyLifetime = time.Second
 const openedKey = "daybook.opened"
 
 // NewPool opens a pool that recovers from a failover. It replaces all connections when the server rejects a write as
-// read-only, and any read-only connection after a second. Its connections have [FailCancelledWaits]. The hooks of cfg
-// stay in effect.
+// read-only, and any read-only connection after a second. Its connections have [FailCancelledWaits], and a
+// [Watchdog] of their own unless one watches cfg. The hooks of cfg stay in effect.
 func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	own := cfg.Copy()
+	new(Watchdog).Watch(own)
 	FailCancelledWaits(own)
 	var opened atomic.Pointer[pgxpool.Pool] // MinConns connects before NewWithConfig returns
 	Configure(own, func(c *pgx.ConnConfig) {
@@ -36,6 +37,11 @@ func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	})
 	AfterConnect(own, func(_ context.Context, conn *pgx.Conn) error {
 		conn.PgConn().CustomData()[openedKey] = time.Now()
+		resetWhenSilent(conn.PgConn(), func() {
+			if pool := opened.Load(); pool != nil {
+				pool.Reset()
+			}
+		})
 		return nil
 	})
 	prepare := PrepareHook(own)

@@ -124,6 +124,7 @@ func (w *Worker) Logger() *slog.Logger { return w.log }
 
 // run owns the segment whenever it can, until ctx ends or the worker stops.
 func (w *Worker) run(ctx context.Context, pool *service.Pool) {
+	pool.Watchdog.Limit(w.cfg.Lease)
 	var delay backoff.Exponential
 	for w.awaitAssignment(ctx) {
 		t, state, reason, err := w.acquire(ctx, pool)

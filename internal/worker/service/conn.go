@@ -3,13 +3,14 @@ package service
 import (
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 const (
@@ -100,11 +101,7 @@ func (c *Conn) revoke() (dispose func()) {
 	if c == nil || c.gone.Swap(true) {
 		return func() {}
 	}
-	socket := c.PgConn().Conn()
-	if tls, ok := socket.(interface{ NetConn() net.Conn }); ok { // closing a TLS connection may block
-		socket = tls.NetConn()
-	}
-	_ = socket.Close()
+	pgsql.CloseSocket(c.PgConn())
 	// A running statement would hold its locks until it next writes to the socket.
 	ctx, cancel := c.pool.Latency.WithTimeout(context.Background(), cancelTimeout)
 	defer cancel()

@@ -37,6 +37,8 @@ type Pool struct {
 	Background *pgxpool.Pool
 	// Latency extends the timeouts of statements on these connections.
 	Latency *pgsql.Latency
+	// Watchdog ends these connections if they go silent. A worker limits it to its lease.
+	Watchdog *pgsql.Watchdog
 	// Hooks is the telemetry of the App that opened the pool, or nil.
 	Hooks *instrument.Hooks
 	// Roles are the roles of that App.
@@ -71,6 +73,8 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	}
 	latency := new(pgsql.Latency)
 	latency.Watch(cfg)
+	watchdog := new(pgsql.Watchdog)
+	watchdog.Watch(cfg)
 	pgsql.Configure(cfg, func(c *pgx.ConnConfig) { watchConn(c, latency) })
 	var err error
 	sized := func(n int) (db *pgxpool.Pool) {
@@ -82,7 +86,7 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 	slots := max(work-1, 1) // handlers leave one connection for short statements
 	p := &Pool{
 		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
-		Latency: latency, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
+		Latency: latency, Watchdog: watchdog, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
 	}
 	if p.handlers = p.Work; work == 1 { // handlers may need the only connection, so short statements use Background
 		p.Work = p.Background
@@ -92,6 +96,14 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 		return nil, err
 	}
 	return p, nil
+}
+
+// OpenSide returns a pool of one connection, for a worker whose long statements must not hold a connection of a [Pool].
+// Unlike the application's pool, it has a [pgsql.Watchdog]. It connects on demand, using cfg.
+func OpenSide(cfg *pgxpool.Config) (*pgxpool.Pool, error) {
+	cfg.MaxConns = 1
+	pgsql.CloseIdle(cfg, maxIdle)
+	return pgsql.NewPool(context.Background(), cfg)
 }
 
 // Close closes the connections. It waits briefly for those in use, which otherwise close when they are released.

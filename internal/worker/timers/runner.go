@@ -105,6 +105,7 @@ func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db,
 // RunShared is [Runner.Run] on the reserved connections of pool.
 func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
 	defer pool.Reporter(r.cfg.Schema).Add(r.cfg.Logger, r.report)()
+	pool.Watchdog.Limit(r.cfg.Lease)
 	return r.runOn(ctx, pool.Background, pool.Leases, pool.Latency)
 }
 
