@@ -46,11 +46,7 @@ func TestUpgradeByLogicalReplication(t *testing.T) {
 	}
 	_, err = app.Enqueue(acme, "queued", apptest.Place{Cents: 500})
 	livetest.Check(t, err)
-	livetest.Eventually(t, "a table partition of outbox is emptied", func() bool {
-		livetest.Exec(t, from.admin, "SELECT daybook.raise_cleaned('0')")
-		livetest.Exec(t, from.admin, "SELECT daybook.drop_cleaned(0)")
-		return livetest.QueryValue[bool](t, from.admin, "SELECT outbox_emptied FROM daybook.ranges WHERE first_position = 1")
-	})
+	from.truncateOutbox()
 	if out, _ := from.try(`psql "$OLD" -c "INSERT INTO daybook.migrations (version) VALUES (9999)"`, env...); !strings.Contains(out, "DROP PUBLICATION daybook_move") {
 		t.Errorf("a migration during the move: got %s, want a refusal", out)
 	}
@@ -104,6 +100,20 @@ func placeOrders(ctx context.Context, t *testing.T, app *daybook.App) (stop func
 func (s site) skipPositions() {
 	livetest.Exec(s.t, s.admin, "SELECT daybook.ensure_ranges(4)")
 	livetest.Exec(s.t, s.admin, "SELECT setval('daybook.log_position', nextval('daybook.log_position') + 3 * 4096)")
+}
+
+// truncateOutbox lets cleaning remove a message by TRUNCATE. The App may already have deleted the real ones row by row.
+func (s site) truncateOutbox() {
+	clean := func() bool {
+		livetest.Exec(s.t, s.admin, "SELECT daybook.raise_cleaned('0')")
+		livetest.Exec(s.t, s.admin, "SELECT daybook.drop_cleaned(0)")
+		return livetest.QueryValue[bool](s.t, s.admin, "SELECT outbox_emptied FROM daybook.ranges WHERE first_position = 1")
+	}
+	livetest.Eventually(s.t, "cleaning passes the first table partition", clean)
+	livetest.Exec(s.t, s.admin, `
+INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, data) VALUES (1, 1, 0, 'old', 'old', '');
+UPDATE daybook.ranges SET outbox_emptied = false WHERE first_position = 1`)
+	livetest.Eventually(s.t, "cleaning empties it again", clean)
 }
 
 // contents describes every table, view and sequence: its owner, privileges, triggers and rows. It leaves out what

@@ -137,14 +137,14 @@ func (s site) shell(script string, env ...string) {
 }
 
 // sales has a sequence, a table without a primary key, a check that PostgreSQL prints differently after a restore, and
-// a policy that it prints differently from version 16 on. Version 2 has neither the check nor the policy.
+// a policy on a column whose name only version 18 quotes. Version 2 has neither the check nor the policy.
 func sales(version int) projection.Projection {
-	setup := "CREATE TABLE sales (number serial UNIQUE, tenant text NOT NULL, id text, size varchar(10))"
+	setup := "CREATE TABLE sales (number serial UNIQUE, tenant text NOT NULL, id text, size varchar(10), json text)"
 	if version == 2 {
 		setup += "; CREATE POLICY other ON sales USING (true)"
 	} else {
 		setup += `; ALTER TABLE sales ADD CHECK (size IN ('s', 'l'));
-CREATE POLICY known ON sales USING (id IN (SELECT rolname FROM pg_roles))`
+CREATE POLICY known ON sales USING (json IS NULL)`
 	}
 	return projection.Projection{
 		Name: "sales", Version: version, Events: apptest.Events, Tables: []string{"sales"},
