@@ -25,6 +25,16 @@ func (m *maintenanceTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q 
 
 func (*maintenanceTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
+func (m *maintenanceTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, b pgx.TraceBatchStartData) context.Context {
+	for _, q := range b.Batch.QueuedQueries {
+		m.TraceQueryStart(ctx, conn, pgx.TraceQueryStartData{SQL: q.SQL})
+	}
+	return ctx
+}
+
+func (*maintenanceTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
+func (*maintenanceTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
+
 func TestIdleRunUsesOnePoolConnection(t *testing.T) {
 	t.Parallel()
 	var called maintenanceTracer
