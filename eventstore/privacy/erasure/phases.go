@@ -118,7 +118,7 @@ func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 		for began, again := time.Now(), true; again; {
 			a := attempt{step: s, awaited: awaited}
 			more = false
-			err := pgx.BeginTxFunc(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) })
+			err := pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) })
 			if !pgsql.IsContention(err) {
 				failed = cmp.Or(failed, err, a.failed)
 			}
@@ -134,9 +134,9 @@ func (e *Erasures) runStep(ctx context.Context, tx pgx.Tx, a *attempt) error {
 	// worker. The idle timeout frees the step if the connection of a caller of Forget goes silent.
 	var locked bool
 	err := tx.QueryRow(ctx, `
-SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true),
+SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true),
        set_config('idle_in_transaction_session_timeout', '10s', true)`,
-		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil, nil)
+		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil)
 	if err != nil || !locked {
 		return err
 	}
@@ -246,7 +246,7 @@ func (e *Erasures) hasCurrentGrants(ctx context.Context, tx pgx.Tx) (granted boo
 // startRebuilds rebuilds or empties the marked projections. If awaited is not empty, it ignores the errors of other
 // subjects.
 func (e *Erasures) startRebuilds(ctx context.Context, awaited string) error {
-	rows, _ := e.pool.Query(ctx, e.sql(`
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(`
 SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'projections' ORDER BY subject <> $2, number LIMIT $1`), maxBatch, awaited)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(subjects) == 0 {

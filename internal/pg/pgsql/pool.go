@@ -25,7 +25,8 @@ func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	own := cfg.Copy()
 	new(Watchdog).Watch(own)
 	FailCancelledWaits(own)
-	var opened atomic.Pointer[pgxpool.Pool] // MinConns connects before NewWithConfig returns
+	setIfDirect(own, defaultReadCommittedSQL) // a statement outside a transaction must not fail on a concurrent update
+	var opened atomic.Pointer[pgxpool.Pool]   // MinConns connects before NewWithConfig returns
 	Configure(own, func(c *pgx.ConnConfig) {
 		next := c.OnPgError
 		c.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {

@@ -49,7 +49,7 @@ SELECT s.tenants, EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = '{schema}.e
 // Enable gives an empty store tenants, and reports whether the store has them now. It needs the role that migrates.
 func Enable(ctx context.Context, db pgsql.Conn, schema string) (enabled bool, err error) {
 	err = pgsql.RetryContention(ctx, func() error {
-		return pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		return pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {
 				return err
 			}
@@ -94,7 +94,7 @@ func (t Table) Change(ctx context.Context, name string, c Change) (tenancy.State
 	if slices.Contains(c.From, tenancy.Unknown) {
 		sql = upsertSQL
 	}
-	if tag, err := t.DB.Exec(ctx, t.sql(sql), name, from, string(c.To), c.Actor, c.Reason, c.Secret); err != nil {
+	if tag, err := pgsql.Maintenance(t.DB).Exec(ctx, t.sql(sql), name, from, string(c.To), c.Actor, c.Reason, c.Secret); err != nil {
 		return tenancy.Unknown, pgsql.MarkOwn(err)
 	} else if tag.RowsAffected() > 0 {
 		return c.To, nil
