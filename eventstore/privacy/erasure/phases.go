@@ -188,8 +188,8 @@ func (a *attempt) run(ctx context.Context, tx pgx.Tx, subjects []string) error {
 func (e *Erasures) awaitKeys(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	b := &pgx.Batch{}
 	b.Queue(e.sql(`
-UPDATE {schema}.erasures SET leases_end = statement_timestamp() + make_interval(secs => $2) WHERE subject = ANY ($1) AND leases_end IS NULL`),
-		subjects, keyring.Lease.Seconds())
+UPDATE {schema}.erasures SET leases_end = statement_timestamp() + make_interval(secs => `+keyring.LeaseSQL+` / 1e9)
+ WHERE subject = ANY ($1) AND leases_end IS NULL`), subjects)
 	b.Queue(e.sql(openSQL+`
 UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT id FROM open_transactions)
  WHERE subject = ANY ($1) AND leases_end < statement_timestamp()`), subjects)
