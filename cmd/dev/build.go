@@ -29,7 +29,8 @@ func (d *dev) shareCompilerFlags(ctx context.Context) error {
 }
 
 // withFastBuild leaves vet to lint, and lets the compiler and the linker rarely collect garbage, which makes them a
-// quarter faster. The tests keep the defaults.
+// quarter faster. The limit must stay well above what the largest package of tests needs, which is about 800 MB. The
+// tests keep the defaults.
 func withFastBuild(env, args []string) (_, _ []string) {
-	return append(env, "GOGC=off", "GOMEMLIMIT=1GiB"), append([]string{"-vet=off", "-exec=env -u GOGC -u GOMEMLIMIT"}, args...)
+	return append(env, "GOGC=off", "GOMEMLIMIT=2GiB"), append([]string{"-vet=off", "-exec=env -u GOGC -u GOMEMLIMIT"}, args...)
 }
