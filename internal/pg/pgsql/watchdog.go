@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 const (
@@ -24,6 +26,8 @@ const (
 	patienceTicks = 3
 	// minConnectTimeout is the time for a connection attempt or a probe under a short lease.
 	minConnectTimeout = 5 * time.Second
+	// shutdownPoll is how often a running probe checks whether the last connection has closed.
+	shutdownPoll = 50 * time.Millisecond
 	// maxUnprobed is how long a closed connection is remembered while no probe succeeds.
 	maxUnprobed = time.Minute
 )
@@ -36,14 +40,13 @@ const (
 // is, the wait continues. If it twice is not, the watchdog terminates the session, which frees its locks, and the
 // statement fails as an outage. It also replaces the other connections of its pools, which are probably silent too.
 //
-// It opens one connection at a time, and runs goroutines only while a watched connection is open.
+// It opens one connection at a time, and needs no shutdown: its timer ends with the last watched connection.
 type Watchdog struct {
 	tick atomic.Int64 // 0 means maxTick
 
-	mu    sync.Mutex
-	conns []*watchedConn
-	open  int                // the number of conns that are not closed
-	stop  context.CancelFunc // ends the goroutine
+	mu      sync.Mutex
+	conns   []*watchedConn
+	ticking bool // inspect is running or scheduled
 }
 
 // Limit makes the watchdog end a silent connection in about half of lease. The shortest lease applies, and at most 10 s.
@@ -66,7 +69,7 @@ func (d *Watchdog) connectTimeout() time.Duration {
 func (d *Watchdog) isConnected() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.open > 0
+	return slices.ContainsFunc(d.conns, (*watchedConn).isOpen)
 }
 
 // Watch watches the connections that are opened with cfg or a copy of it. If several watchdogs watch a configuration,
@@ -105,47 +108,27 @@ func (d *Watchdog) add(c *watchedConn, conn *pgconn.PgConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.conns = append(d.conns, c)
-	d.open++
-	if d.open == 1 {
-		ctx, stop := context.WithCancel(context.Background())
-		d.stop = stop
-		go d.run(ctx)
+	if !d.ticking {
+		d.ticking = true
+		time.AfterFunc(d.interval(), d.inspect)
 	}
-	go func() {
-		<-conn.CleanupDone()
-		d.closed(c)
-	}()
 }
 
-// closed forgets c, unless its session may still be on the server and hold locks.
-func (d *Watchdog) closed(c *watchedConn) {
+// inspect runs once per tick, for as long as a connection is open.
+func (d *Watchdog) inspect() {
+	if suspects := d.suspects(); len(suspects) > 0 && d.isConnected() {
+		d.examine(suspects)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c.closed = true
-	if !c.distrusted && !c.isWaiting() && c.conn.TxStatus() == 'I' {
-		d.forget(c)
-	}
-	d.open--
-	if d.open == 0 {
-		d.stop()
+	d.ticking = slices.ContainsFunc(d.conns, (*watchedConn).isOpen)
+	if d.ticking {
+		time.AfterFunc(d.interval(), d.inspect)
 	}
 }
 
 func (d *Watchdog) forget(c *watchedConn) {
 	d.conns = slices.DeleteFunc(d.conns, func(other *watchedConn) bool { return other == c })
-}
-
-func (d *Watchdog) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(d.interval()):
-		}
-		if suspects := d.suspects(); len(suspects) > 0 {
-			d.examine(ctx, suspects)
-		}
-	}
 }
 
 // suspect is a connection that is due for a probe.
@@ -158,10 +141,11 @@ type suspect struct {
 func (d *Watchdog) suspects() (due []suspect) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.conns = slices.DeleteFunc(d.conns, (*watchedConn).hasEnded)
 	now := time.Now()
 	for _, c := range d.conns {
 		transfers := c.transfers.Load()
-		if transfers != c.wait.transfers || !c.closed && !c.isWaiting() || c.wait.since.IsZero() {
+		if transfers != c.wait.transfers || c.isOpen() && !c.isWaiting() || c.wait.since.IsZero() {
 			c.wait = wait{transfers: transfers, since: now, probeAt: now.Add((patienceTicks-1)*d.interval() + c.uploadTime())}
 		} else if !now.Before(c.wait.probeAt) {
 			due = append(due, suspect{c, c.wait})
@@ -172,9 +156,14 @@ func (d *Watchdog) suspects() (due []suspect) {
 
 // examine probes the suspects and ends those that are silent. Without an answer it ends none: the server may only be
 // refusing new connections, and until it accepts one, a retry could not succeed either.
-func (d *Watchdog) examine(ctx context.Context, suspects []suspect) {
-	ctx, cancel := context.WithTimeout(ctx, d.connectTimeout())
+func (d *Watchdog) examine(suspects []suspect) {
+	ctx, cancel := context.WithTimeout(context.Background(), d.connectTimeout())
 	defer cancel()
+	go func() { // a probe does not outlast the pools
+		defer cancel()
+		for backoff.Sleep(ctx, shutdownPoll) && d.isConnected() {
+		}
+	}()
 	p, err := openProbe(ctx, suspects[0].config)
 	if err != nil {
 		d.postpone(suspects)
@@ -206,7 +195,7 @@ func (d *Watchdog) postpone(suspects []suspect) {
 	defer d.mu.Unlock()
 	for _, s := range suspects {
 		s.wait.probeAt = time.Now().Add(patienceTicks * d.interval())
-		if s.closed && time.Since(s.wait.since) > maxUnprobed {
+		if !s.isOpen() && time.Since(s.wait.since) > maxUnprobed {
 			d.forget(s.watchedConn)
 		}
 	}
@@ -220,7 +209,7 @@ func (d *Watchdog) judge(s suspect, state sessionState) (silent bool, resets []f
 		s.wait.firstProbe = time.Now()
 	}
 	switch {
-	case s.closed && state == sessionUnknown:
+	case !s.isOpen() && state == sessionUnknown:
 		d.forget(s.watchedConn)
 		return false, nil
 	case state == sessionWorking:
@@ -239,7 +228,7 @@ func (d *Watchdog) judge(s suspect, state sessionState) (silent bool, resets []f
 	}
 	for _, c := range d.conns {
 		c.distrusted = true
-		if reset := c.reset.Load(); reset != nil && !c.closed {
+		if reset := c.reset.Load(); reset != nil && c.isOpen() {
 			resets = append(resets, *reset)
 		}
 	}

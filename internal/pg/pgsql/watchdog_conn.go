@@ -47,7 +47,6 @@ type watchedConn struct {
 
 	// The mutex of the watchdog guards the rest.
 	wait       wait
-	closed     bool
 	distrusted bool // it was open when another connection went silent
 }
 
@@ -82,6 +81,20 @@ func resetWhenSilent(conn *pgconn.PgConn, reset func()) {
 	if c := watchedOf(conn); c != nil {
 		c.reset.Store(&reset)
 	}
+}
+
+func (c *watchedConn) isOpen() bool {
+	select {
+	case <-c.conn.CleanupDone():
+		return false
+	default:
+		return true
+	}
+}
+
+// hasEnded reports whether c is closed and has left no session that may hold locks.
+func (c *watchedConn) hasEnded() bool {
+	return !c.isOpen() && !c.distrusted && !c.isWaiting() && c.conn.TxStatus() == 'I'
 }
 
 func (c *watchedConn) isWaiting() bool {
