@@ -5,7 +5,7 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: run demo run-checkout run-orders test upgrades torture race integration postgres18 torture18 matrix lint fuzz figures stop help
+.PHONY: run demo run-checkout run-orders test upgrades torture race integration postgres18 torture18 precompile matrix lint fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
@@ -41,6 +41,9 @@ postgres18: ## test on PostgreSQL 18
 
 torture18: ## torture on PostgreSQL 18, without the upgrades
 	go run ./cmd/dev torture --postgres18 -- $(ARGS)
+
+precompile: ## fill the build cache for torture
+	go run ./cmd/dev precompile
 
 matrix: test upgrades torture postgres18 torture18 integration lint ## before a release: every check, on both versions of PostgreSQL
 

@@ -61,7 +61,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetOut(out)
 	root.SetErr(errOut)
 	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
-		d.testCommand(), d.tortureCommand(), d.integrationCommand(),
+		d.testCommand(), d.tortureCommand(), d.precompileCommand(), d.integrationCommand(),
 		d.stopCommand(), d.urlCommand(), d.lintCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	cmd, err := root.ExecuteContextC(ctx)
