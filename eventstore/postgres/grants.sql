@@ -5,7 +5,7 @@ GRANT USAGE, SELECT ON SEQUENCE {schema}.log_position TO {role};
 GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
 GRANT SELECT ON {schema}.store, {schema}.migrations, {schema}.ranges, {schema}.epochs, {schema}.outbox_topics, {schema}.outcome_turn,
   {schema}.projection_complete TO {role};
-GRANT SELECT, INSERT ON {schema}.events, {schema}.outbox, {schema}.outcomes, {schema}.imports TO {role};
+GRANT SELECT, INSERT ON {schema}.events, {schema}.outbox, {schema}.outcomes TO {role};
 GRANT SELECT, INSERT, UPDATE ON {schema}.streams, {schema}.keyring, {schema}.subject_keys TO {role};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {schema}.checkpoints, {schema}.outbox_tails,
   {schema}.subscribers, {schema}.snapshots, {schema}.stream_snapshots, {schema}.operations, {schema}.members, {schema}.parked,
@@ -33,6 +33,12 @@ GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(tex
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
   {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text),
   {schema}.erase_all_copies(text[]), {schema}.reopen_command(uuid), {schema}.write_report(jsonb), {schema}.without_errors(jsonb, timestamptz) TO {role};
+-- These grants also apply before the migration from the previous release, which then extends them to its new tables.
+DO $$ BEGIN
+  IF to_regclass('{schema}.imports') IS NOT NULL THEN
+    GRANT SELECT, INSERT ON {schema}.imports TO {role};
+  END IF;
+END $$;
 -- A rebuild calls a function in the schema of the read models. Also grant USAGE on any other schema that a view uses.
 DO $$ BEGIN
   IF has_schema_privilege(to_regnamespace('readmodels')::oid, 'USAGE WITH GRANT OPTION') THEN
