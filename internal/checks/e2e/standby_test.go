@@ -89,10 +89,13 @@ func (p primary) interrupt(byContext bool, call func(context.Context) error) err
 	})
 	if byContext {
 		cancel()
-	} else {
-		p.cancelWaits()
 	}
-	livetest.Eventually(p.t, "the call returns", func() bool { return len(ended) > 0 })
+	livetest.Eventually(p.t, "the call returns", func() bool {
+		if !byContext { // Migrate goes on after a commit that only records its findings
+			p.cancelWaits()
+		}
+		return len(ended) > 0
+	})
 	livetest.Until(p.t, p.admin, "no commit waits", "SELECT count(*) = 0"+waitingForStandby)
 	return <-ended
 }
@@ -169,12 +172,17 @@ func TestCancelledWaitForStandbyIsUnconfirmed(t *testing.T) {
 	}
 
 	restore := p.loseStandby()
+	livetest.Check(t, postgres.Migrate(t.Context(), p.pool, postgres.MigrateConfig{})) // it has nothing to commit
 	for name, call := range calls {
 		for _, byContext := range []bool{false, true} {
 			for _, attempt := range []string{"call", "retry"} {
 				err := p.interrupt(byContext, func(ctx context.Context) error { return call(ctx, fmt.Sprint(name, byContext)) })
-				if !errors.Is(err, eventstore.ErrUnconfirmed) {
-					t.Errorf("%s of %s, cancelled by its context: %t: got %v, want ErrUnconfirmed", attempt, name, byContext, err)
+				want := eventstore.ErrUnconfirmed
+				if name == "Migrate" && byContext { // it stops before it installs anything
+					want = context.Canceled
+				}
+				if !errors.Is(err, want) {
+					t.Errorf("%s of %s, cancelled by its context: %t: got %v, want %v", attempt, name, byContext, err, want)
 				}
 			}
 		}

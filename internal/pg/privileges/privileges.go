@@ -7,6 +7,7 @@ package privileges
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -29,7 +30,7 @@ type Difference struct {
 func Differences(ctx context.Context, db pgsql.DB, schema string) ([]Difference, error) {
 	rows, _ := db.Query(ctx, `
 SELECT role, excess, bool_and(correction IS NOT NULL), array_agg(object ORDER BY object)
-  FROM (`+differencesSQL(schema)+`) d GROUP BY role, excess ORDER BY excess DESC, role`)
+  FROM (`+differencesSQL(schema)+`) d GROUP BY role, excess ORDER BY excess DESC, role`, pgx.QueryExecModeExec)
 	list, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Difference])
 	if err != nil {
 		return nil, fmt.Errorf("check the privileges: %w", err)
@@ -39,7 +40,15 @@ SELECT role, excess, bool_and(correction IS NOT NULL), array_agg(object ORDER BY
 
 // State corrects the differences on the objects that the role owns. It writes nothing if there are none.
 func State(ctx context.Context, db pgsql.Conn, schema string) error {
-	err := pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
+	// The commit would wait for a synchronous standby even if it had no changes.
+	differences, err := Differences(ctx, db, schema)
+	if err != nil {
+		return fmt.Errorf("postgres: %w", err)
+	}
+	if !slices.ContainsFunc(differences, func(d Difference) bool { return d.Correctable }) {
+		return nil
+	}
+	err = pgsql.Transact(ctx, db, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, Script(schema), pgx.QueryExecModeSimpleProtocol)
 		return err
 	})
