@@ -161,13 +161,19 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		return err
 	}
 	defer pool.Close()
+	return explainDenied(s.withNames(ctx, pool, f))
+}
+
+// withNames calls f if the shard and the given names exist.
+func (s *settings) withNames(ctx context.Context, pool *pgxpool.Pool, f func(*pgxpool.Pool) error) error {
 	if err := placement.Expect(ctx, pool, s.schema, s.shard); err != nil {
 		return s.addRemedy(err)
 	}
 	if err := s.checkNames(ctx, pool, s.required, nil); err != nil {
 		return err
 	}
-	if err = f(pool); exitCode(err) == exitRefused {
+	err := f(pool)
+	if exitCode(err) == exitRefused {
 		return s.checkNames(ctx, pool, s.suggested, err)
 	}
 	return err
@@ -210,12 +216,18 @@ func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgre
 	})
 }
 
-// addRemedy adds the remedy to an error about a missing table or privilege.
+// addRemedy adds the remedy to an error about a missing table.
 func (s *settings) addRemedy(err error) error {
 	if pgsql.IsMissing(err) {
 		return fmt.Errorf("schema %q has no store, or an outdated one: check --database and --schema, or run `daybook migrate`: %w", s.schema, err)
-	} else if pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		return fmt.Errorf("%w: apply the output of `daybook grants --role ROLE`", err)
+	}
+	return err
+}
+
+// explainDenied adds the remedy to an error about a missing privilege.
+func explainDenied(err error) error {
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return fmt.Errorf("%w: apply the output of `daybook grants --role ROLE`; to migrate or set the epoch, connect as the schema's owner", err)
 	}
 	return err
 }

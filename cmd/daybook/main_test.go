@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -198,6 +199,18 @@ func TestMigrateIsForwardOnly(t *testing.T) {
 	}
 	if out, err := run(t, "check", "--database", url); err != nil || out != "no defects\n" {
 		t.Errorf("check: got %v and %q, want no defects", err, out)
+	}
+}
+
+func TestMissingPrivilegeNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	livetest.Exec(t, pool, "ALTER DATABASE "+pgsql.Quote(pool.Config().ConnConfig.Database)+" SET role = pg_monitor")
+	for _, command := range []string{"status", "migrate", "check", "worker list", "command list", "tenant list", "projection list"} {
+		_, err := run(t, append(strings.Fields(command), "--database", pgtest.URL(pool))...)
+		if err == nil || strings.Count(err.Error(), "daybook grants") != 1 {
+			t.Errorf("%s: got %v, want one advice to apply the grants", command, err)
+		}
 	}
 }
 
