@@ -65,7 +65,6 @@ func (t *Term) QueueCommit(b *pgx.Batch, to Progress, c *parking.Changes) {
 	if !c.Empty() {
 		c.Queue(b)
 	}
-	b.Queue("SELECT " + pgsql.ShowWarningsSQL) // a handler may have hidden them
 	b.Queue("commit")
 }
 

@@ -109,9 +109,10 @@ type Moves struct {
 }
 
 // QueueCommit queues the fence, commit_batch. It moves the checkpoints, and raises an error if the lease is lost or the
-// checkpoints are not where the owner left them.
+// checkpoints are not where the owner left them. It also shows the warnings of the commit, which a handler may have hidden.
 func (l Lease) QueueCommit(b *pgx.Batch, from, to int64, m Moves, parkedChanged bool) {
-	b.Queue(pgsql.Expand(`SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12)`, l.Store),
+	b.Queue(pgsql.Expand(`SELECT {schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8::text[], $9::int[], $10::bigint[], $11::bigint[], $12), `+
+		pgsql.ShowWarningsSQL, l.Store),
 		l.Name, l.Version, l.Segment, l.Epoch, l.ParkedRev, from, to, m.Topics, m.Partitions, m.Before, m.After, parkedChanged)
 }
 
