@@ -81,7 +81,9 @@ func TestMigrateLeavesTheApplicationsFunctionsAlone(t *testing.T) {
 	livetest.Exec(t, pool, `
 CREATE FUNCTION daybook.mine_open() RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1';
 CREATE FUNCTION daybook.mine_closed() RETURNS int LANGUAGE sql AS 'SELECT 1';
-REVOKE EXECUTE ON FUNCTION daybook.mine_closed() FROM PUBLIC`)
+CREATE FUNCTION daybook.remove_tenant(uuid) RETURNS int LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION daybook.follow(uuid, uuid) RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1';
+REVOKE EXECUTE ON FUNCTION daybook.mine_closed(), daybook.follow(uuid, uuid) FROM PUBLIC`)
 	want := publicPrivileges(t, pool)
 	livetest.Check(t, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}))
 	if diff := cmp.Diff(want, publicPrivileges(t, pool)); diff != "" {

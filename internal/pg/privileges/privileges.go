@@ -75,8 +75,13 @@ END $privileges$;
 }
 
 func differencesSQL(schema string) string {
-	lists := strings.NewReplacer("{closed}", "{"+strings.Join(closedFunctions, ", ")+"}", "{open}", "{"+strings.Join(openFunctions, ", ")+"}")
+	lists := strings.NewReplacer("{closed}", functionsSQL(closedFunctions), "{open}", functionsSQL(openFunctions))
 	return pgsql.Expand(lists.Replace(differencesTemplate), schema)
+}
+
+// functionsSQL returns a query for the OIDs of the store's functions with these signatures.
+func functionsSQL(signatures []string) string {
+	return `SELECT to_regprocedure('{schema}.' || s)::oid FROM unnest('{"` + strings.Join(signatures, `", "`) + `"}'::text[]) s`
 }
 
 // differencesTemplate selects one row for each privilege that differs, with the statement that corrects it.
@@ -88,12 +93,13 @@ const differencesTemplate = `
 WITH tables AS MATERIALIZED (
   SELECT c.oid, c.relname, c.relowner, c.relacl FROM pg_class c
    WHERE c.relnamespace = to_regnamespace('{schema}') AND c.relname IN ('events', 'outbox', 'consumers', 'erasures', 'projection_complete')),
+listed AS MATERIALIZED (SELECT ARRAY({closed}) AS closed, ARRAY({open}) AS open),
 functions AS MATERIALIZED (
-  SELECT p.oid, p.proowner, p.proacl, p.proname = ANY ('{closed}') AS closed, p.prosecdef AND p.prorettype <> 'trigger'::regtype AS writes,
+  SELECT p.oid, p.proowner, p.proacl, (p.oid = ANY (l.closed)) IS TRUE AS closed, p.prosecdef AND p.prorettype <> 'trigger'::regtype AS writes,
          format('%s.%I(%s)', p.pronamespace::regnamespace, p.proname, oidvectortypes(p.proargtypes)) AS signature,
          CASE WHEN p.proname LIKE '%$ddl' AND p.prosrc NOT LIKE '%, NULL, op, other)' THEN left(p.proname, -4) END AS storage
-    FROM pg_proc p
-   WHERE p.pronamespace = to_regnamespace('{schema}') AND p.proname = ANY ('{closed}'::name[] || '{open}')
+    FROM pg_proc p, listed l
+   WHERE p.pronamespace = to_regnamespace('{schema}') AND (p.oid = ANY (l.closed) OR p.oid = ANY (l.open))
       OR p.prosecdef AND p.proname LIKE '%$ddl' AND starts_with(p.prosrc, format('SELECT %s.', to_regnamespace('{schema}'))))
 SELECT 'PUBLIC' AS role, f.signature AS object, f.closed AS excess, f.proowner AS owner,
        format(CASE WHEN f.closed THEN 'REVOKE EXECUTE ON FUNCTION %s FROM PUBLIC' ELSE 'GRANT EXECUTE ON FUNCTION %s TO PUBLIC' END, f.signature) AS correction
