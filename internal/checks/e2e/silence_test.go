@@ -193,7 +193,10 @@ func TestLongStatementsAreNotMistakenForSilence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			direct := pgtest.New(t)
-			livetest.Exec(t, direct, "CREATE TABLE copied (n int)")
+			livetest.Exec(t, direct, `
+CREATE TABLE copied (n int);
+CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.5); RETURN NULL; END';
+CREATE TRIGGER slowly AFTER INSERT ON copied EXECUTE FUNCTION slowly()`)
 			proxy := newSilencer(t, direct, pooler)
 			// A hook runs on a watched connection, and has no lease to lose on a slow machine.
 			var slow atomic.Bool
@@ -205,7 +208,7 @@ func TestLongStatementsAreNotMistakenForSilence(t *testing.T) {
 					return err
 				}
 				_, err := tx.CopyFrom(ctx, pgx.Identifier{"copied"}, []string{"n"}, pgx.CopyFromSlice(1, func(int) ([]any, error) {
-					time.Sleep(lease) // simulates a slow source
+					time.Sleep(2 * lease) // simulates a slow source
 					return []any{1}, nil
 				}))
 				return err

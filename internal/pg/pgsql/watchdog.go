@@ -84,7 +84,7 @@ func (d *Watchdog) Watch(cfg *pgxpool.Config) {
 		var watched *watchedConn // of the latest attempt; pgx tries one host after the other
 		began, build, next := time.Now(), c.BuildFrontend, c.AfterConnect
 		c.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-			watched = &watchedConn{r: r, w: w, dog: d, config: unwatched, dialed: began}
+			watched = &watchedConn{r: r, w: w, dog: d, config: unwatched, user: c.User, dialed: began}
 			return build(watched, watched)
 		}
 		c.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {

@@ -34,6 +34,7 @@ type watchedConn struct {
 	dog               *Watchdog
 	conn              *pgconn.PgConn
 	config            *pgxpool.Config // for a probe
+	user              string          // a probe logs in as another one after credentials were rotated
 	dialed, connected time.Time       // the session began in between
 
 	transfers        atomic.Uint64 // counts reads and writes
@@ -120,7 +121,9 @@ func (c *watchedConn) Read(p []byte) (int, error) {
 
 // Write is called with whole messages of the protocol.
 func (c *watchedConn) Write(p []byte) (written int, _ error) {
-	c.requested.Store(int64(time.Since(c.dialed)))
+	if !belongsToCopy(p) {
+		c.requested.Store(int64(time.Since(c.dialed)))
+	}
 	c.copying.Store(continuesCopy(p))
 	c.writing.Store(true)
 	for chunk := range slices.Chunk(p, writeChunk) {
@@ -140,6 +143,11 @@ func (c *watchedConn) Write(p []byte) (written int, _ error) {
 
 // isTerminate reports whether the client says goodbye. That is no progress of the statement that it has given up.
 func isTerminate(request []byte) bool { return request[0] == 'X' }
+
+// belongsToCopy reports whether a message is CopyData, CopyDone or CopyFail. These begin no statement.
+func belongsToCopy(message []byte) bool {
+	return len(message) > 0 && (message[0] == 'd' || message[0] == 'c' || message[0] == 'f')
+}
 
 // continuesCopy reports whether a request begins COPY FROM STDIN or carries its rows.
 func continuesCopy(request []byte) bool {

@@ -66,7 +66,7 @@ func (p *probe) sessionState(ctx context.Context, s suspect, tick time.Duration)
 	if !s.seen.firstProbe.IsZero() {
 		youngest = time.Since(s.seen.firstProbe)
 	}
-	rows, err := p.query(ctx, fmt.Sprintf(sessionStateSQL, p.conn.PID(), s.conn.PID(), oldest, youngest.Seconds()))
+	rows, err := p.query(ctx, fmt.Sprintf(sessionStateSQL, p.conn.PID(), s.conn.PID(), oldest, youngest.Seconds(), s.user))
 	switch {
 	case err != nil || len(rows) == 0:
 		return sessionUnknown, err
@@ -81,12 +81,14 @@ func (p *probe) slack() float64 { return (2*maxTick + time.Since(p.opened)).Seco
 
 // A pooler announces its own process IDs. Behind one, any statement of the role may be the suspect's, if it began after
 // the request and its work began before the first probe. A pooler serves in order, so the request was not queued longer.
+// The activity of a role other than the probe's is hidden, and counts as work.
 const sessionStateSQL = `
 SELECT a.working
   FROM (SELECT *, coalesce(wait_event, '') NOT IN ('ClientRead', 'ClientWrite') AS working FROM pg_stat_activity) a
- WHERE a.usename = session_user AND a.datname = current_database() AND a.pid <> pg_backend_pid()
+ WHERE a.usename IN (session_user, convert_from(decode('%[5]x', 'hex'), 'UTF8')::name)
+   AND a.datname = current_database() AND a.pid <> pg_backend_pid()
    AND CASE WHEN pg_backend_pid() = %[1]d THEN a.pid = %[2]d
-       ELSE a.working AND (a.state = 'disabled' OR a.query_start > now() - make_interval(secs => %[3]f)
+       ELSE a.working AND (coalesce(a.state, 'disabled') = 'disabled' OR a.query_start > now() - make_interval(secs => %[3]f)
                        AND least(a.xact_start, a.query_start) < now() - make_interval(secs => %[4]f)) END
  LIMIT 1`
 
