@@ -64,3 +64,25 @@ func TestWritersPassAnInstallationThatWaits(t *testing.T) {
 		})
 	}
 }
+
+// Autovacuum gives way only to a lock request that waits for deadlock_timeout. No writer may queue behind that request.
+func TestNewIndexWaitsLongEnoughToDisplaceVacuum(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const table = "readmodels.order_status_v1"
+	pool := pgtest.New(t)
+	view := apptest.OrderStatus
+	livetest.Check(t, apptest.New(t, pool, func(app *daybook.App) { app.Project(view) }).Migrate(t.Context()))
+	view.Indexes = [][]string{{"status"}}
+	app := apptest.New(t, pool, func(app *daybook.App) { app.Project(view) })
+	var migration errgroup.Group
+	livetest.Check(t, pgx.BeginFunc(t.Context(), pool, func(vacuum pgx.Tx) error {
+		livetest.Exec(t, vacuum, "LOCK TABLE "+table+" IN SHARE UPDATE EXCLUSIVE MODE")
+		migration.Go(func() error { return app.Migrate(t.Context()) })
+		livetest.Until(t, pool, "Migrate has waited for deadlock_timeout", `
+SELECT EXISTS (SELECT FROM pg_locks WHERE relation = $1::text::regclass AND now() - waitstart > current_setting('deadlock_timeout')::interval)`, table)
+		livetest.Exec(t, pool, "SELECT; LOCK TABLE "+table+" IN ROW EXCLUSIVE MODE NOWAIT")
+		return nil
+	}))
+	livetest.Check(t, migration.Wait())
+}

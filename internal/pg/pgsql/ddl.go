@@ -14,6 +14,17 @@ import (
 // Run such a transaction with [RetryContention].
 const ShortLockWaitSQL = `SELECT set_config('lock_timeout', '200ms', true)`
 
+// DisplaceVacuum takes a lock on a quoted table that blocks no traffic, but makes autovacuum give way. Autovacuum does so
+// only for a request that waits for deadlock_timeout, which [ShortLockWaitSQL] does not allow.
+func DisplaceVacuum(ctx context.Context, tx pgx.Tx, table string) error {
+	_, err := tx.Exec(ctx, `
+SELECT set_config('daybook.ddl_lock_timeout', current_setting('lock_timeout'), true);
+SELECT set_config('lock_timeout', (setting::int + 1000)::text, true) FROM pg_settings WHERE name = 'deadlock_timeout';
+LOCK TABLE `+table+` IN SHARE UPDATE EXCLUSIVE MODE;
+SELECT set_config('lock_timeout', current_setting('daybook.ddl_lock_timeout'), true)`)
+	return err
+}
+
 // RetryContention repeats a transaction that fails on a lock timeout or deadlock, until ctx ends.
 func RetryContention(ctx context.Context, transaction func() error) error {
 	for delay := (backoff.Exponential{Max: time.Second}); ; {
@@ -57,7 +68,7 @@ const ddlBlockerSQL = `
 SELECT format('session %s (%s) holds a lock on %s', a.pid,
               concat_ws(', ', 'application ' || quote_literal(nullif(a.application_name, '')), 'role ' || quote_ident(a.usename)), l.relation::regclass)
   FROM pg_locks l JOIN pg_stat_activity a ON a.pid = ANY (pg_blocking_pids(l.pid))
- WHERE NOT l.granted AND l.locktype = 'relation' AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'AccessExclusiveLock')
+ WHERE NOT l.granted AND l.locktype = 'relation' AND l.mode IN ('ShareUpdateExclusiveLock', 'ShareLock', 'ShareRowExclusiveLock', 'AccessExclusiveLock')
    AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
    AND (a.xact_start > now() - interval '1 s') IS NOT TRUE
  ORDER BY a.xact_start, a.pid LIMIT 1`

@@ -24,7 +24,7 @@ func (t *Table) EnsureIndexes(ctx context.Context, tx pgx.Tx, declared [][]strin
 		var missing bool // IF NOT EXISTS would lock the table first
 		err := tx.QueryRow(ctx, indexMissingSQL, qualified, index.Declared || added, t.Quoted, index.ForPrefixes).Scan(&missing)
 		if err == nil && missing {
-			_, err = tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s (%s); COMMENT ON INDEX %s IS 'daybook'", pgsql.Quote(name), t.Quoted, index.Columns, qualified))
+			err = t.createIndex(ctx, tx, name, index.Columns)
 		}
 		if err != nil {
 			return fmt.Errorf("create the index on (%s): %w", index.Columns, err)
@@ -34,6 +34,15 @@ func (t *Table) EnsureIndexes(ctx context.Context, tx pgx.Tx, declared [][]strin
 		}
 	}
 	return nil
+}
+
+func (t *Table) createIndex(ctx context.Context, tx pgx.Tx, name, columns string) error {
+	if err := pgsql.DisplaceVacuum(ctx, tx, t.Quoted); err != nil {
+		return err
+	}
+	_, err := tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s (%s); COMMENT ON INDEX %s IS 'daybook'",
+		pgsql.Quote(name), t.Quoted, columns, pgsql.Quote(t.Schema, name)))
+	return err
 }
 
 // indexMissingSQL reports whether to create index $1 on table $3. Unless $2, the table must be empty. If $4, the
