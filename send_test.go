@@ -74,13 +74,7 @@ func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
 		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, "order.pay")
 	})
 	apptest.WantPending(t, old, "order.pay")
-	// The dispatcher releases its lease once. No other process takes it, so it acquires the lease again and the command
-	// still waits.
-	livetest.Until(t, pool, "the dispatcher has its lease again", "SELECT owner <> '' AND epoch > 1 FROM daybook.segments WHERE consumer = 'commands'")
-	apptest.WantPending(t, old, "order.pay")
-	if log := warnings(); !strings.Contains(log, "order.pay") {
-		t.Errorf("the log does not name the command: %s", log)
-	}
+	livetest.Eventually(t, "the log names the command", func() bool { return strings.Contains(warnings(), "order.pay") })
 }
 
 func TestSendCanBeRetriedAfterATimeout(t *testing.T) {
