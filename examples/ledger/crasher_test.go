@@ -144,9 +144,10 @@ func (c *crasher) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.Tra
 			point = atBatchSent
 		}
 	}
-	if commits {
-		c.reached(point)
+	if !commits { // a relay also uses outbox_tails when it starts
+		return ctx
 	}
+	c.reached(point)
 	return context.WithValue(ctx, traceKey{}, point)
 }
 
