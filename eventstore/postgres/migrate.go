@@ -22,6 +22,10 @@ var migrationFiles embed.FS
 //go:embed grants.sql
 var grantsSQL string
 
+// olderProcessesWarning follows an upgrade from a release that must not run beside this one.
+const olderProcessesWarning = "processes of the previous release of Daybook cannot restart on the new schema, and must not run beside this release: " +
+	"stop all of them before you start it"
+
 // MigrateConfig configures [Migrate] and [MigrationScript]. The zero value suits most applications.
 type MigrateConfig struct {
 	// Schema is the PostgreSQL schema of the store. The name may have up to 63 bytes and no quotes. Default "daybook".
@@ -98,8 +102,7 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 		return err
 	}
 	if oldest := migrator.OldestServed(list); have > 0 && have < oldest {
-		cfg.Logger.WarnContext(ctx, "processes of the previous release of Daybook cannot restart on the new schema, and must not run beside this release: "+
-			"stop all of them before you start it", "schema", cfg.Schema, "from_version", have, "oldest_supported_version", oldest)
+		cfg.Logger.WarnContext(ctx, olderProcessesWarning, "schema", cfg.Schema, "from_version", have, "oldest_supported_version", oldest)
 	}
 	return privileges.State(ctx, pool, cfg.Schema)
 }
@@ -112,7 +115,12 @@ func MigrationScript(cfg MigrateConfig) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return migrator.Script(migrations()[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema), nil
+	list := migrations()
+	script := migrator.Script(list[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema)
+	if cfg.From > 0 && cfg.From < migrator.OldestServed(list) {
+		script += "DO $$ BEGIN RAISE WARNING '" + olderProcessesWarning + "'; END $$;\n"
+	}
+	return script, nil
 }
 
 // GrantsScript returns the SQL that grants role the privileges that a program needs at run time. They include no DDL

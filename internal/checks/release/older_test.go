@@ -89,7 +89,10 @@ func TestPrintedScriptAppliesUnderTheLoadOfAnOlderRelease(t *testing.T) {
 	livetest.Check(t, err)
 	psql := clientProgram(t, "psql", pool, "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", "-f", "-")
 	psql.Stdin = strings.NewReader(script)
-	sum, _ := postDuring(t, psql, postOld, 0)
+	sum, log := postDuring(t, psql, postOld, 0)
+	if !strings.Contains(log, stopOlderProcesses) {
+		t.Errorf("the script did not warn of the older processes:\n%s", log)
+	}
 	stopOld()
 	postNew, stopNew := serve(t, command(t, url, program(t, workingTree, bank), "serve", "1"))
 	defer stopNew()
