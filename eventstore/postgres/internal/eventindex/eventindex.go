@@ -101,7 +101,7 @@ func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze
 // waits for the lock, so it uses a short lock timeout and retries.
 func execBlocking(ctx context.Context, conn *pgx.Conn, sql string) error {
 	return retry(ctx, func() (bool, error) {
-		_, err := conn.Exec(ctx, `SET LOCAL lock_timeout = '200ms'; `+sql) // one implicit transaction
+		_, err := conn.Exec(ctx, pgsql.ShortLockWaitSQL+"; "+sql) // one implicit transaction
 		if pgsql.IsContention(err) {
 			return false, nil
 		}
