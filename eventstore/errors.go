@@ -45,7 +45,8 @@ var (
 	ErrHistory = errors.New("eventstore: history changed")
 	// ErrUnconfirmed means that a write may or may not be stored: the connection broke during the commit, or the wait for
 	// a synchronous standby was cancelled, so that a failover can lose the write. Retry with the same idempotency key or
-	// the same event IDs; see [Appender]. The retry succeeds only when the standby has the write.
+	// the same event IDs; see [Appender]. The retry succeeds only when the standby has the write. Without a key or IDs,
+	// read the stream first.
 	ErrUnconfirmed = outage.ErrUnconfirmed
 	// ErrReusedID means that an append has the event IDs of an earlier append, but different events, content or
 	// idempotency key. This is a bug in the caller.

@@ -208,7 +208,7 @@ CREATE TRIGGER slowly AFTER INSERT ON copied EXECUTE FUNCTION slowly()`)
 					return err
 				}
 				_, err := tx.CopyFrom(ctx, pgx.Identifier{"copied"}, []string{"n"}, pgx.CopyFromSlice(1, func(int) ([]any, error) {
-					time.Sleep(2 * lease) // simulates a slow source
+					time.Sleep(2 * lease) // the input under test: a source that is slower than the watchdog's patience
 					return []any{1}, nil
 				}))
 				return err
