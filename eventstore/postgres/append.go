@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -226,7 +226,7 @@ func countEvents(writes []eventstore.Write) int {
 }
 
 const appendedSQL = `
-SELECT ` + eventrows.Columns + `
+SELECT ` + eventlog.Columns + `
   FROM unnest($1::text[], $2::bigint[]) AS w(stream_id, from_version)
   JOIN LATERAL (SELECT * FROM {schema}.events x
                  WHERE x.stream_id = w.stream_id AND x.version >= w.from_version AND x.position >= $3) e ON true

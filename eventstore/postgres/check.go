@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -47,7 +47,7 @@ func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
 
 // findDefects returns at most limit defects. After an error, it also returns those that earlier checks found.
 func findDefects(ctx context.Context, db pgsql.DB, schema string, partitions, limit int) ([]Defect, error) {
-	err := eventrows.RequireAll(ctx, db, schema)
+	err := eventlog.RequireAll(ctx, db, schema)
 	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
 		return []Defect{{Detail: missing.Reason + ": " + missing.Remedy}}, nil
 	} else if err != nil {

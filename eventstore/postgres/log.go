@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -229,7 +229,7 @@ const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
 // statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the
 // connection has set it.
 var pageSQL = limitBytes("position", "$4::bigint", `
-SELECT `+eventrows.Columns+`
+SELECT `+eventlog.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
@@ -264,11 +264,11 @@ func byteLimit(pageBytes int) int {
 }
 
 func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
-	events, bytes, err := eventrows.Collect(rows, sizeHint)
+	events, bytes, err := eventlog.Collect(rows, sizeHint)
 	return eventPage{events, bytes}, err
 }
 
-// limitBytes adds a byte limit to a query for eventrows.Columns; see [pagesize.SQL].
+// limitBytes adds a byte limit to a query for eventlog.Columns; see [pagesize.SQL].
 func limitBytes[L int | string](order string, limit L, query string) string {
-	return pagesize.SQL(eventrows.Columns, query, order, pagesize.EventSize, limit)
+	return pagesize.SQL(eventlog.Columns, query, order, pagesize.EventSize, limit)
 }

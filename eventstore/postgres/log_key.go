@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -85,7 +85,7 @@ type keyPage struct {
 // again.
 func (r *keyPage) collect(rows pgx.Rows) error {
 	r.events = nil
-	var d eventrows.Decoder
+	var d eventlog.Decoder
 	for rows.Next() {
 		if raw := rows.RawValues(); raw[2] == nil {
 			dest := make([]any, len(raw))

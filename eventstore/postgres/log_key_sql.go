@@ -2,7 +2,7 @@ package postgres
 
 import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
@@ -49,15 +49,15 @@ m AS MATERIALIZED (` + pagesize.SQL("e.position", `
      AND f.selected
      AND (cardinality($7::text[]) = 0 OR split_part(f.stream_id, '-', 1) = ANY ($7::text[]))
    ORDER BY f.position LIMIT $3`, "position", "e.size", "$9::bigint") + `)
-SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventrows.Columns + `
+SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventlog.Columns + `
   FROM cut LEFT JOIN (m CROSS JOIN LATERAL (
     SELECT v.* FROM {schema}.events v
      WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint LIMIT 1) e) ON true
  ORDER BY e.position`
 
 	// keyScanSQL scans the log for a key that has too many streams.
-	keyScanSQL = pagesize.SQL(eventrows.Columns, `
-SELECT `+eventrows.Columns+`
+	keyScanSQL = pagesize.SQL(eventlog.Columns, `
+SELECT `+eventlog.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint
    AND (e.partition_key = $4::text OR e.partition_key = '' AND e.stream_id = $4::text)

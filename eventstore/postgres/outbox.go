@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 // Outbox reads the messages to be published, for relays and consumers. Create one per consumer, because it tracks that
@@ -138,7 +138,7 @@ func (r *outboxRead) queue(p *pipeline, s *Store) {
 // again.
 func (r *outboxRead) collect(rows pgx.Rows) error {
 	r.page.Messages = nil
-	var d eventrows.Decoder
+	var d eventlog.Decoder
 	var topic pgtype.DriverBytes
 	for rows.Next() {
 		if raw := rows.RawValues(); raw[3] == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -68,7 +68,7 @@ func (s *Store) queueRows(p *pipeline, after, upTo int64, q logtail.RowQuery, go
 }
 
 func collectRows(rows pgx.Rows) (list []logtail.Row, err error) {
-	var d eventrows.Decoder
+	var d eventlog.Decoder
 	for rows.Next() {
 		var row logtail.Row
 		var topic pgtype.DriverBytes

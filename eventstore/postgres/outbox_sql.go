@@ -1,7 +1,7 @@
 package postgres
 
 import (
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
@@ -40,7 +40,7 @@ w AS MATERIALIZED (
    ORDER BY o.first_position)),
 m AS MATERIALIZED (
   SELECT z.* FROM (
-    SELECT w.topic, ` + eventrows.Columns + `
+    SELECT w.topic, ` + eventlog.Columns + `
       FROM cut, w CROSS JOIN LATERAL (
         SELECT v.* FROM {schema}.events v
          WHERE v.stream_id = w.stream_id AND v.version BETWEEN w.from_version AND w.to_version
@@ -54,7 +54,7 @@ m AS MATERIALIZED (
    ORDER BY z.position FETCH FIRST ($3::bigint) ROWS WITH TIES)
 SELECT cut.upto, least(cut.upto + 1, (SELECT min(w.first_position) FROM w WHERE w.last_position >
          (SELECT CASE WHEN count(*) >= $3::bigint THEN max(m.position) ELSE (SELECT c.upto FROM cut c) END FROM m))),
-       e.topic, ` + eventrows.Columns + `
+       e.topic, ` + eventlog.Columns + `
   FROM cut LEFT JOIN (
     SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.position GROUPS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
       FROM m e) e ON coalesce(e.bytes_before, 0) < $4::bigint

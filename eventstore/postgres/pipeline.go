@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -62,7 +62,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.resetOnStalePlan(err) {
 		err = s.runOnce(ctx, p)
 	}
-	return markOutage(eventrows.ExplainMissing(err))
+	return markOutage(eventlog.ExplainMissing(err))
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {

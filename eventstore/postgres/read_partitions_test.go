@@ -16,7 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -26,9 +26,9 @@ import (
 // plainStream reads a stream with one unbounded query, in the text format.
 func plainStream(t *testing.T, pool *pgxpool.Pool, id eventstore.StreamID) []eventstore.RecordedEvent {
 	t.Helper()
-	rows, _ := pool.Query(t.Context(), `SELECT `+eventrows.Columns+` FROM daybook.events e WHERE stream_id = $1 ORDER BY version`,
+	rows, _ := pool.Query(t.Context(), `SELECT `+eventlog.Columns+` FROM daybook.events e WHERE stream_id = $1 ORDER BY version`,
 		pgx.QueryExecModeSimpleProtocol, id.String())
-	events, _, err := eventrows.Collect(rows, 0)
+	events, _, err := eventlog.Collect(rows, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -267,7 +267,7 @@ func newStatements(schema string) statements {
 		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(statussql.Blocker), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL),
-		requireHistory: x(eventrows.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
+		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -272,7 +272,7 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 	if err != nil {
 		return nil, err
 	}
-	if err := eventrows.RequireHistory(ctx, tx, b.Store, b.Backfilled, b.Target); err != nil {
+	if err := eventlog.RequireHistory(ctx, tx, b.Store, b.Backfilled, b.Target); err != nil {
 		return nil, err
 	}
 	if pagesize.Full(events, limit) {
@@ -284,7 +284,7 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 
 func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any) ([]eventstore.RecordedEvent, error) {
 	args = append([]any{pgx.QueryExecModeDescribeExec}, args...) // a cached plan would lock every partition of the log
-	return eventrows.ReadPage(ctx, tx, store, "position", "SELECT e.* FROM {schema}.events e WHERE "+where, args...)
+	return eventlog.ReadPage(ctx, tx, store, "position", "SELECT e.* FROM {schema}.events e WHERE "+where, args...)
 }
 
 const (

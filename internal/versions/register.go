@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -88,7 +88,7 @@ VALUES ($1, $2, $3, `+target+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.
 // RequireHistory fails if a table partition of the log is missing. Call it after a query for the events of some types.
 // Otherwise a build would count as complete without the events in the missing partition.
 func RequireHistory(ctx context.Context, db pgsql.DB, store string) error {
-	return eventrows.RequireHistory(ctx, db, store, 0, math.MaxInt64)
+	return eventlog.RequireHistory(ctx, db, store, 0, math.MaxInt64)
 }
 
 const lastEventSQL = `(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE e.type = ANY ($3::text[]))`

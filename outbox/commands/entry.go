@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -117,7 +117,7 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 // readCommands runs a query that selects commandColumns.
 func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
 	err = d.query(ctx, d.db, func(rows pgx.Rows) (err error) {
-		events, _, err = eventrows.Collect(rows, 0)
+		events, _, err = eventlog.Collect(rows, 0)
 		return err
 	}, sql, args...)
 	if err != nil {

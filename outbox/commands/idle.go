@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -39,7 +39,7 @@ func (d *Dispatcher) OnlyStepsWait(ctx context.Context) (bool, error) {
 // countStepWaits reads the first unfinished commands. It returns their number if all of them wait, and 0 otherwise.
 func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error) {
 	rows, _ := d.lifecycle.DB(d.pool).Query(ctx, d.expand(unfinishedSQL), limit) // Collect returns the error
-	commands, _, err := eventrows.Collect(rows, 0)
+	commands, _, err := eventlog.Collect(rows, 0)
 	if err != nil {
 		return 0, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -101,7 +101,7 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	p.queue(b, p.loadClock).QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
 	keys, times := p.spec.probes(p.chunk)
 	p.queue(b, p.load, keys, times).Query(p.rows.into(&p.stored))
-	var imports eventrows.Imports
+	var imports eventlog.Imports
 	if p.spec.HistoryAge == 0 {
 		from, to := positionSpan(p.chunk)
 		imports.Load(b, p.ConsumerRef().Store, from, to)

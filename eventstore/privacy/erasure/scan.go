@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -32,7 +32,7 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := e.scanDeletions(ctx, tx, deletions); err != nil || len(subjects) == 0 {
 		return err
 	}
-	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
+	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
 		return err
 	}
 	s := search{found: map[string]*occurrences{}}
@@ -68,7 +68,7 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 			return err
 		}
 	}
-	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
+	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
 		return err
 	}
 	return e.saveScan(ctx, tx, s.found, digest)

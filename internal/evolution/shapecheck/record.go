@@ -149,7 +149,7 @@ SELECT CASE scope WHEN $1 THEN '' ELSE substr(scope, length($2::text) + 1) END, 
 //
 // The row "import <category>" holds the last imported position of a category. It is separate from the row that the
 // check writes, so an import does not conflict with a concurrent check. Its key "unlisted" keeps the last position that
-// an earlier release has written there; see eventrows.Imports.
+// an earlier release has written there; see eventlog.Imports.
 func MarkImported(ctx context.Context, tx pgsql.DB, schema string, events []eventstore.RecordedEvent) error {
 	categories := map[string]bool{}
 	for i := range events {

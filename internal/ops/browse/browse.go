@@ -14,7 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -83,7 +83,7 @@ func (r Reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 }
 
 func (r Reader) queryEvents(ctx context.Context, order, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
-	events, err := eventrows.ReadPage(ctx, r.DB, r.Schema, order, sql, append([]any{pgx.QueryExecModeExec}, args...)...)
+	events, err := eventlog.ReadPage(ctx, r.DB, r.Schema, order, sql, append([]any{pgx.QueryExecModeExec}, args...)...)
 	return events, wrap("events", err)
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 // ErrNotFound means that a stream has no events.
@@ -142,12 +142,12 @@ func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (e
 	}
 	page, err := r.readVersions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
 	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
-		return nil, 0, eventrows.MissingVersion(after + 1)
+		return nil, 0, eventlog.MissingVersion(after + 1)
 	}
 	events = make([]Event, len(page))
 	for i, e := range page {
 		if want := after + int64(i) + 1; int64(e.Version) != want {
-			return nil, 0, eventrows.MissingVersion(want)
+			return nil, 0, eventlog.MissingVersion(want)
 		}
 		events[i], next = r.event(e), int64(e.Version)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -149,9 +149,9 @@ SELECT coalesce(min(position), $3) FROM (
 
 // match is the SQL condition for rows with the correlation ID in $1.
 func (t Trace) match() string {
-	match := eventrows.TraceID + ` = $1`
+	match := eventlog.TraceID + ` = $1`
 	if t.Indexed {
-		match += ` AND ` + eventrows.TraceHash + ` = hashtextextended($1, 0)`
+		match += ` AND ` + eventlog.TraceHash + ` = hashtextextended($1, 0)`
 	}
 	if t.tenant != "" {
 		match += ` AND tenant = '` + t.tenant + `'`

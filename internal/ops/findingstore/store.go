@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -138,7 +138,7 @@ const HistoryMissing = "history-missing"
 
 // CheckHistory reports the first missing table partition. It reads no events.
 func CheckHistory(ctx context.Context, db pgsql.DB, schema string) ([]finding.Finding, error) {
-	err := eventrows.RequireAll(ctx, db, schema)
+	err := eventlog.RequireAll(ctx, db, schema)
 	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
 		return []finding.Finding{{Code: HistoryMissing, Cause: missing.Reason, Remedy: missing.Remedy}}, nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -43,7 +43,7 @@ func (c *copier) copy(ctx context.Context) error {
 // history returns the position of the tenant's last event, and the number of its events. It fails if any is missing.
 func (s *Side) history(ctx context.Context) (end, count int64, err error) {
 	var expected int64
-	if err = pgsql.Maintenance(s.Pool).QueryRow(ctx, s.sql(eventrows.TenantCountSQL), s.Tenant).Scan(&end, &count, &expected); err == nil && count != expected {
+	if err = pgsql.Maintenance(s.Pool).QueryRow(ctx, s.sql(eventlog.TenantCountSQL), s.Tenant).Scan(&end, &count, &expected); err == nil && count != expected {
 		err = &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the log has %d events of the tenant, but its streams have %d", count, expected),
 			Remedy: "run `daybook check`, and restore the missing events from a backup",
@@ -62,16 +62,16 @@ func (c *copier) copyEvents(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var imports eventrows.Imports
+	var imports eventlog.Imports
 	b := &pgx.Batch{}
 	imports.Load(b, c.from.Schema, 0, end)
 	if err := c.from.Pool.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	moving := eventrows.WithSource(tenantsql.WithClaim(ctx, &c.to.Claim), &imports)
+	moving := eventlog.WithSource(tenantsql.WithClaim(ctx, &c.to.Claim), &imports)
 	var read int64
 	result, err := c.to.Store.Import(moving, func(yield func(eventstore.RecordedEvent, error) bool) {
-		for e, err := range eventrows.OfTenant(ctx, pgsql.Maintenance(c.from.Pool), c.from.Schema, c.from.Tenant, 0, end) {
+		for e, err := range eventlog.OfTenant(ctx, pgsql.Maintenance(c.from.Pool), c.from.Schema, c.from.Tenant, 0, end) {
 			if e.Flags |= eventstore.FlagMoved; c.adopts() {
 				tenancy.Adopt(c.to.Tenant, &e)
 			}

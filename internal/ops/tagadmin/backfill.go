@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -144,7 +144,7 @@ SELECT least($2::bigint, (SELECT position FROM {schema}.events WHERE position > 
 	if err != nil {
 		return nil, 0, err
 	}
-	events, err := eventrows.ReadPage(ctx, tx, a.Schema, "position",
+	events, err := eventlog.ReadPage(ctx, tx, a.Schema, "position",
 		`SELECT * FROM {schema}.events WHERE position > $1 AND position <= $2 AND type = ANY ($3) ORDER BY position LIMIT $4`, after, through, types, batchEvents)
 	if err != nil {
 		return nil, 0, err
@@ -152,7 +152,7 @@ SELECT least($2::bigint, (SELECT position FROM {schema}.events WHERE position > 
 	if len(events) > 0 {
 		through = events[len(events)-1].Position.Ordinal()
 	}
-	return events, through, eventrows.RequireHistory(ctx, tx, a.Schema, after, through)
+	return events, through, eventlog.RequireHistory(ctx, tx, a.Schema, after, through)
 }
 
 // compute returns the tags that the parts of a stored event would get if they were appended now.
@@ -197,7 +197,7 @@ func (a Admin) checkSample(ctx context.Context) error {
 		if err != nil || len(rows) == 0 {
 			return err
 		}
-		events, err := eventrows.ReadPage(ctx, tx, a.Schema, "position", `SELECT * FROM {schema}.events WHERE position = ANY (`+tagsql.SampleSQL+`) ORDER BY position`)
+		events, err := eventlog.ReadPage(ctx, tx, a.Schema, "position", `SELECT * FROM {schema}.events WHERE position = ANY (`+tagsql.SampleSQL+`) ORDER BY position`)
 		if err != nil {
 			return err
 		}

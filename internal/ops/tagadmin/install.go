@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -201,7 +201,7 @@ func (a Admin) withoutEvents(ctx context.Context, tx pgx.Tx, pairs []pair, after
 	err := tx.QueryRow(ctx, a.sql(`
 SELECT ARRAY(SELECT DISTINCT type FROM {schema}.events WHERE position > $2 AND type = ANY ($1)), coalesce({schema}.last_drawn(), 0)`), types, after).Scan(&types, &last)
 	if err == nil {
-		err = eventrows.RequireHistory(ctx, tx, a.Schema, after, last)
+		err = eventlog.RequireHistory(ctx, tx, a.Schema, after, last)
 	}
 	return slices.DeleteFunc(pairs, func(p pair) bool { return slices.Contains(types, p.Type) }), err
 }
@@ -210,5 +210,5 @@ func (a Admin) safeHead(ctx context.Context) (head int64, err error) {
 	err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) error {
 		return tx.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+statussql.SafeHead+`) x`), 0).Scan(&head)
 	})
-	return head, eventrows.ExplainMissing(err)
+	return head, eventlog.ExplainMissing(err)
 }

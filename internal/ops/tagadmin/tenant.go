@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -53,7 +53,7 @@ func (a Admin) tagNext(ctx context.Context, tx pgx.Tx, installed []row, after cu
 	if _, err := tx.Exec(ctx, a.sql(`SELECT pg_advisory_xact_lock({schema}.tagging_lock())`)); err != nil {
 		return cursor{}, err
 	}
-	events, err := eventrows.ReadPage(ctx, tx, a.Schema, "stream_id, version", `
+	events, err := eventlog.ReadPage(ctx, tx, a.Schema, "stream_id, version", `
 SELECT * FROM {schema}.events WHERE (stream_id, version) > ($1, $2) AND stream_id < $3 AND type = ANY ($4) ORDER BY stream_id, version LIMIT $5`,
 		after.stream, int64(after.version), end, types, batchEvents)
 	if err != nil || len(events) == 0 {

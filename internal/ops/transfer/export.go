@@ -20,7 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
@@ -122,7 +122,7 @@ func (d Database) events(ctx context.Context, after, end int64) iter.Seq2[events
 	if d.Tenant == "" {
 		return d.Store.ReadAll(ctx, eventstore.PositionAt(after), eventstore.Filter{})
 	}
-	return eventrows.OfTenant(ctx, pgsql.Maintenance(d.Pool), d.Schema, d.Tenant, after, end)
+	return eventlog.OfTenant(ctx, pgsql.Maintenance(d.Pool), d.Schema, d.Tenant, after, end)
 }
 
 // export writes everything that follows the events that result already counts.
@@ -187,7 +187,7 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 // awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the
 // position of the last one.
 func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
-	if err := eventrows.RequireHistory(ctx, pgsql.Maintenance(d.Pool), d.Schema, 0, 1<<62); err != nil {
+	if err := eventlog.RequireHistory(ctx, pgsql.Maintenance(d.Pool), d.Schema, 0, 1<<62); err != nil {
 		return 0, err
 	}
 	var stored, expected int64
@@ -197,7 +197,7 @@ SELECT coalesce(max(position), 0), count(*), (
    WHERE CASE WHEN closed AND {schema}.is_deleted(stream_id) THEN EXISTS (SELECT FROM {schema}.events WHERE stream_id = s.stream_id) ELSE true END)
   FROM {schema}.events`, []any(nil)
 	if d.Tenant != "" {
-		sql, args = eventrows.TenantCountSQL, []any{d.Tenant}
+		sql, args = eventlog.TenantCountSQL, []any{d.Tenant}
 	}
 	if err := pgsql.Maintenance(d.Pool).QueryRow(ctx, d.sql(sql), args...).Scan(&end, &stored, &expected); err != nil {
 		return 0, err

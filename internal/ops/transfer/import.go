@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -163,7 +163,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 		}
 	}
 	for after := im.firstNew - 1; im.pending > 0 && after < im.line; {
-		page, err := eventrows.ReadPage(ctx, im.conn, im.Schema, "position", pageSQL, pgx.QueryExecModeDescribeExec, after, after+pageSize)
+		page, err := eventlog.ReadPage(ctx, im.conn, im.Schema, "position", pageSQL, pgx.QueryExecModeDescribeExec, after, after+pageSize)
 		if err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -158,7 +158,7 @@ SELECT ARRAY(SELECT key FROM found WHERE NOT fits),
 		return false, err
 	}
 	r.scanEnd, r.listed, r.omitted = r.after, listed, omitted
-	return true, eventrows.RequireHistory(ctx, tx, r.Build.Store, r.after, r.applied.end)
+	return true, eventlog.RequireHistory(ctx, tx, r.Build.Store, r.after, r.applied.end)
 }
 
 // proceed folds about budget events, and reports whether none is left.
@@ -191,7 +191,7 @@ func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []
 		events, err = r.readEvents(ctx, db, size, "e.position = ANY ($3::bigint[])", positions)
 	}
 	if err == nil {
-		err = eventrows.RequireHistory(ctx, db, r.Build.Store, r.after, through)
+		err = eventlog.RequireHistory(ctx, db, r.Build.Store, r.after, through)
 	}
 	if err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []
 // readEvents reads one page of the view's event types. The parameters of condition start at $3.
 func (r *replay) readEvents(ctx context.Context, db pgsql.DB, size int, condition string, args ...any) ([]eventstore.RecordedEvent, error) {
 	sql := "SELECT e.* FROM {schema}.events e WHERE " + condition + " AND " + upcast.SelectsSQL("$1::text[]") + " ORDER BY e.position LIMIT $2"
-	return eventrows.ReadPage(ctx, db, r.Build.Store, "position", sql, append([]any{r.Types, size}, args...)...)
+	return eventlog.ReadPage(ctx, db, r.Build.Store, "position", sql, append([]any{r.Types, size}, args...)...)
 }
 
 func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -33,7 +33,7 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 		return readError(q.Name, err)
 	}
 	defer rows.Close()
-	var d eventrows.Decoder
+	var d eventlog.Decoder
 	for failed == nil && rows.Next() {
 		switch state := rows.RawValues()[colState]; {
 		case string(state) == "not ready":
@@ -57,7 +57,7 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 	return failed
 }
 
-func decode(d *eventrows.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, err error) {
+func decode(d *eventlog.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, err error) {
 	raw := rows.RawValues()
 	e.Stream.Category, e.Stream.ID, _ = strings.Cut(string(raw[colStream]), "-")
 	if err := d.FoldEvent(rows, &e); err != nil || raw[colHeaders] == nil {
@@ -72,9 +72,9 @@ func decode(d *eventrows.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, er
 	return e, err
 }
 
-// The columns of readSQL after [eventrows.FoldColumns].
+// The columns of readSQL after [eventlog.FoldColumns].
 const (
-	colStream  = eventrows.FoldColumnCount + iota
+	colStream  = eventlog.FoldColumnCount + iota
 	colHeaders // only for a type that the reader does not know, whose error depends on them
 	colState   // "not ready", the position of a missing event, or NULL
 )
@@ -85,7 +85,7 @@ const readSQL = `
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
 UNION ALL
-(SELECT ` + eventrows.FoldColumns + `, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
+(SELECT ` + eventlog.FoldColumns + `, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
         CASE WHEN e.position IS NULL THEN t.position::text END
    FROM {schema}.event_tags t
    LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true

@@ -5,7 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
@@ -34,7 +34,7 @@ func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, i
 	b.Queue(s.sql(backlogSQL), consumer, after, targets).QueryRow(scan(&into.Unknown, &into.Targets))
 	b.Queue(s.sql(backlogEventsSQL), consumer, after, types, maxBacklogEvents).Query(func(rows pgx.Rows) (err error) {
 		var size int
-		into.Events, size, err = eventrows.Collect(rows, 0)
+		into.Events, size, err = eventlog.Collect(rows, 0)
 		into.Unknown = into.Unknown || len(into.Events) == maxBacklogEvents || size >= pagesize.Bytes
 		return err
 	})
@@ -58,7 +58,7 @@ SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
                          THEN (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = q.id) IS NULL END)`
 )
 
-var backlogEventsSQL = pagesize.SQL(eventrows.Columns, `
+var backlogEventsSQL = pagesize.SQL(eventlog.Columns, `
 SELECT e.* FROM {schema}.events e
  WHERE e.position > (SELECT `+checkpointSQL+`) AND e.position <= (SELECT `+checkpointSQL+` + `+maxBacklogPositions+`) 
    AND `+upcast.SelectsSQL("$3::text[]")+`

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -29,8 +29,8 @@ var Filters = Set{
 // Correlations are the indexes that find the events and messages of a trace. Their WHERE clause keeps other queries
 // from using them, and omits outbox rows that only refer to events.
 var Correlations = Set{
-	{"outbox", "_by_correlation", `(` + eventrows.TraceHash + `, first_position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
-	{"events", "_by_correlation", `(` + eventrows.TraceHash + `, position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
+	{"outbox", "_by_correlation", `(` + eventlog.TraceHash + `, first_position) WHERE ` + eventlog.TraceID + ` IS NOT NULL`},
+	{"events", "_by_correlation", `(` + eventlog.TraceHash + `, position) WHERE ` + eventlog.TraceID + ` IS NOT NULL`},
 }
 
 // Build creates the indexes that are missing. It changes session settings and takes a session lock, so the caller must

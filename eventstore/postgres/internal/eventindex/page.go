@@ -1,7 +1,7 @@
 package eventindex
 
 import (
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
@@ -13,8 +13,8 @@ const FewTypes = 8
 // The query compares the category as an expression on purpose. With the index on streams, the planner would fetch and
 // sort a whole category for each page.
 func PageSQL(selects func(types string) string) string {
-	return pagesize.SQL(eventrows.Columns, `
-SELECT `+eventrows.Columns+`
+	return pagesize.SQL(eventlog.Columns, `
+SELECT `+eventlog.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -37,7 +37,7 @@ type Batch struct {
 	events   []eventstore.RecordedEvent
 	selected []run // selected and mapped point into events
 	mapped   []*message
-	appended []bool // by event; see [eventrows.WasAppended]
+	appended []bool // by event; see [eventlog.WasAppended]
 }
 
 // Positions returns the highest number of log positions that writing the batch can use.
@@ -68,7 +68,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	selected, mapped, err := w.route(ctx, db, chunk)
 	appended := make([]bool, len(chunk))
 	for i := range chunk {
-		appended[i] = eventrows.WasAppended(ctx, &chunk[i])
+		appended[i] = eventlog.WasAppended(ctx, &chunk[i])
 	}
 	return Batch{chunk, selected, mapped, appended}, err
 }
@@ -125,7 +125,7 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 			imported = append(imported, e.Position.Ordinal())
 		}
 	}
-	if err := eventrows.ListImported(ctx, tx, w.Schema, imported); err != nil {
+	if err := eventlog.ListImported(ctx, tx, w.Schema, imported); err != nil {
 		return nil, err
 	}
 	return events, w.advance(ctx, tx, list)

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -29,7 +29,7 @@ type Cursor struct {
 	layout       *Layout
 	id           eventstore.StreamID
 	stream       string
-	fold         bool // read only [eventrows.FoldColumns]
+	fold         bool // read only [eventlog.FoldColumns]
 	period       bool // the start of the current period has yet to be read
 	from, to     int64
 	remaining    int
@@ -137,7 +137,7 @@ func (c *Cursor) locate(ctx context.Context, db pgsql.DB) error {
 func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
 	var filtered, deleted bool
 	if err := db.QueryRow(ctx, c.layout.sql.Missing, c.stream).Scan(&filtered, &deleted); err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return eventrows.ExplainMissing(err)
+		return eventlog.ExplainMissing(err)
 	}
 	if deleted {
 		return eventstore.ErrStreamDeleted
@@ -146,7 +146,7 @@ func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
 		c.remaining = 0
 		return nil
 	}
-	return eventrows.MissingVersion(c.from)
+	return eventlog.MissingVersion(c.from)
 }
 
 // headVersion returns the stream's current version from the extra row that [withHead] adds to a page.
@@ -163,7 +163,7 @@ type page struct {
 	from  int64 // the expected first version
 	limit int
 
-	decoder     eventrows.Decoder
+	decoder     eventlog.Decoder
 	first, head int64 // the first version that was returned, and the stream's current version
 	capped      int64 // the position of the event whose headers or payload were too large, or 0
 	gap         bool
@@ -207,7 +207,7 @@ func (c *Cursor) scanEvent(p *page, rows pgx.Rows) (err error) {
 	raw, last := rows.RawValues(), len(c.Page)
 	c.Page = append(c.Page, eventstore.RecordedEvent{})
 	e := &c.Page[last]
-	fold := len(raw) == eventrows.FoldColumnCount
+	fold := len(raw) == eventlog.FoldColumnCount
 	if fold {
 		e.Stream, err = c.id, p.decoder.FoldEvent(rows, e)
 	} else {

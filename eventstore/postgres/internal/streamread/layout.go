@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -119,8 +119,8 @@ WITH start AS MATERIALIZED (
 		Missing: pgsql.Expand(`
 SELECT row_security_active('{schema}.events'::regclass), {schema}.is_deleted($1)
   FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
-		FromSnapshot: Queries{Capped: fromSnapshot(eventrows.Columns, ""), Fold: fromSnapshot(eventrows.FoldColumns, "")},
-		FromPeriod:   fromSnapshot(eventrows.Columns, period),
+		FromSnapshot: Queries{Capped: fromSnapshot(eventlog.Columns, ""), Fold: fromSnapshot(eventlog.FoldColumns, "")},
+		FromPeriod:   fromSnapshot(eventlog.Columns, period),
 	}
 }
 
@@ -135,15 +135,15 @@ func newQueries(schema, bounds string, last bool) Queries {
 	capped := func(columns string) string {
 		return finish(columns, pageSQL(cappedColumns(columns, "$2::bigint"), where))
 	}
-	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
-	return Queries{Capped: capped(eventrows.Columns), Fold: capped(eventrows.FoldColumns), Summed: finish(eventrows.Columns, summed)}
+	summed := pagesize.SQL(eventlog.Columns, pageSQL(eventlog.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
+	return Queries{Capped: capped(eventlog.Columns), Fold: capped(eventlog.FoldColumns), Summed: finish(eventlog.Columns, summed)}
 }
 
 // withHead adds a row with the stream's current version to a page query. Both are read in the same database snapshot,
 // so the cursor can tell the end of a stream from missing events.
 func withHead(columns, page string) string {
-	count := eventrows.FoldColumnCount
-	if columns != eventrows.FoldColumns {
+	count := eventlog.FoldColumnCount
+	if columns != eventlog.FoldColumns {
 		count = strings.Count(columns, ",") + 1
 	}
 	return "(" + page + `)

@@ -1,4 +1,4 @@
-package eventrows
+package eventlog
 
 import (
 	"context"

@@ -1,5 +1,5 @@
-// Package eventrows decodes rows of the events table.
-package eventrows
+// Package eventlog decodes rows of the events table.
+package eventlog
 
 import (
 	"bytes"
