@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 )
 
@@ -159,7 +159,7 @@ func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int)
 func (s *Store) SetIdleLimit(d time.Duration) { s.idleLimit = d }
 
 // SlotsSQL lists the replication slots that retain more than $1 bytes of WAL.
-const SlotsSQL = statussql.Slots
+const SlotsSQL = eventlog.SlotsSQL
 
 // GroupAlways makes even a lone append join a group, and runs one group at a time.
 func (s *Store) GroupAlways() { s.group.Threshold, s.group.Workers = 0, 1 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 const (
@@ -139,4 +139,4 @@ func positionTaken(err error) bool {
 }
 
 const sequenceFaultSQL = `
-SELECT {schema}.sequence_target(), (` + statussql.LastDrawn + `), s.timeline, {schema}.wal_timeline() FROM {schema}.store s WHERE s.singleton`
+SELECT {schema}.sequence_target(), (` + eventlog.LastDrawnSQL + `), s.timeline, {schema}.wal_timeline() FROM {schema}.store s WHERE s.singleton`

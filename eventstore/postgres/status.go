@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 // Status summarizes the store and its consumers for an operator.
@@ -97,7 +97,7 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 	if err := s.run(ctx, p); err != nil {
 		return st, fmt.Errorf("postgres: read consumers: %w", err)
 	}
-	rows, _ := s.pool.Query(ctx, statussql.Slots, statussql.SlotLimit) // CollectRows returns the error
+	rows, _ := s.pool.Query(ctx, eventlog.SlotsSQL, eventlog.SlotLimit) // CollectRows returns the error
 	if st.Slots, err = pgx.CollectRows(rows, pgx.RowToStructByPos[SlotStatus]); err != nil {
 		return st, fmt.Errorf("postgres: read replication slots: %w", err)
 	}

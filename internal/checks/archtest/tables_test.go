@@ -59,7 +59,7 @@ var tableRules = map[string]tableRule{
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":      {owns: "imports", reads: "events shapes store streams"},
+	"internal/pg/eventlog":      {owns: "imports", reads: "events outbox outcomes shapes store streams"},
 	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
 	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events tenants"},
 	"internal/ops/findingstore": {owns: "findings"},

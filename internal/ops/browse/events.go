@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -112,7 +112,7 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 	var safe *int64
 	var indexed bool
 	b := &pgx.Batch{}
-	b.Queue(pgsql.Expand(statussql.SafeHead, r.Schema), 0).QueryRow(func(row pgx.Row) error { return row.Scan(nil, &safe, nil, nil, nil, nil) })
+	b.Queue(pgsql.Expand(eventlog.SafeHeadSQL, r.Schema), 0).QueryRow(func(row pgx.Row) error { return row.Scan(nil, &safe, nil, nil, nil, nil) })
 	b.Queue(pgsql.Expand(eventsInfoSQL, r.Schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&p.Through, &indexed) })
 	if err := r.DB.SendBatch(ctx, b).Close(); err != nil {
 		return p, wrap("the head of the log", err)

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -58,7 +58,7 @@ func (l Log) distance(from, to int64) int64 {
 func (r *reader) readLog(ctx context.Context) (err error) {
 	l := &r.Log
 	var head, safe pgtype.Int8
-	if err := r.row(ctx, statussql.SafeHead, []any{0}, &head, &safe, nil, nil, nil, nil); err != nil {
+	if err := r.row(ctx, eventlog.SafeHeadSQL, []any{0}, &head, &safe, nil, nil, nil, nil); err != nil {
 		return err
 	}
 	l.Head, l.SafeHead = head.Int64, max(min(safe.Int64, head.Int64), 0)
@@ -68,7 +68,7 @@ func (r *reader) readLog(ctx context.Context) (err error) {
 	if err := r.readOldestTransaction(ctx); err != nil {
 		return err
 	}
-	l.Slots, err = pgx.CollectRows(r.query(ctx, statussql.Slots, statussql.SlotLimit), pgx.RowToStructByPos[Slot])
+	l.Slots, err = pgx.CollectRows(r.query(ctx, eventlog.SlotsSQL, eventlog.SlotLimit), pgx.RowToStructByPos[Slot])
 	if err == nil && l.SafeHead != l.Head {
 		err = r.readStall(ctx)
 	}
@@ -114,7 +114,7 @@ func (r *reader) readStall(ctx context.Context) error {
 		open   float64 // seconds; 0 if this role may not see the session
 		hidden time.Time
 	)
-	err := r.row(ctx, statussql.Blocker, []any{r.Log.Head}, &b.PID, &b.Application, nil, &open, nil, &b.Prepared)
+	err := r.row(ctx, eventlog.BlockerSQL, []any{r.Log.Head}, &b.PID, &b.Application, nil, &open, nil, &b.Prepared)
 	if errors.Is(err, pgx.ErrNoRows) { // it has just ended
 		return nil
 	} else if err != nil {

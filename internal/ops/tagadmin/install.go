@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -208,7 +207,7 @@ SELECT ARRAY(SELECT DISTINCT type FROM {schema}.events WHERE position > $2 AND t
 
 func (a Admin) safeHead(ctx context.Context) (head int64, err error) {
 	err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+statussql.SafeHead+`) x`), 0).Scan(&head)
+		return tx.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+eventlog.SafeHeadSQL+`) x`), 0).Scan(&head)
 	})
 	return head, eventlog.ExplainMissing(err)
 }

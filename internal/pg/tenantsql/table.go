@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -151,7 +151,7 @@ func (t Table) Settle(ctx context.Context) error {
 	}
 	var open []string
 	for {
-		if err := t.DB.QueryRow(ctx, t.sql(statussql.OpenAppends), open).Scan(&open); err != nil || len(open) == 0 {
+		if err := t.DB.QueryRow(ctx, t.sql(eventlog.OpenAppendsSQL), open).Scan(&open); err != nil || len(open) == 0 {
 			return pgsql.MarkOwn(err)
 		}
 		if !backoff.Sleep(ctx, 20*time.Millisecond) {
