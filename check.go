@@ -90,13 +90,13 @@ func (a *App) appendFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 	for _, c := range consumers {
 		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Name }
 		switch {
-		case c.Kind == "relay" && !a.wiring.publishes:
+		case c.Kind == registry.Relay && !a.wiring.publishes:
 			found = append(found, Finding{
 				Code: "events-not-published", AfterRollback: true,
 				Cause:  "the store has a relay, but this App's events will never be published",
 				Remedy: "call App.Publish, or run `daybook retire outbox-relay` if no topic is needed any more",
 			})
-		case c.Kind == "inline" && !slices.ContainsFunc(a.wiring.projections(), sameName):
+		case c.Kind == registry.Inline && !slices.ContainsFunc(a.wiring.projections(), sameName):
 			found = append(found, Finding{
 				Code: "inline-projection-unregistered", Subject: c.Name, AfterRollback: true,
 				Cause:  fmt.Sprintf("the installed inline projection %q will miss this App's events", c.Name),

@@ -84,7 +84,7 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 		case have.Kind == "":
 			mismatches[i] = &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
 		case have.Kind != want.Kind || have.Fingerprint != want.Fingerprint:
-			mismatches[i] = &ShapeError{d.ref.Name, d.ref.Version, have.Kind + ": " + have.Fingerprint, want.Kind + ": " + want.Fingerprint}
+			mismatches[i] = &ShapeError{d.ref.Name, d.ref.Version, string(have.Kind) + ": " + have.Fingerprint, string(want.Kind) + ": " + want.Fingerprint}
 		case !slices.Equal(stored.Tables, want.Tables):
 			mismatches[i] = d.shapeError("Tables", stored.Tables, want.Tables)
 		case slices.Contains(dropped, i):

@@ -64,7 +64,7 @@ func TestLagReportsSlowestSegment(t *testing.T) {
 	t.Parallel()
 	w, v := newFixture(t), counts("split")
 	w.append("a", added{1}, added{1}, added{1})
-	if err := registry.Register(t.Context(), w.pool, registry.Ref(v.ConsumerRef()), registry.Spec{Kind: kindProjection, Segments: 2}); err != nil {
+	if err := registry.Register(t.Context(), w.pool, registry.Ref(v.ConsumerRef()), registry.Spec{Kind: registry.Projection, Segments: 2}); err != nil {
 		t.Fatal(err)
 	}
 	w.exec("UPDATE daybook.segments SET floor = 3 - 2 * (segment - 1), owner = 'w' || (segment - 1), expires_at = 'infinity'")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
@@ -69,7 +70,7 @@ func TestTablesOfTheFirstReleaseKeepWorking(t *testing.T) {
 	w := newFixture(t)
 	w.exec(`CREATE SCHEMA readmodels`)
 	w.exec(`CREATE TABLE readmodels.old_v1 (key bigint PRIMARY KEY, n bigint NOT NULL, id text NOT NULL, price text NOT NULL)`)
-	w.exec("INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ($1, $2, $3, $4)", "old", 1, kindInline, "key bigint key, n bigint, id text, price text")
+	w.exec("INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ($1, $2, $3, $4)", "old", 1, string(registry.Inline), "key bigint key, n bigint, id text, price text")
 	id := uuid.NullUUID{Valid: true}
 	if err := putRow(w, "old", uint64(7), state{math.MaxInt64, id, money{Decimal: decimal.One}}); err != nil {
 		t.Fatal(err)

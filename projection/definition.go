@@ -24,12 +24,6 @@ import (
 
 const defaultSchema = mapping.DefaultSchema
 
-// Values of the column consumers.kind.
-const (
-	kindProjection = versions.KindAsync
-	kindInline     = versions.KindInline
-)
-
 // Named identifies a projection that a [Waiter] can wait for. [View] and [Projection] implement it.
 type Named interface {
 	// ConsumerRef returns the identity under which the projection's checkpoint is stored. The result has the fields
@@ -92,11 +86,11 @@ func (d definition) in(tenants bool) (*definition, error) {
 // declared returns the build that installing d creates.
 func (d *definition) declared() versions.Build {
 	b := versions.Build{
-		Ref: registry.Ref(d.ref), Kind: kindProjection, Fingerprint: d.fingerprint, Segments: max(d.segments, 1),
+		Ref: registry.Ref(d.ref), Kind: registry.Projection, Fingerprint: d.fingerprint, Segments: max(d.segments, 1),
 		Intent: versions.Auto, Home: defaultSchema, Tables: slices.Sorted(slices.Values(d.tables)), Types: d.types, Fields: d.shape,
 	}
 	if d.inline {
-		b.Kind, b.Segments = kindInline, 0
+		b.Kind, b.Segments = registry.Inline, 0
 	}
 	if d.manual {
 		b.Intent = versions.Manual

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // successor is a later version of counts("read") whose rows are made by state.
@@ -209,8 +210,8 @@ func TestServingVersion(t *testing.T) {
 		"now required":          {func(o, _ *build) { o.Fingerprint = "key text key, b text" }, 0},
 		"other type":            {func(o, _ *build) { o.Fingerprint = "key text key, a text" }, 0},
 		"shorter key":           {func(_, a *build) { a.Fingerprint = "day text key, " + columns }, 0},
-		"inline, drained":       {func(o, _ *build) { o.Kind, o.UsesQueue = versions.KindInline, true }, 1},
-		"inline, queued":        {func(o, _ *build) { o.Kind, o.UsesQueue, o.HasPending = versions.KindInline, true, true }, 2},
+		"inline, drained":       {func(o, _ *build) { o.Kind, o.UsesQueue = registry.Inline, true }, 1},
+		"inline, queued":        {func(o, _ *build) { o.Kind, o.UsesQueue, o.HasPending = registry.Inline, true, true }, 2},
 		"handler":               {func(o, _ *build) { o.Fingerprint = versions.Handlers }, 1},
 		"handler, same table":   {func(o, a *build) { o.Fingerprint, o.Tables, a.Tables = versions.Handlers, []string{"t"}, []string{"t"} }, 2},
 		"handler, new table":    {func(o, _ *build) { o.Fingerprint, o.Tables = versions.Handlers, []string{"t"} }, 0},

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
@@ -79,13 +80,14 @@ func farther(a, b *laggard) *laggard {
 // is set if its blocked keys must be checked. A version that is not active is appended to inactive instead.
 func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
-		epoch, name, kind, state, reason string
-		version                          int
-		since                            time.Time
-		reached, owned, parked, lost     bool
-		active, mayLackCommits           bool
-		pending                          *int64
-		have                             int64
+		epoch, name, state, reason   string
+		kind                         registry.Kind
+		version                      int
+		since                        time.Time
+		reached, owned, parked, lost bool
+		active, mayLackCommits       bool
+		pending                      *int64
+		have                         int64
 	)
 	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending,
 		&q.server.id, &q.server.standby, &mayLackCommits); err != nil {
@@ -113,7 +115,7 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 	case mayLackCommits && q.replay.Server != q.server.id:
 		q.server.needsReplay = true
 		return &laggard{name: name, version: version}, nil, nil
-	case kind == kindInline:
+	case kind == registry.Inline:
 		return nil, nil, nil
 	case state != "running" && !reached:
 		return nil, nil, &StoppedError{Projection: name, Version: version, State: state, Reason: reason, Since: since}

@@ -52,13 +52,13 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 	return cmd
 }
 
-func whyNotRetired(kind string) string {
-	switch kind {
-	case "":
+func whyNotRetired(kind registry.Kind) string {
+	switch {
+	case kind == "":
 		return "no such consumer: see `daybook status`"
-	case "projection", "inline":
+	case kind.IsProjection():
 		return "it is a projection: use `daybook projection pause`, then `daybook projection drop`"
-	case "saga":
+	case kind == registry.Saga:
 		return "it belongs to a saga: use `daybook saga retire`"
 	}
 	return "a worker is running it: stop the worker and wait for its lease to end"

@@ -46,13 +46,8 @@ const (
 	Rejected  = "rejected"  // like Manual, because an operator has cancelled the build or rolled it back
 )
 
-// KindAsync and KindInline are the values of the column consumers.kind for projections.
-const (
-	KindAsync  = "projection"
-	KindInline = "inline"
-	// Handlers is the fingerprint of every handler projection.
-	Handlers = "handlers"
-)
+// Handlers is the fingerprint of every handler projection.
+const Handlers = "handlers"
 
 // Build is the stored state of one version or shadow. Most fields are columns of the table projection_versions.
 type Build struct {
@@ -77,23 +72,21 @@ type Build struct {
 	Generation   uuid.UUID // changing it restarts the build's workers
 	RetiredAt    time.Time // the Unix epoch if it was never retired
 
-	Kind, Fingerprint, State, Reason string // read from the table consumers
-	Segments, Parked                 int
-	Checkpoint                       int64    // the lowest checkpoint of its segments; equals Backfilled for an inline build
-	Owners                           []string // the processes that hold a lease on a segment, sorted
-	Outdated                         bool     // a segment or an inline view has stopped at an event that only newer code can read
-	Live                             bool     // a process has sent a heartbeat or holds a lease
-	Complete                         bool     // Checkpoint has reached Target
-	HasPending                       bool     // this inline view has queued events to fold
-	FirstPending                     int64    // the position of the oldest queued event, or 0
-	HasCheck                         bool     // a requested verification has not been claimed by a worker
+	Kind                       registry.Kind
+	Fingerprint, State, Reason string // with Kind, read from the table consumers
+	Segments, Parked           int
+	Checkpoint                 int64    // the lowest checkpoint of its segments; equals Backfilled for an inline build
+	Owners                     []string // the processes that hold a lease on a segment, sorted
+	Outdated                   bool     // a segment or an inline view has stopped at an event that only newer code can read
+	Live                       bool     // a process has sent a heartbeat or holds a lease
+	Complete                   bool     // Checkpoint has reached Target
+	HasPending                 bool     // this inline view has queued events to fold
+	FirstPending               int64    // the position of the oldest queued event, or 0
+	HasCheck                   bool     // a requested verification has not been claimed by a worker
 }
 
-// IsShadow reports whether b rebuilds an existing version.
-func (b Build) IsShadow() bool { return b.Version < 0 }
-
 // IsInline reports whether b is applied in the transactions that append events.
-func (b Build) IsInline() bool { return b.Kind == KindInline }
+func (b Build) IsInline() bool { return b.Kind == registry.Inline }
 
 // IsView reports whether b is a view, as opposed to a handler projection.
 func (b Build) IsView() bool { return b.Fingerprint != Handlers }
@@ -105,9 +98,6 @@ const WindowClock = "_clock"
 // IsWindow reports whether b is a projection of package window. Such a build has its own PostgreSQL schema, as a
 // handler projection does, but also lists its columns in Fields.
 func (b Build) IsWindow() bool { return !b.IsView() && len(b.Fields) > 0 }
-
-// Number returns the Version of the definition that b is built from: N for both version N and its shadow -N.
-func (b Build) Number() int { return max(b.Version, -b.Version) }
 
 // Storage returns the unquoted name under which b stores its rows, such as "balances_v2". For a view it names a table.
 // For a handler projection with Tables it names a schema.

@@ -29,7 +29,7 @@ const purgedSQL = `(` + control.IsRemovalSQL + ` AND (starts_with(c.fingerprint,
 // rebuildableSQL is true if deletion e needs a rebuild of a build, and the rebuild replaces all its rows. A topic may no
 // longer have the other streams' messages. It uses the aliases of buildsWithDefinitionSQL.
 const rebuildableSQL = `(NOT ` + purgedSQL + ` AND c.source NOT LIKE 'topic %' AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
-   OR v.tables <> '{}' AND c.kind <> '` + KindInline + `' AND NOT d.writes_outside)) IS TRUE`
+   OR v.tables <> '{}' AND c.kind <> 'inline' AND NOT d.writes_outside)) IS TRUE`
 
 // MarkDeletion marks the builds that may have applied the events of deleted streams, and that can be rebuilt.
 func MarkDeletion(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {

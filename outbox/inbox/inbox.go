@@ -145,7 +145,7 @@ func (s source) Begin(_ context.Context, db *pgxpool.Pool, _ consumer.Ref) (even
 }
 
 // Carries implements [consumer.NamedSource].
-func (s source) Carries() string { return "topic " + s.in.cfg.Topic }
+func (s source) Carries() string { return registry.TopicSource(s.in.cfg.Topic) }
 
 // CanResume implements [consumer.ResumableSource]. It also loads the epochs from the source record.
 func (s source) CanResume(record string) bool {
@@ -155,9 +155,6 @@ func (s source) CanResume(record string) bool {
 	}
 	return ok
 }
-
-// consumerKind is the kind of an inbox in the consumer registry.
-const consumerKind = "inbox"
 
 // shape describes the settings that must not change after the inbox is registered. The text is stored and compared.
 func (c Config) shape() string {
@@ -177,13 +174,13 @@ func (in *Inbox) install(ctx context.Context, db *pgxpool.Pool) error {
 	if missing != "" {
 		return &NotInstalledError{Inbox: in.ref.Name, Schema: in.cfg.Schema}
 	}
-	want := registry.Spec{Kind: consumerKind, Fingerprint: in.cfg.shape(), Segments: 1, Partitions: in.cfg.Partitions}
+	want := registry.Spec{Kind: registry.Inbox, Fingerprint: in.cfg.shape(), Segments: 1, Partitions: in.cfg.Partitions}
 	have, err := registry.Ensure(ctx, db, registry.Ref(in.ref), want)
 	if err != nil {
 		return fmt.Errorf("inbox: register %s: %w", in.ref, err)
 	}
-	if have.Kind != consumerKind || have.Fingerprint != want.Fingerprint {
-		return &ShapeError{Inbox: in.ref.Name, Version: in.ref.Version, Have: have.Kind + ": " + have.Fingerprint, Want: consumerKind + ": " + want.Fingerprint}
+	if have.Kind != registry.Inbox || have.Fingerprint != want.Fingerprint {
+		return &ShapeError{Inbox: in.ref.Name, Version: in.ref.Version, Have: string(have.Kind) + ": " + have.Fingerprint, Want: string(want.Kind) + ": " + want.Fingerprint}
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, action string, par
 	}
 	ref := registry.Ref{Store: cmp.Or(r.Schema, pgsql.DefaultSchema), Name: r.Name, Version: cmp.Or(r.Version, 1)}
 	err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
-		if stored, err := registry.Lookup(ctx, tx, ref); err != nil || stored.Kind != consumerKind {
+		if stored, err := registry.Lookup(ctx, tx, ref); err != nil || stored.Kind != registry.Inbox {
 			return cmp.Or(err, errors.New("no such inbox"))
 		}
 		if err := registry.Fence(ctx, tx, ref); err != nil {

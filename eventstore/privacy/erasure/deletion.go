@@ -131,7 +131,8 @@ SELECT c.consumer, c.version, c.kind, c.state, p.parked
 // describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
 func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	var ref registry.Ref
-	var kind, state string
+	var kind registry.Kind
+	var state string
 	var parked bool
 	sql, whose := awaitedConsumersSQL, "stream's"
 	if s.removesTenant() {
@@ -156,15 +157,15 @@ func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 }
 
 // ifRemoved returns the remedy for a consumer that the application no longer has.
-func ifRemoved(kind string, ref registry.Ref) string {
+func ifRemoved(kind registry.Kind, ref registry.Ref) string {
 	const intro = "; if you removed it from the application, "
 	switch kind {
-	case "projection":
+	case registry.Projection:
 		return intro + "run `" + safetext.Command("daybook projection pause %s", ref.Name) + "`, then `" +
-			safetext.Command("daybook projection drop %s %d", ref.Name, max(ref.Version, -ref.Version)) + "`"
-	case versions.KindInline:
+			safetext.Command("daybook projection drop %s %d", ref.Name, ref.Number()) + "`"
+	case registry.Inline:
 		return intro + "deploy a version that is not inline, then drop the projection"
-	case "saga":
+	case registry.Saga:
 		return intro + "run `daybook saga retire SAGA --reason WHY`"
 	}
 	return intro + "run `" + safetext.Command("daybook retire %s --reason WHY", ref.Name) + "`"

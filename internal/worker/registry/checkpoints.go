@@ -94,6 +94,6 @@ func Pause(ctx context.Context, tx pgx.Tx, ref Ref, reason string) error {
 	}
 	return ref.exec(ctx, tx, `
 WITH reserved AS (
-  UPDATE {schema}.segments SET owner = 'operator', expires_at = clock_timestamp() + interval '1 minute' WHERE consumer = $1 AND version = $2)
+  UPDATE {schema}.segments SET owner = '`+operatorOwner+`', expires_at = clock_timestamp() + interval '1 minute' WHERE consumer = $1 AND version = $2)
 UPDATE {schema}.consumers SET state = 'paused', reason = $3, since = clock_timestamp() WHERE consumer = $1 AND version = $2`, reason)
 }

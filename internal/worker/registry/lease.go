@@ -123,10 +123,6 @@ func AnyLeased(ctx context.Context, db pgsql.DB, store string) (leased bool, err
 	return leased, err
 }
 
-// NeedsNewerCode is the owner name of a segment whose last worker could not read the next event. As with [RetiredBy],
-// the lease is expired, so the next worker replaces the name.
-const NeedsNewerCode = "waiting for a process with newer code"
-
 // ReleaseOutdated releases the lease and sets its owner name to [NeedsNewerCode]. It backdates the release by waited,
 // so that the worker's repeated attempts do not reset the time for which the segment has had no worker.
 func (l Lease) ReleaseOutdated(ctx context.Context, db pgsql.DB, waited time.Duration) error {

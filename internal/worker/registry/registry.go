@@ -3,6 +3,9 @@
 // A consumer has segments, each with a range of partitions, a lease and a checkpoint (the column floor). The table
 // checkpoints holds the partitions that are ahead of their segment.
 //
+// The package also says what each [Kind] of consumer is, and is the only one to encode and decode the names and notes that
+// are stored about consumers.
+//
 // Every batch updates its segment, and an open transaction retains all those row versions. A statement that runs for each
 // batch or command should therefore read the SQL function segments_of, which passes over them, instead of the table.
 //
@@ -29,8 +32,8 @@ type Ref struct {
 }
 
 func (r Ref) String() string {
-	if r.Version < 0 {
-		return fmt.Sprintf("%q version %d (shadow)", r.Name, -r.Version)
+	if r.IsShadow() {
+		return fmt.Sprintf("%q version %d (shadow)", r.Name, r.Number())
 	}
 	return fmt.Sprintf("%q version %d", r.Name, r.Version)
 }
@@ -48,7 +51,8 @@ func (r Ref) queryRow(ctx context.Context, db pgsql.DB, sql string, args ...any)
 
 // Spec describes a new consumer.
 type Spec struct {
-	Kind, Fingerprint string
+	Kind        Kind
+	Fingerprint string
 	// Segments is capped at the number of partitions. An inline projection has none.
 	Segments int
 	// Partitions defaults to the store's partition count.
@@ -73,13 +77,14 @@ SELECT $1::text, $2::int, i + ($3 = 'projection' AND s.n > 1)::int, p.n * i / s.
  WHERE EXISTS (SELECT FROM created)
     OR EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = $3)
        AND NOT EXISTS (SELECT FROM {schema}.segments WHERE consumer = $1 AND version = $2)
-ON CONFLICT DO NOTHING`, s.Kind, s.Fingerprint, s.Segments, s.Partitions, s.Start.Ordinal(), s.Epoch)
+ON CONFLICT DO NOTHING`, string(s.Kind), s.Fingerprint, s.Segments, s.Partitions, s.Start.Ordinal(), s.Epoch)
 }
 
 // Consumer is a stored registration. Kind is empty if there is none.
 type Consumer struct {
-	Kind, Fingerprint string
-	Segments          int
+	Kind        Kind
+	Fingerprint string
+	Segments    int
 	// Since is the time of the last change of state.
 	Since time.Time
 	// Stopped reports that the consumer has stopped at an error that needs an operator.
@@ -131,14 +136,17 @@ UPDATE {schema}.consumers SET source = CASE WHEN source = $3 THEN $4 ELSE source
 
 // Fed is a consumer that depends on the appending process, which runs an inline projection and writes the relay's
 // outbox.
-type Fed struct{ Name, Kind string }
+type Fed struct {
+	Name string
+	Kind Kind
+}
 
 // FedByAppends lists the inline projections, and the relay unless it is retired.
 func FedByAppends(ctx context.Context, db pgsql.DB, store string) ([]Fed, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT DISTINCT c.consumer, c.kind FROM {schema}.consumers c
- WHERE c.kind IN ('inline', 'relay')
-   AND NOT EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = c.consumer AND starts_with(g.owner, $1))
- ORDER BY 1`, store), RetiredBy)
+ WHERE `+KindSQL("c.kind", Kind.IsFedByAppends)+`
+   AND NOT EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = c.consumer AND `+Retired.SQL("g.owner")+`)
+ ORDER BY 1`, store))
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Fed])
 }

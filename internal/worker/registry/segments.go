@@ -38,14 +38,14 @@ func (c Cut) Covers(o Cut) bool {
 
 // Hold is like [Fence], but also keeps all workers from taking the consumer for d or until the next Fence.
 func Hold(ctx context.Context, db pgsql.DB, ref Ref, d time.Duration) error {
-	return fence(ctx, db, ref, `owner = 'hold', expires_at = clock_timestamp() + make_interval(secs => $3)`, d.Seconds())
+	return fence(ctx, db, ref, `owner = '`+holdOwner+`', expires_at = clock_timestamp() + make_interval(secs => $3)`, d.Seconds())
 }
 
 // SetPaused fences a consumer and pauses or resumes it. Resuming also clears the state "stopped".
 func SetPaused(ctx context.Context, tx pgx.Tx, ref Ref, paused bool, reason string) error {
 	state, lease := "running", unowned
 	if paused { // a worker that waits for the segment's lock has already read the old state; a short hold rejects it
-		state, lease = "paused", `owner = 'hold', expires_at = clock_timestamp() + interval '1 second'`
+		state, lease = "paused", `owner = '`+holdOwner+`', expires_at = clock_timestamp() + interval '1 second'`
 	}
 	if err := fence(ctx, tx, ref, lease); err != nil {
 		return err
@@ -87,7 +87,7 @@ SELECT count(*), least($3, coalesce(max(last_partition) + 1, 0)) FROM {schema}.s
 WITH gone AS (DELETE FROM {schema}.segments WHERE consumer = $1 AND version = $2 RETURNING epoch) SELECT max(epoch) FROM gone`).Scan(&epoch); err != nil {
 		return err
 	}
-	if err := Register(ctx, tx, ref, Spec{Kind: "projection", Segments: n, Partitions: len(applied), Epoch: epoch}); err != nil {
+	if err := Register(ctx, tx, ref, Spec{Kind: Projection, Segments: n, Partitions: len(applied), Epoch: epoch}); err != nil {
 		return err
 	}
 	return setProgress(ctx, tx, ref, applied)
@@ -122,20 +122,19 @@ INSERT INTO {schema}.checkpoints (consumer, version, partition, applied)
 SELECT s.consumer, s.version, p.n, p.applied FROM s JOIN p ON p.n BETWEEN s.first_partition AND s.last_partition AND p.applied > s.floor`, applied)
 }
 
-// RetiredBy is the prefix of a retired segment's owner name. The lease is expired, so the next worker replaces the
-// name.
-const RetiredBy = "retired by "
+// RetiredBy is the text of [Retired].
+const RetiredBy = string(Retired)
 
 // Retire marks all versions of an inbox, relay or dispatcher as removed from the application, unless a worker holds a
 // lease. Checkpoints and dead letters stay. kind is empty if there is no such consumer.
-func Retire(ctx context.Context, db pgsql.DB, store, name, actor, reason string) (kind string, retired bool, err error) {
+func Retire(ctx context.Context, db pgsql.DB, store, name, actor, reason string) (kind Kind, retired bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
 WITH c AS (SELECT coalesce(min(kind), '') AS kind FROM {schema}.consumers WHERE consumer = $1),
 leases AS MATERIALIZED (SELECT expires_at FROM {schema}.segments WHERE consumer = $1 ORDER BY version, segment FOR NO KEY UPDATE),
 marked AS (
   UPDATE {schema}.segments SET owner = $2, epoch = epoch + 1 FROM c
-   WHERE consumer = $1 AND c.kind IN ('inbox', 'relay', 'dispatcher') AND (SELECT max(expires_at) FROM leases) < clock_timestamp()
+   WHERE consumer = $1 AND `+KindSQL("c.kind", Kind.IsRetirable)+` AND (SELECT max(expires_at) FROM leases) < clock_timestamp()
   RETURNING 1)
-SELECT kind, EXISTS (SELECT FROM marked) FROM c`, store), name, RetiredBy+actor+": "+reason).Scan(&kind, &retired)
+SELECT kind, EXISTS (SELECT FROM marked) FROM c`, store), name, Retirement(actor, reason)).Scan(&kind, &retired)
 	return kind, retired, err
 }
