@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
@@ -276,7 +277,7 @@ func (s *Subscription) headStart(ctx context.Context, db *pgxpool.Pool, ref cons
 	}
 	var start int64
 	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT CASE WHEN $3::int < 0 OR EXISTS (SELECT FROM {schema}.segments WHERE consumer = $2 AND version = $3 AND floor > 0)
+SELECT CASE WHEN $3::int < 0 OR (SELECT g.furthest FROM (`+registry.SummarySQL("$2", "$3")+`) g) > 0
             THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = abs($3)), 0)
             WHEN $5::bigint = 0 THEN $6::bigint
             WHEN $4 OR $5::bigint >= coalesce((SELECT cleaned FROM {schema}.outbox_topics WHERE topic = $1), 0) THEN $5
@@ -308,14 +309,13 @@ func matchesFilter(e *eventstore.RecordedEvent, f eventstore.Filter) bool {
 // registerSQL records a subscriber and returns the start position of its first registration. If cleanup has removed the
 // subscriber's next messages and it cannot read them from the log, its state is 'lost'. Cleanup does not wait for such
 // a subscriber.
-const registerSQL = `
+var registerSQL = `
 INSERT INTO {schema}.subscribers AS s (topic, group_name, consumer, version, start_position, state)
 SELECT $1, $2, $3::text, $4::int, $5::bigint, CASE WHEN $6::boolean OR greatest(f.floor, $5::bigint) >= f.cleaned THEN 'following' ELSE 'lost' END
-  FROM (SELECT coalesce((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = $3::text AND g.version = $4::int), 0) AS floor,
+  FROM (SELECT coalesce(` + registry.CheckpointSQL("$3::text", "$4::int") + `, 0) AS floor,
                coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0) AS cleaned) f
 ON CONFLICT (topic, group_name, consumer, version) DO UPDATE
-   SET state = CASE WHEN $6::boolean OR greatest((SELECT coalesce(min(g.floor), 0) FROM {schema}.segments g
-                                                   WHERE g.consumer = $3::text AND g.version = $4::int), s.start_position)
+   SET state = CASE WHEN $6::boolean OR greatest(coalesce(` + registry.CheckpointSQL("$3::text", "$4::int") + `, 0), s.start_position)
                          >= coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0)
                     THEN 'following' ELSE 'lost' END,
        since = CASE WHEN s.state = excluded.state THEN s.since ELSE clock_timestamp() END

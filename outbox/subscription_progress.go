@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 const (
@@ -113,12 +114,12 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 
 // relayProgressSQL selects the last published position and the relay's checkpoint for each partition. The two are
 // consistent, because a relay commits them in one transaction.
-const relayProgressSQL = `
+var relayProgressSQL = `
 SELECT coalesce(t.position, 0), g.floor
-  FROM {schema}.segments g CROSS JOIN generate_series(g.first_partition, g.last_partition) AS p(n)
-  LEFT JOIN {schema}.outbox_tails t ON t.consumer = $1::text AND t.version = $2::int AND t.topic = $3::text AND t.partition = p.n
- WHERE g.consumer = $1::text AND g.version = $2::int AND (SELECT s.epoch::text FROM {schema}.store s WHERE s.singleton) = $4::text
- ORDER BY p.n`
+  FROM (` + registry.SegmentCheckpointsSQL("$1::text", "$2::int") + `) g
+  LEFT JOIN {schema}.outbox_tails t ON t.consumer = $1::text AND t.version = $2::int AND t.topic = $3::text AND t.partition = g.partition
+ WHERE (SELECT s.epoch::text FROM {schema}.store s WHERE s.singleton) = $4::text
+ ORDER BY g.partition`
 
 // idleMarkDelay is the longest time for which a feed delays reporting that an idle partition is ahead of the slowest
 // one.

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // errKnownKey means that an outcome is already stored under the idempotency key. Nothing was written.
@@ -276,8 +277,7 @@ SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.
 	turnOutcomesSQL = `
 SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > (
               SELECT o.recorded_at FROM {schema}.outbox o
-               WHERE o.topic = 'commands' AND o.first_position > (
-                       SELECT g.floor FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0)
+               WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
                ORDER BY o.first_position LIMIT 1)
             THEN NULL ELSE {schema}.turn_outcomes($1::interval, c.now) END
   FROM {schema}.outcome_turn t, (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) c WHERE t.singleton`

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -78,7 +79,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 // retained, because they tell the next leader which commands to skip.
 const pendingSinceSQL = `
 SELECT (SELECT o.recorded_at FROM {schema}.outbox o
-         WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `)
+         WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
          ORDER BY o.first_position LIMIT 1)`
 
 const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

@@ -30,7 +30,6 @@ import (
 const (
 	dispatcherName    = "commands"
 	dispatcherVersion = 1
-	segmentCondition  = `g.consumer = 'commands' AND g.version = 1 AND g.segment = 0`
 )
 
 // Dispatcher executes the commands in the outbox on a bus. Run one in any number of processes. The dispatcher that

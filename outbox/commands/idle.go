@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -66,5 +67,5 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 
 var unfinishedSQL = `
 SELECT ` + strings.TrimSuffix(commandColumns, "e.data") + `''::bytea FROM {schema}.outbox e
- WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + unfinishedCondition + `
+ WHERE e.first_position > ` + registry.DispatcherCheckpointSQL + ` AND ` + unfinishedCondition + `
  ORDER BY e.first_position LIMIT $1`

@@ -1,5 +1,7 @@
 package commands
 
+import "github.com/daybook-go/daybook/internal/worker/registry"
+
 // The statements of the leader.
 const (
 	horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
@@ -30,8 +32,7 @@ UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock
  WHERE position = ANY (ARRAY(
   SELECT o.position FROM {schema}.command_offers o
    WHERE ` + unclaimedCondition + ` AND o.type = ANY ($1::text[]) AND $2::text <> ALL (o.declined) AND o.position <> ALL ($3::bigint[])
-     AND o.epoch = (SELECT g.epoch FROM {schema}.segments_of('commands', 1) g, {schema}.consumers c
-                     WHERE g.segment = 0 AND c.consumer = 'commands' AND c.version = 1 AND g.expires_at > clock_timestamp() AND c.state = 'running')
+     AND o.epoch = ` + registry.DispatcherEpochSQL + `
    ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
 RETURNING position, token::text, (SELECT was.token IS NOT NULL FROM {schema}.command_offers was WHERE was.position = command_offers.position)`
 

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
@@ -91,14 +92,12 @@ func (l *Letters) Plans(ctx context.Context, consumer string, running bool) ([]P
 
 // planSelect derives the result of a started item from the state of its dead letter. The item's row can be stale:
 // retries continue after the plan has ended, and a worker that takes over does not update the items of an ended plan.
-const planSelect = `
+var planSelect = `
 SELECT r.redrive, r.consumer, r.version, r.state, r.actor, r.reason, r.selection, r.rate, r.canary, r.most, r.items,
        r.succeeded + b.succeeded, r.failed + b.failed,
        (SELECT count(*) FROM {schema}.redrive_items i WHERE i.redrive = r.redrive AND i.state = 'skipped')::int + b.others, b.trying,
-       r.created_at, r.ended_at, clock_timestamp(),
-       (SELECT count(*) FROM {schema}.segments s WHERE s.consumer = r.consumer AND s.version = r.version)::int,
-       (SELECT count(*) FROM {schema}.segments s WHERE s.consumer = r.consumer AND s.version = r.version AND s.expires_at > clock_timestamp())::int
-  FROM {schema}.redrives r, LATERAL (
+       r.created_at, r.ended_at, clock_timestamp(), s.segments, s.leased
+  FROM {schema}.redrives r, LATERAL (` + registry.SummarySQL("r.consumer", "r.version") + `) s, LATERAL (
     SELECT (count(*) FILTER (WHERE l.state = 'retrying'))::int AS trying, (count(*) FILTER (WHERE l.state = 'applied'))::int AS succeeded,
            (count(*) FILTER (WHERE l.state = 'parked'))::int AS failed,
            (count(*) FILTER (WHERE l.state IS NULL OR l.state NOT IN ('retrying', 'applied', 'parked')))::int AS others

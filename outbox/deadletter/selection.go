@@ -152,7 +152,7 @@ m AS MATERIALIZED (
   SELECT l.letter, row_number() OVER (ORDER BY l.position, l.topic) AS nth, (l.topic, l.sequence) IN (SELECT topic, sequence FROM planned) AS planned,
          coalesce(p.first_position = l.position, true) AS first, p.queued
     FROM {schema}.letters l
-    LEFT JOIN {schema}.parked p ON p.consumer = l.consumer AND p.version = l.version AND p.topic = l.topic AND p.sequence = l.sequence
+    LEFT JOIN LATERAL (`+parking.BlockedKeySQL("l.consumer", "l.version", "l.topic", "l.sequence")+`) p ON true
    WHERE %s AND %s)
 SELECT count(*) AS total, count(*) FILTER (WHERE NOT first) AS not_first, count(*) FILTER (WHERE first AND planned) AS planned,
        coalesce(sum(queued), 0)::bigint, array_agg(letter ORDER BY nth) FILTER (WHERE %s) AS letters FROM m`, owner, q.Indexed, q.Residual, keep), q.Args

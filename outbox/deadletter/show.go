@@ -61,9 +61,7 @@ func (l *Letters) readBlockedKey(ctx context.Context, tx pgx.Tx, d Letter, sql s
 
 const showSQL = `SELECT ` + parking.DeadLetterColumns + ` FROM {schema}.letters l WHERE l.letter = $1`
 
-const blockedKeySQL = `
-SELECT state, due_at, since, queued, first_position, last_position FROM {schema}.parked
- WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4`
+var blockedKeySQL = parking.BlockedKeySQL("$1", "$2", "$3", "$4")
 
 // plannedSQL finds the running plan that includes a partition key. There is at most one.
 const plannedSQL = `

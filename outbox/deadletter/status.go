@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // ConsumerStatus counts the blocked partition keys of one consumer version, for use in metrics.
@@ -57,10 +58,7 @@ func (l *Letters) Status(ctx context.Context) ([]ConsumerStatus, error) {
 const statusSQL = `
 SELECT consumer, version, coalesce(p.retrying, 0), coalesce(p.parked, 0), coalesce(p.draining, 0), coalesce(p.queued, 0)::bigint,
        p.oldest, p.oldest_parked, coalesce(r.n, 0)
-  FROM (SELECT consumer, version, count(*) FILTER (WHERE state = 'retrying') AS retrying, count(*) FILTER (WHERE state = 'parked') AS parked,
-               count(*) FILTER (WHERE state = 'draining') AS draining, sum(queued) AS queued,
-               min(since) AS oldest, min(since) FILTER (WHERE state = 'parked') AS oldest_parked
-          FROM {schema}.parked GROUP BY consumer, version) p
+  FROM (` + parking.CountsSQL + `) p
   FULL JOIN (SELECT consumer, version, count(*)::int AS n FROM {schema}.redrives WHERE state = 'running' GROUP BY consumer, version) r
        USING (consumer, version)
  ORDER BY consumer, version`

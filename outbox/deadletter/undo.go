@@ -106,10 +106,7 @@ SELECT c.kind, c.source, coalesce(
   FROM {schema}.consumers c WHERE c.consumer = $1 AND c.version = $2`
 
 // reachedSQL finds the position up to which all messages of a key were applied or discarded.
-const reachedSQL = `
-SELECT coalesce((SELECT p.first_position - 1 FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4),
-  greatest((SELECT max(s.floor) FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.first_partition <= $5 AND s.last_partition >= $5),
-           (SELECT max(c.applied) FROM {schema}.checkpoints c WHERE c.consumer = $1 AND c.version = $2 AND c.partition = $5)), 0)`
+var reachedSQL = `SELECT coalesce((SELECT p.first_position - 1 FROM (` + blockedKeySQL + `) p), ` + registry.AppliedSQL("$1", "$2", "$5") + `, 0)`
 
 // checkNoLaterMessage refuses the undo if the consumer has applied or discarded a message of the key after the position
 // seen. It ignores unhandled types, and advances seen to the last position that it checked.

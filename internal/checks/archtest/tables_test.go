@@ -38,10 +38,9 @@ var tableRules = map[string]tableRule{
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics projection_versions redrives saga_names saga_plans sagas shapes streams tenants"},
-	"internal/worker/report":  {owns: "processes", reads: "segments"},
+	"internal/worker/report":  {owns: "processes"},
 	"internal/worker/lease": {
 		owns:  "members",
-		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
 	"internal/ops/mover": {
@@ -59,7 +58,7 @@ var tableRules = map[string]tableRule{
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":      {owns: "imports", reads: "events outbox outcomes shapes store streams"},
+	"internal/pg/eventlog":      {owns: "imports", reads: "events outbox outbox_topics outcomes shapes store streams"},
 	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
 	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events tenants"},
 	"internal/ops/findingstore": {owns: "findings"},
@@ -81,7 +80,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/crash":        {owns: "suspects"},
 	"internal/evolution/shapecheck": {
 		owns:  "shapes",
-		reads: "events letters operations outbox saga_commands saga_inputs sagas segments stream_snapshots",
+		reads: "events letters operations outbox saga_commands saga_inputs sagas stream_snapshots",
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",
@@ -90,7 +89,7 @@ var tableRules = map[string]tableRule{
 	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes store streams subject_keys tenants"},
 	"internal/ops/viewcheck": {
 		owns:  "projection_checks",
-		reads: "consumers erasures events letters projection_pending streams subscribers",
+		reads: "erasures events letters projection_pending streams subscribers",
 	},
 	"outbox": {
 		owns:    "outbox_tails subscribers",
@@ -100,9 +99,9 @@ var tableRules = map[string]tableRule{
 	"outbox/commands": {
 		owns:    "command_offers operations",
 		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
-		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas segments store tenants",
+		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas store tenants",
 	},
-	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked projection_versions redrive_items redrives saga_names segments store"},
+	"outbox/deadletter": {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
 	"outbox/inbox": {
 		owns:  "inbox_versions",
 		reads: "held tenants",
@@ -110,7 +109,7 @@ var tableRules = map[string]tableRule{
 	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers events letters parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {owns: "projection_actions", reads: "events projection_checks"},
-	"projection/internal/standby": {reads: "consumers epochs events outbox segments store"},
+	"projection/internal/standby": {reads: "epochs events outbox store"},
 	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store tenants timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",

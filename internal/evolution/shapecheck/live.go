@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Payload is an encoded saga state or command.
@@ -74,7 +75,7 @@ const (
 const queuedFrom = `
   FROM {schema}.outbox m
  WHERE m.topic = 'commands' AND m.type IS NOT NULL
-   AND m.first_position > (SELECT coalesce(min(floor), 0) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
+   AND m.first_position > coalesce(` + registry.DispatcherCheckpointSQL + `, 0)
    AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
 
 // sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run

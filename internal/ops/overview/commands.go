@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
@@ -35,7 +36,7 @@ const retryingSQL = `
 SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), max(failures), min(accepted_at), min(failing_since)
   FROM (SELECT DISTINCT id FROM (
          SELECT id, tenant FROM {schema}.outbox WHERE topic = 'commands'
-            AND first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
+            AND first_position > ` + registry.DispatcherCheckpointSQL + `
           ORDER BY first_position LIMIT $1) m WHERE {served}) m,
        LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND failing_since IS NOT NULL AND finished_at IS NULL LIMIT 1) o
  GROUP BY type ORDER BY type`

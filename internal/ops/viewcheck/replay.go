@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // viewStamp identifies the contents of a view's table. When it changes, rows that were read earlier cannot be compared
@@ -101,7 +102,7 @@ func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (er
 	}
 	r.after, r.scanEnd = r.applied.start, r.applied.end
 	err = tx.QueryRow(ctx, r.sql(`
-SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND (kind = 'inline' OR source <> ''))
+SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR source <> '')
     OR EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2)`), r.Build.Name, r.Build.Version).Scan(&r.reordered)
 	if err != nil {
 		return err

@@ -198,4 +198,4 @@ func (t *Term) release(ctx context.Context) {
 // timelineSQL records a failover that has not been recorded yet.
 const timelineSQL = `SELECT {schema}.ensure_timeline()`
 
-const aheadSQL = `SELECT partition, applied FROM {schema}.checkpoints WHERE consumer = $1 AND version = $2 AND topic = '' AND partition BETWEEN $3 AND $4`
+var aheadSQL = registry.AheadSQL("$1", "$2") + " AND partition BETWEEN $3 AND $4"

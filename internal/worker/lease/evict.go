@@ -38,4 +38,4 @@ SELECT pg_terminate_backend(l.pid)
   FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
  WHERE l.locktype = 'advisory' AND l.objsubid = 1 AND (l.classid::bigint << 32 | l.objid::bigint) = $5::bigint
    AND a.datname = current_database() AND a.state_change < clock_timestamp() - make_interval(secs => $6)
-   AND EXISTS (SELECT FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND s.epoch = $4)`
+   AND ` + registry.HoldsSQL

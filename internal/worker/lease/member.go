@@ -286,8 +286,7 @@ ON CONFLICT (consumer, version, member) DO UPDATE SET expires_at = excluded.expi
 SELECT ARRAY(SELECT m.member FROM {schema}.members m
               WHERE m.consumer = $1 AND m.version = $2 AND m.expires_at BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'
               ORDER BY m.member),
-       ARRAY(SELECT s.segment FROM {schema}.segments_of($1, $2) s, {schema}.consumers c
-              WHERE c.consumer = $1 AND c.version = $2 AND c.state = 'running' AND s.expires_at < clock_timestamp() ORDER BY s.segment)`
+       ` + registry.UnownedSQL
 
 	leaveSQL = `DELETE FROM {schema}.members WHERE consumer = $1 AND version = $2 AND member = $3`
 )

@@ -60,4 +60,4 @@ func Failures(ctx context.Context, db pgsql.DB, schema string) (parts []eventsto
 const anyFailingSQL = `
 SELECT EXISTS (SELECT FROM {schema}.processes
                 WHERE CASE WHEN expires_at > clock_timestamp() THEN workers @? '$[*] ? (@.state != "standby" && @.state != "ended").failing_since' END),
-       (SELECT coalesce(max(` + registry.RestartsSQL + `), 0) FROM {schema}.segments s WHERE s.expires_at > clock_timestamp())`
+       (SELECT coalesce(max(s.restarts), 0) FROM (` + registry.LeasesSQL + `) s WHERE s.owner IS NOT NULL)`

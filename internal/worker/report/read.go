@@ -44,10 +44,7 @@ func Read(ctx context.Context, db pgsql.DB, schema string) ([]Process, error) {
 const readSQL = `
 SELECT p.id, p.host, p.pid, p.build, p.version, p.roles, p.started_at, p.seen_at, p.state, p.workers, p.skew, p.unwritten,
        CASE WHEN row_number() OVER () = 1 THEN (
-         SELECT jsonb_agg(jsonb_build_object('consumer', s.consumer, 'version', s.version, 'segment', s.segment,
-                  'owner', CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END, 'restarts', ` + registry.RestartsSQL + `,
-                  'committed', CASE WHEN isfinite(s.committed_at) THEN s.committed_at END) ORDER BY s.consumer, s.version, s.segment)
-           FROM {schema}.segments s) END
+         SELECT jsonb_agg(s ORDER BY s.consumer, s.version, s.segment) FROM (` + registry.LeasesSQL + `) s) END
   FROM (SELECT *, CASE WHEN stopped THEN 'stopped' WHEN expires_at < clock_timestamp() THEN 'lost' ELSE 'alive' END AS state
           FROM {schema}.processes WHERE expires_at > clock_timestamp() - interval '1 day') p
  ORDER BY p.state <> 'alive', p.started_at, p.id`

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Replay follows the replay of one token. An inline view needs it, because it has no checkpoint.
@@ -67,7 +68,7 @@ func scan(ctx context.Context, db Querier, targets []any, sql string, args ...an
 
 // replaySQL looks for the positions $1, of which $2 is the lowest and $3 the highest. It is planned with its arguments,
 // so that it reads only the newest table partitions.
-const replaySQL = `
+var replaySQL = `
 SELECT ` + ServerSQL + `,
        (SELECT bool_and(p <= s.outbox_cleaned
                         OR (SELECT true FROM {schema}.events WHERE position = p AND position >= $2::bigint LIMIT 1) IS TRUE
@@ -76,7 +77,7 @@ SELECT ` + ServerSQL + `,
           FROM unnest($1::bigint[]) p),
        (pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()) IS TRUE,
        NOT pg_is_in_recovery() OR $3::bigint <= s.timeline_start
-         OR EXISTS (SELECT FROM {schema}.segments JOIN {schema}.consumers USING (consumer, version) WHERE kind = 'projection' AND floor >= $3::bigint),
+         OR ` + registry.ProjectionReachedSQL("$3::bigint") + `,
        pg_snapshot_xmin(pg_current_snapshot())::text::bigint
   FROM {schema}.store s WHERE s.singleton`
 

@@ -7,6 +7,8 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Backlog is the unfinished work that a command could overtake if it ran in the saga's transaction.
@@ -40,7 +42,7 @@ func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, i
 	})
 }
 
-const (
+var (
 	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments_of($1, 1) g WHERE g.segment = 0))`
 
 	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
@@ -51,8 +53,8 @@ WITH queued AS MATERIALIZED (
    ORDER BY o.first_position LIMIT ` + maxBacklogMessages + `)
 SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
        OR coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) > ` + checkpointSQL + ` + ` + maxBacklogPositions + `
-       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = 1)
-       OR EXISTS (SELECT FROM {schema}.consumers c WHERE c.consumer = 'commands' AND c.version = 1 AND c.state <> 'running'),
+       OR ` + parking.HasBlockedSQL("$1", "1") + `
+       OR (` + registry.StateSQL("'commands'", "1") + ` <> 'running') IS TRUE,
        ARRAY(SELECT q.key FROM queued q
               WHERE CASE WHEN q.topic = 'commands' AND (q.key IN (SELECT unnest($3::text[]))) IS TRUE
                          THEN (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = q.id) IS NULL END)`

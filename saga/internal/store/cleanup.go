@@ -4,6 +4,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Clean removes up to limit instances that ended more than retention ago. For a reactor, it removes up to limit old
@@ -20,12 +23,10 @@ func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit 
 
 // safeSQL finds the position up to which no event is unprocessed or blocked. Rows of later events must stay, to detect
 // duplicates.
-const safeSQL = `
-  SELECT least((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = $5 AND g.version = 1),
-               (SELECT min(p.first_position) - 1 FROM {schema}.parked p WHERE p.consumer = $5 AND p.version = 1)) AS upto`
+var safeSQL = `SELECT least(` + registry.CheckpointSQL("$5", "1") + `, ` + parking.FirstBlockedSQL("$5", "1") + ` - 1) AS upto`
 
 // cleanSQL reads the clock in a subquery, because a volatile function cannot bound an index scan.
-const cleanSQL = `
+var cleanSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
   SELECT s.ctid AS at, s.key, s.run, s.began FROM {schema}.sagas s, safe
@@ -51,7 +52,7 @@ gone AS (DELETE FROM {schema}.sagas WHERE ctid = ANY (ARRAY(SELECT at FROM old))
 SELECT count(*)::int, (SELECT count(*)::int FROM early) FROM gone`
 
 // cleanReactorSQL retains commands without a result, because a dispatcher does not execute a command that has no row.
-const cleanReactorSQL = `
+var cleanReactorSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
   SELECT c.ctid AS at, c.position FROM {schema}.saga_commands c, safe

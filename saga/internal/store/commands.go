@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Command is an outgoing command. For a reactor's command, From has the event's tenant and ID as its key and run 0, and
@@ -92,7 +93,7 @@ func (s Store) Reload(ctx context.Context, tx pgx.Tx, c *flow.Command) error {
 
 // RepliesRunning reads whether the saga's reply consumer is neither paused nor stopped.
 func (s Store) RepliesRunning(b *pgx.Batch, running *bool) {
-	const sql = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND state = 'running')`
+	sql := "SELECT " + registry.StateSQL("$1", "$2") + " IS NOT DISTINCT FROM 'running'"
 	b.Queue(s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion).QueryRow(scan(running))
 }
 

@@ -1,0 +1,77 @@
+package registry
+
+// This file has the questions that other packages ask about consumers inside their own statements. The arguments of the
+// functions are SQL expressions, never values. The alias own cannot hide a table of the surrounding statement.
+
+func ownRows(name, version string) string {
+	return "own.consumer = " + name + " AND own.version = " + version
+}
+
+// StateSQL is the stored state of a consumer, or NULL if it is not registered.
+func StateSQL(name, version string) string {
+	return "(SELECT own.state FROM {schema}.consumers own WHERE " + ownRows(name, version) + ")"
+}
+
+// InputSQL selects the kind and the source of version $2 of consumer $1.
+const InputSQL = `SELECT kind, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2`
+
+// CheckpointSQL is the position that a consumer has reached in every partition, or NULL if it has no segments.
+func CheckpointSQL(name, version string) string {
+	return "(SELECT min(own.floor) FROM {schema}.segments own WHERE " + ownRows(name, version) + ")"
+}
+
+// DispatcherCheckpointSQL is [CheckpointSQL] for the dispatcher. Every command up to it has finished.
+const DispatcherCheckpointSQL = `(SELECT min(own.floor) FROM {schema}.segments own WHERE own.consumer = 'commands' AND own.version = 1)`
+
+// SegmentCheckpointsSQL selects each partition of a consumer with the checkpoint of its segment, as floor.
+func SegmentCheckpointsSQL(name, version string) string {
+	return `SELECT n AS partition, own.floor FROM {schema}.segments own CROSS JOIN generate_series(own.first_partition, own.last_partition) n
+ WHERE ` + ownRows(name, version)
+}
+
+// AheadSQL selects the partitions that are ahead of their segment, with their checkpoint as applied.
+func AheadSQL(name, version string) string {
+	return "SELECT own.partition, own.applied FROM {schema}.checkpoints own WHERE " + ownRows(name, version) + " AND own.topic = ''"
+}
+
+// AppliedSQL is the position that a consumer has reached in one partition, or NULL if it has no segments.
+func AppliedSQL(name, version, partition string) string {
+	of := ownRows(name, version) + " AND " + partition
+	return `greatest((SELECT max(own.floor) FROM {schema}.segments own WHERE ` + of + ` BETWEEN own.first_partition AND own.last_partition),
+  (SELECT max(own.applied) FROM {schema}.checkpoints own WHERE ` + of + ` = own.partition))`
+}
+
+// SummarySQL selects one row about a consumer's segments. It counts them, and those that are leased. The columns
+// furthest, epoch and committed_at are the highest checkpoint, fencing token and time of a commit.
+func SummarySQL(name, version string) string {
+	return `
+SELECT count(*)::int AS segments, (count(*) FILTER (WHERE own.expires_at > clock_timestamp()))::int AS leased,
+       max(own.floor) AS furthest, max(own.epoch) AS epoch, max(own.committed_at) AS committed_at
+  FROM {schema}.segments own WHERE ` + ownRows(name, version)
+}
+
+// ProjectionReachedSQL is true if a segment of any projection has reached a position.
+func ProjectionReachedSQL(position string) string {
+	return "EXISTS (SELECT FROM {schema}.segments JOIN {schema}.consumers USING (consumer, version) WHERE kind = 'projection' AND floor >= " + position + ")"
+}
+
+// Questions about leases. Those that run for each heartbeat or command read segments_of.
+const (
+	// UnownedSQL is the sorted array of the segments of version $2 of consumer $1 that wait for a worker.
+	UnownedSQL = `ARRAY(SELECT s.segment FROM {schema}.segments_of($1, $2) s, {schema}.consumers c
+              WHERE c.consumer = $1 AND c.version = $2 AND c.state = 'running' AND s.expires_at < clock_timestamp() ORDER BY s.segment)`
+
+	// HoldsSQL is true if segment $3 of that consumer still has the fencing token $4.
+	HoldsSQL = `EXISTS (SELECT FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND s.epoch = $4)`
+
+	// DispatcherEpochSQL is the fencing token of the dispatcher's leader. It is NULL if there is none, or if the
+	// dispatcher is paused or stopped.
+	DispatcherEpochSQL = `(SELECT g.epoch FROM {schema}.segments_of('commands', 1) g, {schema}.consumers c
+   WHERE g.segment = 0 AND c.consumer = 'commands' AND c.version = 1 AND g.expires_at > clock_timestamp() AND c.state = 'running')`
+
+	// LeasesSQL selects every segment with its restarts and its latest commit. The owner is NULL unless it is leased.
+	LeasesSQL = `
+SELECT s.consumer, s.version, s.segment, CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END AS owner,
+       ` + RestartsSQL + ` AS restarts, CASE WHEN isfinite(s.committed_at) THEN s.committed_at END AS committed
+  FROM {schema}.segments s`
+)
