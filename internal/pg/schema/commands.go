@@ -1,0 +1,57 @@
+package schema
+
+const resultsAreRemoved = "Forget removes the untagged results that concern the subject"
+
+// commandTables hold the outcomes of commands, and the state of asynchronous ones.
+var commandTables = []Table{
+	{
+		Name: "outcomes", Owner: storeOwner, Worker: appendOnly,
+		TenantRows:  inPrefix("scope"),
+		Columns:     Columns{Payload: "result", ErrorText: "reason", Identifier: "scope key streams", Secret: "request", Label: "code content_type"},
+		NotSearched: resultsAreRemoved,
+		Treatments: Treatments{
+			Forget:       {Redacted, "reasons and results"},
+			DeleteStream: {Redacted, "reasons and results; the key stays, so that a duplicate is recognized"},
+			DeleteTenant: deleted,
+			Move:         copied,
+		},
+	},
+	{Name: "outcome_turn", Owner: storeOwner, Worker: read, Shared: aboutStore},
+	{
+		Name: "operations", Owner: "outbox/commands", Worker: readWrite,
+		TenantRows:  inPrefix("scope"),
+		Columns:     Columns{Payload: "result", ErrorText: "reason note", Identifier: "scope stream", Secret: "request", Label: "type state code content_type token"},
+		NotSearched: resultsAreRemoved,
+		Treatments: Treatments{
+			Forget:       {Redacted, "reasons, notes and results"},
+			DeleteStream: {Redacted, "reasons, notes and results of finished commands"},
+			DeleteTenant: deleted,
+			Move:         {Copied, "once they have finished, and without their tokens"},
+			Adoption:     {NotCopied, "the ID of an operation depends on its tenant"},
+		},
+	},
+	{
+		Name: "command_offers", Owner: "outbox/commands", Worker: readWrite,
+		TenantRows: "position IN (SELECT first_position FROM {schema}.outbox WHERE tenant = $1)",
+		Columns:    Columns{Label: "type declined"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: {Action: Awaited}},
+	},
+	{
+		Name: "failed_commands", Owner: "internal/ops/commandadmin", Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Payload: "data", Identifier: "scope idempotency_key key tenant", Metadata: requestMetadata, Label: "type content_type"},
+		Search:     &Search{Kind: commandKind, Optional: true},
+		Treatments: Treatments{
+			Forget:       shredded,
+			DeleteStream: {Reported, "the target does not show which stream a command is for"},
+			DeleteTenant: deleted,
+			Move:         {Awaited, "an operator retries or dismisses them first"},
+		},
+	},
+	{
+		Name: "command_actions", Owner: "internal/ops/commandadmin", Worker: readWrite,
+		TenantRows: "command IN (SELECT id FROM {schema}.operations WHERE " + inPrefix("scope") + ")",
+		Columns:    Columns{OperatorText: "actor reason", Label: "type action result"},
+		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},
+	},
+}

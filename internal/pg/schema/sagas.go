@@ -1,0 +1,129 @@
+package schema
+
+const sagaOwner = "saga/internal/store"
+
+var (
+	sagaCopies    = Treatment{Reported, "the status names each saga that has handled the stream's events"}
+	endedSagas    = Treatment{Copied, "once the instances have ended"}
+	sagaIDsChange = Treatment{NotCopied, "the IDs of a saga's commands depend on the tenant"}
+	jobsRestart   = Treatment{NotCopied, "each job starts at its next slot"}
+)
+
+// sagaTables hold saga instances, timers and schedules.
+var sagaTables = []Table{
+	{
+		Name: "sagas", Owner: sagaOwner, Worker: readWrite,
+		TenantRows: inPrefix("key"),
+		Columns: Columns{
+			Payload:      "data",
+			ErrorText:    "stuck_text progress",
+			Identifier:   "key awaits tenant",
+			Metadata:     "correlation_id",
+			OperatorText: "paused_by paused_why",
+			Label:        "saga kind state stuck stuck_step content_type",
+		},
+		Search: &Search{Kind: stateKind, Type: "saga || ' v' || version"},
+		Treatments: Treatments{
+			Forget:       {Redacted, "error texts"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: deleted,
+			Move:         endedSagas,
+			Adoption:     sagaIDsChange,
+		},
+	},
+	{
+		Name: "saga_history", Owner: sagaOwner, Worker: readWrite,
+		TenantRows: inPrefix("key"),
+		Columns:    Columns{ErrorText: "text", Identifier: "key", OperatorText: "actor reason", Label: "saga kind step"},
+		Treatments: Treatments{
+			Forget:       {Redacted, "the texts of entries"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: deleted,
+			Move:         endedSagas,
+			Adoption:     sagaIDsChange,
+		},
+	},
+	{
+		Name: "saga_commands", Owner: sagaOwner, Worker: readWrite,
+		TenantRows: inPrefix("key"),
+		Columns:    Columns{Payload: "data", ErrorText: "reason", Identifier: "key target", Label: "saga step direction type content_type state code"},
+		Search:     &Search{Kind: commandKind, Tenant: "split_part(key, '/', 1)"},
+		Treatments: Treatments{
+			Forget:       {Redacted, "reasons"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: deleted,
+			Move:         {Copied, "once the instances have ended; not those of reactors"},
+			Adoption:     sagaIDsChange,
+		},
+	},
+	{
+		Name: "saga_inputs", Owner: sagaOwner, Worker: readWrite,
+		TenantRows:  inPrefix("key"),
+		Columns:     Columns{Payload: "body", Identifier: "key", Label: "saga kind"},
+		NotSearched: "an input is a reply, a timer or a copy of an event",
+		Treatments: Treatments{
+			Forget:       {Redacted, "the reasons in replies"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: deleted,
+			Move:         {Action: Awaited},
+		},
+	},
+	{
+		Name: "saga_names", Owner: sagaOwner, Worker: readWrite,
+		Shared:  aboutCode,
+		Columns: Columns{OperatorText: "newest_by newest_why", Label: "saga types"},
+		Treatments: Treatments{
+			Move:     {Recomputed, "the target takes over the highest run of deleted instances"},
+			Adoption: sagaIDsChange,
+		},
+	},
+	{
+		Name: "saga_plans", Owner: sagaOwner, Worker: readWrite,
+		TenantRows:  "plan IN (SELECT plan FROM {schema}.saga_plan_items WHERE " + inPrefix("key") + ")",
+		Columns:     Columns{Payload: "arguments", OperatorText: "actor reason selection ended_by ended_why", Label: "saga action step state"},
+		NotSearched: "an operator's answer is never encrypted, and Forget removes it",
+		Treatments: Treatments{
+			Forget:       {Redacted, "the answers in finished plans"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: {Deleted, "a plan that also covers other tenants stays"},
+			Move:         localAudit,
+		},
+	},
+	{
+		Name: "saga_plan_items", Owner: sagaOwner, Worker: readWrite,
+		TenantRows: inPrefix("key"),
+		Columns:    Columns{ErrorText: "result", Identifier: "key", Label: "state"},
+		Treatments: Treatments{Forget: {Redacted, "results"}, DeleteStream: sagaCopies, DeleteTenant: deleted, Move: localAudit},
+	},
+	{
+		Name: "timers", Owner: "internal/worker/timers", Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{ErrorText: "error", Identifier: "name does tenant", Metadata: "payload", Label: "queue owner"},
+		Treatments: Treatments{
+			Forget:       {Redacted, "the errors of the subject's sagas, and of all jobs"},
+			DeleteStream: sagaCopies,
+			DeleteTenant: deleted,
+			Move:         {Recomputed, "for schedules; the timers of sagas are awaited"},
+			Adoption:     jobsRestart,
+		},
+	},
+	{
+		Name: "schedules", Owner: "saga/schedule", Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "tenant", Label: "job expression zone missed overlap"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: copied, Adoption: jobsRestart},
+	},
+	{
+		Name: "schedule_firings", Owner: "saga/schedule", Worker: readWrite,
+		TenantRows:  inTenantColumn,
+		Columns:     Columns{Payload: "progress", ErrorText: "error", Identifier: "tenant", Label: "job state owner"},
+		NotSearched: "a job's progress is bytes without a type",
+		Treatments: Treatments{
+			Forget:       {Redacted, "the errors of all jobs"},
+			DeleteStream: {Unaffected, "a job's errors and progress cannot be traced to a stream"},
+			DeleteTenant: deleted,
+			Move:         copied,
+			Adoption:     jobsRestart,
+		},
+	},
+}

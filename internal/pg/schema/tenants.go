@@ -1,0 +1,45 @@
+package schema
+
+const (
+	tenantsOwner   = "internal/pg/tenantsql"
+	placementOwner = "internal/pg/placement"
+)
+
+var nameStaysTaken = Treatment{Unaffected, "the row holds only the tenant's name, which is never used again"}
+
+// tenantTables hold the states of tenants, and their places on shards.
+var tenantTables = []Table{
+	{
+		Name: "tenants", Owner: tenantsOwner, Worker: noDelete, Reader: "SELECT (name, state)",
+		TenantRows: "name = $1",
+		Columns:    Columns{Identifier: "name", OperatorText: "actor reason", Secret: "secret", Label: "state"},
+		Treatments: Treatments{
+			Forget:       noValues,
+			DeleteStream: noValues,
+			DeleteTenant: {Recorded, "the row stays, with a new secret"},
+			Move:         copied,
+		},
+	},
+	{
+		Name: "tenant_moves", Owner: tenantsOwner, Worker: noDelete,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "tenant", Label: "resumes_as store_state"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: nameStaysTaken, Move: recorded},
+	},
+	{
+		Name: "placements", Owner: placementOwner, Worker: noDelete,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "tenant", Label: "shard target"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: nameStaysTaken, Move: recorded},
+	},
+	{
+		Name: "shard", Owner: placementOwner, Worker: read,
+		Shared:  aboutStore,
+		Columns: Columns{Label: "name directory"},
+	},
+	{
+		Name: "shard_members", Owner: placementOwner, Worker: read,
+		Shared:  "the rows list the shards",
+		Columns: Columns{Label: "name"},
+	},
+}
