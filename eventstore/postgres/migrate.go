@@ -14,11 +14,14 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/privileges"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
+// grantsSQL has the placeholder {tables} for the grants that the inventory declares.
+//
 //go:embed grants.sql
 var grantsSQL string
 
@@ -137,7 +140,8 @@ func GrantsScript(schema, role string) (string, error) {
 	for strings.Contains(role, tag) { // the role's name must not end the DO block
 		tag = "$x" + tag[1:]
 	}
-	grants := strings.ReplaceAll(expand(strings.ReplaceAll(grantsSQL, "$$", tag), schema), "{role}", pgsql.Quote(role))
+	grants := strings.Replace(grantsSQL, "{tables}", inventory.WorkerGrantsSQL(), 1)
+	grants = strings.ReplaceAll(expand(strings.ReplaceAll(grants, "$$", tag), schema), "{role}", pgsql.Quote(role))
 	return grants + privileges.Script(schema), nil
 }
 

@@ -1,6 +1,7 @@
 package archtest
 
 import (
+	"cmp"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -100,7 +101,7 @@ const qualified = `(?:\{schema\}|\bdaybook|%s|\?)\."?(\w+)`
 
 var (
 	sqlComment     = regexp.MustCompile(`--.*`)
-	createTable    = regexp.MustCompile(`(?i)CREATE (?:UNLOGGED )?TABLE (?:IF NOT EXISTS )?\{schema\}\.(\w+)`)
+	createTable    = regexp.MustCompile(`(?i)CREATE (?:UNLOGGED )?TABLE (?:IF NOT EXISTS )?\{schema\}\.(\w+)(?: PARTITION OF \{schema\}\.(\w+))?`)
 	createFunction = regexp.MustCompile(`(?is)CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) \{schema\}\.(\w+).*?\$\w*\$(.*?)\$\w*\$`)
 	createTrigger  = regexp.MustCompile(`(?i)CREATE (?:OR REPLACE )?TRIGGER [^;]*? ON \{schema\}\.(\w+)[^;]*? FUNCTION \{schema\}\.(\w+)`)
 	reference      = regexp.MustCompile(`(?i)(\b(?:INSERT\s+INTO|MERGE\s+INTO|UPDATE|DELETE\s+FROM|COPY|TRUNCATE(?:\s+TABLE)?)\s+(?:ONLY\s+)?)?` + qualified)
@@ -108,20 +109,20 @@ var (
 
 // schema describes the store's tables, functions and triggers.
 type schema struct {
-	tables    map[string]bool
+	tables    map[string]string   // the table for the name of each table and table partition
 	functions map[string]string   // by name; the bodies of all versions and overloads are concatenated
 	triggers  map[string][]string // function names by table
 }
 
 func parseSchema(texts map[string][]string) schema {
-	s := schema{map[string]bool{}, map[string]string{}, map[string][]string{}}
+	s := schema{map[string]string{}, map[string]string{}, map[string][]string{}}
 	for name, all := range texts {
 		if !within(name, "eventstore/postgres") {
 			continue
 		}
 		text := strings.Join(all, ";")
 		for _, m := range createTable.FindAllStringSubmatch(text, -1) {
-			s.tables[m[1]] = true
+			s.tables[m[1]] = cmp.Or(m[2], m[1])
 		}
 		for _, m := range createFunction.FindAllStringSubmatch(text, -1) {
 			s.functions[m[1]] += m[2]
@@ -144,8 +145,8 @@ type access struct {
 func (s schema) accesses(sql string, callers ...string) (found []access) {
 	for _, m := range reference.FindAllStringSubmatch(sql, -1) {
 		name, write := m[2], m[1] != ""
-		if s.tables[name] {
-			found = append(found, access{table: name, write: write, insert: strings.HasPrefix(m[1], "INSERT")})
+		if table := s.tables[name]; table != "" {
+			found = append(found, access{table: table, write: write, insert: strings.HasPrefix(m[1], "INSERT")})
 		}
 		calls := []string{name}
 		if write {

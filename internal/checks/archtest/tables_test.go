@@ -7,11 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
-// tableRule says how a package may use the store's tables. Each field is a space-separated list of names.
+// tableRule says how a package may use the tables of other packages. The inventory names the owners. Each field is a
+// space-separated list of names.
 type tableRule struct {
-	owns  string // tables that no other package writes
 	reads string // tables of other packages that this package reads
 
 	// Exceptions to ownership. Give the reason for each.
@@ -22,25 +24,20 @@ type tableRule struct {
 var tableRules = map[string]tableRule{
 	".": {reads: "erasures operations outbox projection_versions segments"},
 	"eventstore/postgres": {
-		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		owns:  "deleted_events erasures",
 		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes shard streams subscribers tenants",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes store streams subject_keys"},
 	"internal/ops/commandadmin": {
-		owns:  "command_actions failed_commands",
 		reads: "operations outbox outcomes saga_commands segments store",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics projection_versions redrives saga_names saga_plans sagas shapes streams tenants"},
-	"internal/worker/report":  {owns: "processes"},
 	"internal/worker/lease": {
-		owns:  "members",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
 	"internal/ops/mover": {
@@ -48,81 +45,51 @@ var tableRules = map[string]tableRule{
 		calls: "import_tenant_rows", // a move copies a tenant's rows of many tables, without interpreting them
 	},
 	"internal/pg/tenantsql": {
-		owns:  "tenant_moves tenants",
 		reads: "events store",
 		calls: "check_tenant_return enable_tenants note_tenant_change resume_tenant_timers", // their writes must commit with the change of state
 	},
 	"internal/pg/placement": {
-		owns:  "placements shard shard_members",
 		reads: "tenant_moves tenants",
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
-	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":      {owns: "imports", reads: "events outbox outbox_topics outcomes shapes store streams"},
-	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
-	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events tenants"},
-	"internal/ops/findingstore": {owns: "findings"},
-	"internal/worker/handlertx": {reads: "consumers"},
-	"internal/privacy/keyring":  {owns: "keyring subject_keys", reads: "store"},
-	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants timers"},
-	"internal/worker/parking": {
-		owns:  "held letter_actions letters parked redrive_items redrives",
-		reads: "segments",
-	},
-	"internal/worker/registry": {
-		owns:  "checkpoints consumers segments",
-		reads: "parked redrives store suspects",
-	},
-	"internal/checks/release/bank": {reads: "command_offers letters operations sagas timers"},
-	"internal/checks/release/shop": {reads: "consumers projection_versions sagas segments"},
-	"internal/worker/timers":       {owns: "timers", reads: "store tenants"},
-	"internal/worker/crash":        {owns: "suspects"},
-	"internal/evolution/shapecheck": {
-		owns:  "shapes",
-		reads: "events letters operations outbox saga_commands saga_inputs sagas stream_snapshots",
-	},
-	"internal/versions": {
-		owns:  "projection_erasures projection_pending projection_versions",
-		reads: "consumers deleted_events erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
-	},
-	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes store streams subject_keys tenants"},
-	"internal/ops/viewcheck": {
-		owns:  "projection_checks",
-		reads: "erasures events letters projection_pending streams subscribers",
-	},
+	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
+	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
+	"internal/pg/tagsql":            {reads: "events store subject_keys tagged_types"},
+	"internal/ops/tagadmin":         {reads: "events tenants"},
+	"internal/worker/handlertx":     {reads: "consumers"},
+	"internal/privacy/keyring":      {reads: "store"},
+	"internal/evolution/names":      {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
+	"internal/ops/overview":         {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants timers"},
+	"internal/worker/parking":       {reads: "segments"},
+	"internal/worker/registry":      {reads: "parked redrives store suspects"},
+	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
+	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
+	"internal/worker/timers":        {reads: "store tenants"},
+	"internal/evolution/shapecheck": {reads: "events letters operations outbox saga_commands saga_inputs sagas stream_snapshots"},
+	"internal/versions":             {reads: "consumers deleted_events erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers"},
+	"internal/ops/transfer":         {reads: "consumers erasures events keyring shapes store streams subject_keys tenants"},
+	"internal/ops/viewcheck":        {reads: "erasures events letters projection_pending streams subscribers"},
 	"outbox": {
-		owns:    "outbox_tails subscribers",
 		reads:   "consumers letters outbox outbox_topics segments store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
-		owns:    "command_offers operations",
 		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
 		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas store tenants",
 	},
-	"outbox/deadletter": {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
-	"outbox/inbox": {
-		owns:  "inbox_versions",
-		reads: "held tenants",
-	},
+	"outbox/deadletter":           {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
+	"outbox/inbox":                {reads: "held tenants"},
 	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers events letters parked projection_pending projection_versions segments streams"},
-	"projection/admin":            {owns: "projection_actions", reads: "events projection_checks"},
+	"projection/admin":            {reads: "events projection_checks"},
 	"projection/internal/standby": {reads: "epochs events outbox store"},
 	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store tenants timers"},
-	"saga/internal/store": {
-		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
-		reads: "consumers events letters operations outbox parked segments store tenants timers",
-	},
+	"saga/internal/store":         {reads: "consumers events letters operations outbox parked segments store tenants timers"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys
 	},
-	"saga/schedule": {
-		owns:  "schedule_firings schedules",
-		reads: "store tenants timers",
-	},
+	"saga/schedule": {reads: "store tenants timers"},
 }
 
 func TestTablesHaveOneWriter(t *testing.T) {
@@ -131,26 +98,23 @@ func TestTablesHaveOneWriter(t *testing.T) {
 	maps.DeleteFunc(files, func(name, _ string) bool { // these programs seed and inspect their own databases
 		return within(name, "bench") || within(name, "integration") || within(name, "examples")
 	})
-	for _, fault := range checkTables(files.texts(t), tableRules) {
+	maps.DeleteFunc(files, func(name, _ string) bool { return within(name, "internal/pg/schema") }) // it names every table
+	owners := map[string]string{}
+	for _, table := range inventory.Tables() {
+		owners[table.Name] = table.Owner
+	}
+	for _, fault := range checkTables(files.texts(t), owners, tableRules) {
 		t.Error(fault)
 	}
 }
 
 // checkTables returns a message for each table access that the rules forbid, and for each unused rule.
-func checkTables(texts map[string][]string, rules map[string]tableRule) (faults []string) {
+func checkTables(texts map[string][]string, owners map[string]string, rules map[string]tableRule) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
-	store, owners := parseSchema(texts), map[string]string{}
+	store := parseSchema(texts)
 	type permit struct{ pkg, name string }
 	used := map[permit]bool{}
 	for pkg, r := range rules {
-		for table := range strings.FieldsSeq(r.owns) {
-			if owners[table] != "" {
-				fault("table %s has two owners", table)
-			} else if !store.tables[table] {
-				fault("%s owns %s, which no migration creates", pkg, table)
-			}
-			owners[table] = pkg
-		}
 		for name := range strings.FieldsSeq(r.reads + " " + r.calls) {
 			used[permit{pkg, name}] = false
 		}
@@ -158,9 +122,9 @@ func checkTables(texts map[string][]string, rules map[string]tableRule) (faults 
 			used[permit{pkg, "INSERT INTO " + table}] = false
 		}
 	}
-	for table := range store.tables {
+	for _, table := range store.tables {
 		if owners[table] == "" {
-			fault("table %s has no owner: add it to tableRules", table)
+			fault("table %s has no owner: declare it in internal/pg/schema", table)
 		}
 	}
 	for file, all := range texts {
@@ -209,6 +173,7 @@ CREATE TABLE {schema}.a (n int);
 CREATE FUNCTION {schema}.clear() RETURNS void AS $$ DELETE FROM {schema}.a $$;
 CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
 	const tableB = `CREATE TABLE {schema}.b (n int);`
+	owners := map[string]string{"a": "owner", "b": "other"}
 	reader := tableRule{reads: "a"}
 	for _, c := range []struct {
 		sql, migration string
@@ -227,11 +192,10 @@ CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
 		{`"SELECT {schema}.tidy()"`, "", reader, "writes a through tidy()"},
 		{
 			`"DELETE FROM {schema}.b"`, tableB + "CREATE TRIGGER t AFTER DELETE ON {schema}.b EXECUTE FUNCTION {schema}.clear();",
-			tableRule{owns: "b"}, "writes a through clear()",
+			tableRule{}, "writes a through clear()",
 		},
-		{`""`, tableB, tableRule{}, "table b has no owner"},
-		{`""`, "", tableRule{owns: "a"}, "two owners"},
-		{`""`, "", tableRule{owns: "b"}, "no migration creates"},
+		{`""`, `CREATE TABLE {schema}.c (n int);`, tableRule{}, "table c has no owner"},
+		{`"TRUNCATE {schema}.a_1"`, `CREATE TABLE {schema}.a_1 PARTITION OF {schema}.a DEFAULT;`, reader, "writes a: call owner"},
 		{`""`, "", reader, "no longer uses a"},
 	} {
 		files := sources{
@@ -242,7 +206,7 @@ CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
 		if strings.HasSuffix(c.sql, "table") {
 			files["other/y.go"] = `package other; const table = "{schema}.a"`
 		}
-		got := strings.Join(checkTables(files.texts(t), map[string]tableRule{"owner": {owns: "a"}, "other": c.rule}), "\n")
+		got := strings.Join(checkTables(files.texts(t), owners, map[string]tableRule{"other": c.rule}), "\n")
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", c.sql, got, c.want)
 		}
