@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/wire"
@@ -118,7 +119,7 @@ func definedNames(defined []*definition) (names []string) {
 
 // droppedSQL returns the zero-based indexes of the tables in $1 that do not exist. It ignores empty names. The
 // second column is true if the store has tenants.
-const droppedSQL = `SELECT array_agg(nth - 1), ` + versions.HasTenantsSQL + `
+const droppedSQL = `SELECT array_agg(nth - 1), ` + tenantsql.HasTenantsSQL + `
   FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
 
 // ownBuilds returns the builds of d: its version and that version's shadow.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -49,7 +48,7 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 	erase := func(tx pgx.Tx, b versions.Build, subject string) error {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
-		if tenant, short, _ := strings.Cut(subject, "/"); s.tenants {
+		if tenant, short, _ := tenancy.Split(subject); s.tenants {
 			ctx, subject = tenancy.AsWorker(ctx, tenant), short
 		}
 		return s.definitionOf(b).forget(ctx, tx, b, subject)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -172,7 +173,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			builds, err = versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 		}
 		if err == nil {
-			tenants, err = versions.HasTenants(ctx, db, r.refs()[0].Store)
+			tenants, err = tenantsql.HasTenants(ctx, db, r.refs()[0].Store)
 		}
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -155,7 +156,7 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 		sample := &viewcheck.ViewSample[mapping.Key[K], S]{Replay: c.replay, Same: c.table.Values.Same}
 		sample.Text = func(k mapping.Key[K]) string { return s.Keys.Stored(k.Tenant, k.Key) }
 		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]mapping.Key[K], error) {
-			tenants, err := versions.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
+			tenants, err := tenantsql.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
 			if sample.Read = c.in(tenants).readRows; err != nil {
 				return nil, err
 			}

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
@@ -41,7 +42,7 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
 // waitHeadSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
 // because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
 // scan a table that was never analyzed.
-const waitHeadSQL = `
+var waitHeadSQL = `
 SELECT pg_is_in_recovery()
     OR (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
     OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`
@@ -65,7 +66,7 @@ SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` T
        p.first_position, p.since, p.due_at, k.keyed OR ` + control.BlocksTenantSQL + `
   FROM p, LATERAL (SELECT EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key <> '')
                       AND EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') AS keyed) k
- WHERE p.named OR ($8::text = '' OR starts_with(substr(p.sequence, strpos(p.sequence, '-') + 1), $8 || '/') OR NOT ` + versions.HasTenantsSQL + `)
+ WHERE p.named OR ($8::text = '' OR ` + tenantsql.OwnsSQL("$8", "substr(p.sequence, strpos(p.sequence, '-') + 1)") + ` OR NOT ` + tenantsql.HasTenantsSQL + `)
                   AND (p.unlisted OR k.keyed)
  ORDER BY p.first_position`
 

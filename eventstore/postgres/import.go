@@ -110,7 +110,7 @@ func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
 }
 
 const importConsumersSQL = `
-SELECT (SELECT tenants FROM {schema}.store), array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'),
+SELECT ` + tenantsql.HasTenantsSQL + `, array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'),
        array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any'))
   FROM {schema}.consumers`
 

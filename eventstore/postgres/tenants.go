@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
@@ -43,7 +42,7 @@ func (s *Store) checkStream(ctx context.Context, stream eventstore.StreamID) err
 	if !s.hasTenants || stream.Category == control.TombstoneCategory {
 		return nil
 	}
-	owner, _, named := strings.Cut(stream.ID, "/")
+	owner, _, named := tenancy.Split(stream.ID)
 	switch tenant := tenancy.From(ctx); {
 	case tenant == "" && named, stream.Validate() != nil:
 		return nil
@@ -82,9 +81,9 @@ func (s *Store) secretOf(ctx context.Context, claim eventstore.Claim) ([]byte, e
 		return s.secret, nil
 	}
 	tenant := tenancy.From(ctx)
-	if tenant != "" && !strings.HasPrefix(claim.Scope, tenant+"/") {
+	if !tenancy.Owns(tenant, claim.Scope) {
 		return nil, &eventstore.InvalidError{
-			Field: "Claim.Scope", Value: claim.Scope, Reason: fmt.Sprintf("is not a scope of tenant %q", tenant), Remedy: fmt.Sprintf("start it with %q", tenant+"/"),
+			Field: "Claim.Scope", Value: claim.Scope, Reason: fmt.Sprintf("is not a scope of tenant %q", tenant), Remedy: fmt.Sprintf("start it with %q", tenancy.Prefix(tenant, "")),
 		}
 	}
 	return s.admit(ctx, tenant)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -108,7 +109,7 @@ func MarkUnchecked(ctx context.Context, tx pgx.Tx, store string, subjects []stri
 SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject), LATERAL (
     -- Inboxes, sagas that copy values to untagged fields, and a relay of messages without tags.
     SELECT c.consumer, c.version FROM {schema}.consumers c
-     WHERE c.kind = 'inbox' OR EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope = 'copies ' || c.consumer)
+     WHERE c.kind = 'inbox' OR `+shapecheck.HasCopiesSQL("c.consumer")+`
         OR c.kind = 'relay' AND EXISTS (
            SELECT FROM {schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
               AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)

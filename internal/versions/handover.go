@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -233,7 +234,7 @@ func inheritFirings(ctx context.Context, tx pgx.Tx, active, next Build) error {
 		return err
 	}
 	var sameTenant string
-	if tenants, err := HasTenants(ctx, tx, active.Store); err != nil {
+	if tenants, err := tenantsql.HasTenants(ctx, tx, active.Store); err != nil {
 		return err
 	} else if tenants {
 		sameTenant = " AND a.tenant = n.tenant"

@@ -13,16 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// HasTenantsSQL is an expression that reports whether the store has tenants. If an older schema lacks the column, the
-// name refers to the outer query.
-const HasTenantsSQL = `(SELECT (SELECT tenants FROM {schema}.store WHERE singleton) FROM (SELECT false AS tenants) older)`
-
-// HasTenants reports whether the store has tenants.
-func HasTenants(ctx context.Context, db pgsql.DB, store string) (has bool, err error) {
-	err = db.QueryRow(ctx, pgsql.Expand("SELECT "+HasTenantsSQL, store)).Scan(&has)
-	return has, err
-}
-
 // WithTenants reports whether b is a view in a store with tenants.
 func (b Build) WithTenants() bool {
 	return strings.HasPrefix(b.Fingerprint, control.PerTenantView) || strings.HasPrefix(b.Fingerprint, control.GlobalView)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -126,7 +127,7 @@ func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) 
 	return events, nil
 }
 
-const (
+var (
 	commandColumns = `e.first_position, 0::bigint, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, '', e.key, e.type,
        e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
 
@@ -137,7 +138,7 @@ SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
 	// These queries return nothing if commands in the range may have been cleaned.
 	byKeySQL         = rangeStart + `o.partition = $1::int AND o.key = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
 	byTypeSQL        = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
-	withoutTargetSQL = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant) AND replace(o.key, '-' || o.tenant || '/', '-') = o.id::text` + rangeEnd
+	withoutTargetSQL = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant) AND ` + tenantsql.TrimKeySQL("o.tenant", "o.key") + ` = o.id::text` + rangeEnd
 	byTenantSQL      = rangeStart + `o.tenant = $7 AND o.first_position BETWEEN ($1::bigint[])[o.partition + 1] AND ($2::bigint[])[o.partition + 1]` + rangeEnd
 
 	rangeStart = `

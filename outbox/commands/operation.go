@@ -137,7 +137,7 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 }
 
 const findSQL = `
-SELECT (SELECT s.tenants FROM {schema}.store s), o.id::text, o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
+SELECT ` + tenantsql.HasTenantsSQL + `, o.id::text, o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
        o.accepted_at, o.started_at, o.changed_at, o.finished_at, o.deadline, CASE WHEN o.finished_at IS NULL THEN o.retry_at END
   FROM {schema}.operations o WHERE o.id IN ($1::uuid, $3::uuid) AND o.scope = $2`
 

@@ -53,7 +53,7 @@ func (d *Dispatcher) unlessDeleted(sql string, entries []*entry) string {
 		return sql
 	}
 	return strings.Replace(sql, "\nON CONFLICT", d.expand(`
- WHERE (SELECT true FROM {schema}.tenants n WHERE n.name = split_part(u.scope, '/', 1) AND n.state IN ('deleting', 'deleted')) IS NULL
+ WHERE `+tenantsql.StateSQL(tenantsql.OwnerSQL("u.scope"))+` NOT IN ('deleting', 'deleted')
 ON CONFLICT`), 1)
 }
 
@@ -221,11 +221,11 @@ const unfinishedCondition = `e.topic = 'commands' AND e.data IS NOT NULL
    AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
    AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'`
 
-const (
-	pausedTenantsSQL = `SELECT name FROM {schema}.tenants WHERE state <> 'active' AND state IN ('suspended', 'leaving', 'arriving')`
+var (
+	pausedTenantsSQL = tenantsql.InStateSQL(tenancy.Suspended, tenancy.Leaving, tenancy.Arriving)
 
 	// lockSuspendedSQL delays a resumption, so that no new command overtakes the copies.
-	lockSuspendedSQL = `SELECT FROM {schema}.tenants WHERE name = $1 AND state = 'suspended' FOR SHARE`
+	lockSuspendedSQL = `SELECT FROM (` + tenantsql.InStateSQL(tenancy.Suspended) + `) t WHERE name = $1 FOR SHARE`
 
 	requeueSQL = `
 INSERT INTO {schema}.outbox (first_position, last_position, partition, topic, key, id, type, schema_version, content_type, flags,

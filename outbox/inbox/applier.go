@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // applier implements [consumer.Applier] by calling the inbox's handler.
@@ -51,15 +52,8 @@ func (p *plan) Load(b *pgx.Batch) {
 		return
 	}
 	p.states = map[string]tenancy.State{}
-	b.Queue(p.in.sql(statesSQL), tenants).Query(func(rows pgx.Rows) error {
-		var name string
-		var state tenancy.State
-		_, err := pgx.ForEachRow(rows, []any{&name, &state}, func() error { p.states[name] = state; return nil })
-		return err
-	})
+	tenantsql.QueueInactive(b, p.in.cfg.Schema, tenants, p.states)
 }
-
-const statesSQL = `SELECT name, state FROM {schema}.tenants WHERE name = ANY ($1::text[]) AND state <> 'active'`
 
 // Apply implements [consumer.Plan].
 func (p *plan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -154,7 +155,7 @@ func (s *sample[S]) Load(ctx context.Context, tx pgx.Tx, events []eventstore.Rec
 	v, args := s.view, []any{viewcheck.SampleRows}
 	table, late := v.rows.in(s.schema), v.late.in(s.schema).Quoted
 	sql := sampleSQL
-	if tenants, err := versions.HasTenants(ctx, tx, v.ConsumerRef().Store); err != nil {
+	if tenants, err := tenantsql.HasTenants(ctx, tx, v.ConsumerRef().Store); err != nil {
 		return err
 	} else if tenants {
 		if s.recount.tenant = "(none)"; len(events) > 0 {

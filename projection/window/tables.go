@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -70,7 +71,7 @@ func (v *View[S]) setup(ctx context.Context, tx pgx.Tx) error {
 	}
 	rows := v.rows.in(schema)
 	script := []string{rows.CreateSQL, expand(indexSQL, rows, false), v.late.in(schema).CreateSQL, fmt.Sprintf(clockSQL, pgsql.Quote(schema, clockTable))}
-	tenants, err := versions.HasTenants(ctx, tx, v.ConsumerRef().Store)
+	tenants, err := tenantsql.HasTenants(ctx, tx, v.ConsumerRef().Store)
 	if tenants {
 		script, err = v.tenantScript(schema)
 	}

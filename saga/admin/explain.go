@@ -117,7 +117,7 @@ func checkNames(saga string, keys ...string) error {
 	err := check.Required("saga", saga, flow.MaxKey, "name the saga")
 	for _, key := range keys {
 		limit := flow.MaxKey
-		if tenant, _, found := strings.Cut(key, "/"); found && tenancy.CheckName(tenant) == nil {
+		if tenant, _, found := tenancy.Split(key); found && tenancy.CheckName(tenant) == nil {
 			limit += len(tenant) + 1
 		}
 		err = cmp.Or(err, check.Required("saga or key", key, limit, "pass the key of an existing instance"))

@@ -13,8 +13,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -122,13 +124,13 @@ func (r *inspection) scanRow(row pgx.Row) error {
 	return nil
 }
 
-const instanceSQL = `
+var instanceSQL = `
 SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = $2 ORDER BY m.run DESC LIMIT 1), s.version, s.kind, s.state,
        s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.paused_by, s.paused_why, s.awaits, s.progress,
        s.started_by, s.tenant, s.correlation_id, s.held, s.started_at, s.changed_at, s.ended_at,
        s.waits_since, s.retries_since,
        coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), ''),
-       EXISTS (SELECT FROM {schema}.tenants t WHERE t.name = s.tenant AND t.state NOT IN ('active', 'draining'))
+       ` + tenantsql.StateSQL("s.tenant") + ` NOT IN ('', 'active', 'draining')
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
 
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
@@ -142,7 +144,7 @@ func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	if missing.Keys, err = pgx.CollectRows(rows, pgx.RowTo[string]); err == nil && len(missing.Keys) == 0 {
 		missing.Sagas, err = r.sagaNames(ctx, r.tx, 10)
 	}
-	missing.Keys = slices.DeleteFunc(missing.Keys, func(key string) bool { return !owns(r.tenant, key) })
+	missing.Keys = slices.DeleteFunc(missing.Keys, func(key string) bool { return !tenancy.Owns(r.tenant, key) })
 	for n, key := range missing.Keys {
 		missing.Keys[n] = r.short(key)
 	}

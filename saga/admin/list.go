@@ -260,7 +260,8 @@ func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
 	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
 	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
 	q.Seek(true, "s.saga = %s", f.Saga)
-	q.Seek(f.Tenant != "", "s.key >= %s AND s.key < %s", f.Tenant+"/", f.Tenant+"0") // "0" follows "/"
+	first, end := tenancy.Range(f.Tenant)
+	q.Seek(f.Tenant != "", "s.key >= %s AND s.key < %s", first, end)
 	if by == byKey {
 		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
 		return q

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -123,7 +124,7 @@ SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
 func (l *listing) scanCandidates(rows pgx.Rows, limit int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
 	tag, err := pgx.ForEachRow(rows, targets, func() error {
 		l.examined++
-		if c, ok := accept(); ok && owns(l.filter.Tenant, c.key) {
+		if c, ok := accept(); ok && tenancy.Owns(l.filter.Tenant, c.key) {
 			c.at = *at
 			found = append(found, c)
 		}

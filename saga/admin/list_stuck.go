@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
@@ -107,7 +108,7 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 // listedAt reports whether the instance matches the filter and c is the first candidate of any stage to find it.
 func (l *listing) listedAt(stage int, r *inspection, c candidate) bool {
 	f := l.filter
-	if !owns(f.Tenant, r.row.key) || f.State != "" && r.row.state != f.State || !l.matchesProblem(r) {
+	if !tenancy.Owns(f.Tenant, r.row.key) || f.State != "" && r.row.state != f.State || !l.matchesProblem(r) {
 		return false
 	}
 	for _, earlier := range l.stages[:stage] {

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // enter confines o to the tenant of ctx, if there is one and the store has tenants. It fails unless the store serves that
@@ -18,8 +19,7 @@ func (o *settings) enter(ctx context.Context, tx pgx.Tx) error {
 	}
 	var enabled bool
 	var state tenancy.State
-	err := tx.QueryRow(ctx, o.sql(`SELECT s.tenants, coalesce(t.state, '') FROM {schema}.store s LEFT JOIN {schema}.tenants t ON t.name = $1`), tenant).
-		Scan(&enabled, &state)
+	err := tx.QueryRow(ctx, o.sql("SELECT "+tenantsql.HasTenantsSQL+", "+tenantsql.StateSQL("$1")), tenant).Scan(&enabled, &state)
 	if err != nil || !enabled {
 		return err
 	}
@@ -64,8 +64,5 @@ func (o settings) shorten(list []Summary) {
 	}
 }
 
-// owns reports whether a stored key belongs to tenant. An empty tenant owns all keys.
-func owns(tenant, key string) bool { return tenant == "" || tenancy.Trim(tenant, key) != key }
-
 // ownPlanSQL holds for a plan p whose instances all belong to the tenant $1, or if that is empty.
-const ownPlanSQL = `($1 = '' OR NOT EXISTS (SELECT FROM {schema}.saga_plan_items i WHERE i.plan = p.plan AND NOT starts_with(i.key, $1 || '/')))`
+var ownPlanSQL = `($1 = '' OR NOT EXISTS (SELECT FROM {schema}.saga_plan_items i WHERE i.plan = p.plan AND NOT ` + tenantsql.OwnsSQL("$1", "i.key") + `))`

@@ -7,7 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // DB is a pool, a connection or a transaction.
@@ -133,9 +135,9 @@ func utc(t *time.Time) time.Time {
 	return t.UTC()
 }
 
-const (
+var (
 	// pausedSQL holds for a schedule s whose slots are meant to wait.
-	pausedSQL = `s.tenant IN (SELECT name FROM {schema}.tenants WHERE state <> 'active')`
+	pausedSQL = `s.tenant IN (` + tenantsql.ExceptSQL(tenancy.Active) + `)`
 
 	historySQL = `
 SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_at FROM {schema}.schedule_firings
@@ -207,7 +209,7 @@ func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	return s, nil
 }
 
-const summarySQL = `
+var summarySQL = `
 WITH looked AS (
   SELECT s.job, s.tenant, s.seen_at, s.seen_at < now.now - $3::interval AS orphaned, o.begun,
          now.now - least(s.next_slot, o.waits) > $4::interval AND NOT ` + pausedSQL + ` AS is_late,

@@ -9,7 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -188,9 +190,10 @@ func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string
 	return all, now.UTC(), err
 }
 
-const (
+var (
 	servedSQL = `
-SELECT CASE WHEN tenants THEN ARRAY(SELECT name FROM {schema}.tenants WHERE state IN ('active', 'suspended', 'draining') ORDER BY name) END FROM {schema}.store`
+SELECT CASE WHEN ` + tenantsql.HasTenantsSQL + `
+       THEN ARRAY(` + tenantsql.InStateSQL(tenancy.Active, tenancy.Suspended, tenancy.Draining) + ` ORDER BY name) END`
 
 	lockSQL = `
 SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.too_late, s.next_slot, s.last_slot, s.seen_at

@@ -33,7 +33,7 @@ func (e *Erasures) recordRemoval(ctx context.Context, tx pgx.Tx, r Request, reap
 	var allowed bool
 	var before tenancy.State
 	if err := tx.QueryRow(ctx, e.sql(`
-SELECT has_function_privilege($2::text, 'EXECUTE'), coalesce((SELECT state FROM {schema}.tenants WHERE name = $1 FOR UPDATE), '')`),
+SELECT has_function_privilege($2::text, 'EXECUTE'), `+tenantsql.LockedStateSQL("$1", "FOR UPDATE")),
 		r.Tenant, e.sql("{schema}.remove_tenant(text, text)")).Scan(&allowed, &before); err != nil || !allowed {
 		return false, cmp.Or(err, errors.New("this database role may not remove a tenant: apply `daybook grants`"))
 	}

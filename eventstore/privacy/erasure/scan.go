@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -37,7 +37,7 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	}
 	s := search{found: map[string]*occurrences{}}
 	var digest string // read first, so that a tag added during the scan makes the erasure outdated
-	err := tx.QueryRow(ctx, e.sql("SELECT "+tagsDigestSQL+", "+keyring.HasTenantsSQL)).Scan(&digest, &s.hasTenants)
+	err := tx.QueryRow(ctx, e.sql("SELECT "+shapecheck.PersonalDigestSQL+", "+tenantsql.HasTenantsSQL)).Scan(&digest, &s.hasTenants)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ type search struct {
 // short returns a stored subject as payloads name it.
 func (s search) short(subject string) string {
 	if s.hasTenants {
-		_, subject, _ = strings.Cut(subject, "/")
+		_, subject, _ = tenancy.Split(subject)
 	}
 	return subject
 }

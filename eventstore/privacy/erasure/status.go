@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -116,7 +116,7 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 	}
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(openSQL+`
 SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+outdatedSQL+`, phase,
-       `+keyring.HasTenantsSQL+`,
+       `+tenantsql.HasTenantsSQL+`,
        CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -29,8 +30,7 @@ type taggedType struct {
 
 func (e *Erasures) readTags(ctx context.Context, tx pgx.Tx) (tags, error) {
 	t := tags{types: map[typeName]taggedType{}}
-	rows, _ := tx.Query(ctx, e.sql("SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %'"))
-	fields, err := pgx.CollectRows(rows, pgx.RowTo[personal.Field])
+	fields, err := shapecheck.PersonalFields(ctx, tx, e.schema)
 	if err != nil {
 		return t, err
 	}
@@ -41,15 +41,13 @@ func (e *Erasures) readTags(ctx context.Context, tx pgx.Tx) (tags, error) {
 		tagged.severalSubjects = tagged.severalSubjects || f.SubjectDepth > 0 || !slices.Equal(f.SubjectNames, tagged.fields[0].SubjectNames)
 		t.types[key] = tagged
 	}
-	var category, name string
-	rows, _ = tx.Query(ctx, e.sql(`
-SELECT substr(scope, length('aggregate ') + 1), jsonb_object_keys(record -> 'personal') FROM {schema}.shapes WHERE scope LIKE 'aggregate %'`))
-	_, err = pgx.ForEachRow(rows, []any{&category, &name}, func() error {
-		if t.addType(typeName{shape.Event, name}); !slices.Contains(t.categories, category) {
-			t.categories = append(t.categories, category)
+	byCategory, err := shapecheck.PersonalEvents(ctx, tx, e.schema)
+	for category, names := range byCategory {
+		t.categories = append(t.categories, category)
+		for _, name := range names {
+			t.addType(typeName{shape.Event, name})
 		}
-		return nil
-	})
+	}
 	return t, err
 }
 
@@ -67,14 +65,8 @@ func (t tags) names() (names []string) {
 	return names
 }
 
-// tagsDigestSQL computes a hash of the personal fields that the store's applications have recorded. It omits the
-// fields that were recorded again only because their type was renamed.
-const tagsDigestSQL = `(
-  SELECT left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
-    FROM {schema}.shapes WHERE scope LIKE 'personal %' AND NOT record ? 'renamed')`
-
 // outdatedSQL is true for a completed erasure that might find more values if it ran again.
-const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL + " AND checked_tags IS DISTINCT FROM " + tagsDigestSQL + ")"
+const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL + " AND checked_tags IS DISTINCT FROM " + shapecheck.PersonalDigestSQL + ")"
 
 // reopen makes an outdated erasure pending again.
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
 // splitSubject reverses [Request.key], whose result is in r.Subject.
@@ -25,15 +25,15 @@ func (r *Request) splitSubject(hasTenants bool) {
 			r.Tenant = tenancy.OfKey(stream)
 		}
 	} else if hasTenants {
-		r.Tenant, r.Subject, _ = strings.Cut(r.Subject, "/")
+		r.Tenant, r.Subject, _ = tenancy.Split(r.Subject)
 	}
 }
 
 // admit checks the tenant of a request, and locks it against a move. A reapplied request is skipped if its tenant is
 // deleted.
 func (e *Erasures) admit(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (skip bool, _ error) {
-	var hasTenants, known bool
-	if err := tx.QueryRow(ctx, e.sql("SELECT "+keyring.HasTenantsSQL)).Scan(&hasTenants); err != nil || !hasTenants && r.Tenant == "" {
+	hasTenants, err := tenantsql.HasTenants(ctx, tx, e.schema)
+	if err != nil || !hasTenants && r.Tenant == "" {
 		return false, err
 	}
 	tenant := cmp.Or(r.Tenant, tenancy.OfKey(r.Stream))
@@ -49,8 +49,9 @@ func (e *Erasures) admit(ctx context.Context, tx pgx.Tx, r Request, reapplied bo
 		return false, err
 	}
 	var state tenancy.State
-	err := tx.QueryRow(ctx, e.sql(`
-SELECT coalesce((SELECT state FROM {schema}.tenants WHERE name = $1 FOR SHARE), ''), EXISTS (SELECT FROM {schema}.erasures WHERE subject = $2)`),
+	var known bool
+	err = tx.QueryRow(ctx, e.sql(`
+SELECT `+tenantsql.LockedStateSQL("$1", "FOR SHARE")+`, EXISTS (SELECT FROM {schema}.erasures WHERE subject = $2)`),
 		tenant, r.key()).Scan(&state, &known)
 	switch {
 	case err != nil:
@@ -76,7 +77,7 @@ func (e *Erasures) requireHeld(ctx context.Context, tx pgx.Tx, tenant string, st
 		return nil
 	case tenancy.Unknown:
 		var isShard bool
-		if err := tx.QueryRow(ctx, e.sql("SELECT EXISTS (SELECT FROM {schema}.shard)")).Scan(&isShard); err != nil || !isShard {
+		if err := tx.QueryRow(ctx, e.sql("SELECT "+placement.IsShardSQL)).Scan(&isShard); err != nil || !isShard {
 			return err
 		}
 	}

@@ -108,9 +108,18 @@ func Prefix(tenant, name string) string {
 	return tenant + "/" + name
 }
 
+// Split reverses [Prefix] in a store with tenants. If stored has no prefix, it returns stored, "" and false.
+func Split(stored string) (tenant, name string, found bool) { return strings.Cut(stored, "/") }
+
+// Owns reports whether stored has the prefix of tenant. The empty tenant owns all names.
+func Owns(tenant, stored string) bool { return tenant == "" || Trim(tenant, stored) != stored }
+
+// Range returns the bounds of the names with the prefix of tenant, in byte order: first <= name < end.
+func Range(tenant string) (first, end string) { return tenant + "/", tenant + "0" } // "0" follows "/"
+
 // Trim reverses [Prefix].
 func Trim(tenant, stored string) string {
-	if owner, name, found := strings.Cut(stored, "/"); found && tenant != "" && owner == tenant {
+	if owner, name, found := Split(stored); found && tenant != "" && owner == tenant {
 		return name
 	}
 	return stored
@@ -164,7 +173,7 @@ func Mark(tenant string, events []eventstore.EventData) error {
 // tenant_of does the same.
 func OfKey(stored string) string {
 	_, rest, _ := strings.Cut(stored, "-")
-	if tenant, _, found := strings.Cut(rest, "/"); found {
+	if tenant, _, found := Split(rest); found {
 		return tenant
 	}
 	return ""

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -134,7 +135,7 @@ SELECT s.content_type, s.data, ARRAY(
          SELECT t.stream_id FROM {schema}.streams t WHERE t.stream_id = ANY (ARRAY(
            SELECT e.stream_id FROM {schema}.events e WHERE e.position = s.began
            UNION ALL
-           (SELECT CASE WHEN (SELECT tenants FROM {schema}.store) THEN regexp_replace(c.target, '-', '-' || s.tenant || '/') ELSE c.target END COLLATE "C"
+           (SELECT CASE WHEN `+tenantsql.HasTenantsSQL+` THEN `+tenantsql.KeySQL("s.tenant", "c.target")+` ELSE c.target END COLLATE "C"
               FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC LIMIT 100)))
           ORDER BY 1)
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND s.run = $3`, saga, key, run), []any{&codec, &state, &d.Streams}, func() error {

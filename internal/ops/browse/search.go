@@ -105,7 +105,7 @@ func searchKeys(text string, categories []string) []string {
 		}
 	}
 	var keys []string
-	if tenant, key, ok := strings.Cut(plain, "/"); ok {
+	if tenant, key, ok := tenancy.Split(plain); ok {
 		keys = append(keys, tenancy.Key(tenant, key))
 	}
 	for _, id := range ids {

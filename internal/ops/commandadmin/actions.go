@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -223,5 +224,5 @@ RETURNING ` + actionColumns
 
 	takeSQL = `
 DELETE FROM {schema}.failed_commands WHERE id = $1::uuid
-RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data, (SELECT s.tenants FROM {schema}.store s)`
+RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data, ` + tenantsql.HasTenantsSQL
 )

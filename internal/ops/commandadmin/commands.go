@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // The states by which commands are listed. Running includes the commands that wait for a retry.
@@ -209,8 +210,10 @@ SELECT id, first_position AS position, type, key, correlation_id, recorded_at, N
             WHEN o.state = 'failed' AND (SELECT true FROM {schema}.command_actions a WHERE a.command = m.id AND a.action = 'dismiss' LIMIT 1) THEN 'dismissed'
             WHEN o.finished_at IS NULL AND s.state <> 'sent' THEN s.state
             WHEN o.state <> 'accepted' THEN o.state ELSE 'queued' END`
+)
 
-	columnsSQL = `m.id::text, m.type, CASE replace(m.key, '-' || m.tenant || '/', '-') WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
+var (
+	columnsSQL = `m.id::text, m.type, CASE ` + tenantsql.TrimKeySQL("m.tenant", "m.key") + ` WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
        coalesce(o.code, s.code, ''), coalesce(o.reason, s.reason, ''), greatest(o.failures, m.attempts),
        coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
        coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), ''),

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // CodeCancelled is the code of the failed operation of a cancelled command.
@@ -94,7 +95,7 @@ SELECT id, first_position, $2::text, $3::text,
 WITH used AS (
   SELECT position, size, greatest(count(*) OVER w / $1::bigint::float8, sum(size) OVER w / $2::bigint::float8) AS part
     FROM {schema}.failed_commands, LATERAL (SELECT octet_length(data) + octet_length(headers) AS size) z
-  WINDOW w AS (PARTITION BY CASE WHEN (SELECT s.tenants FROM {schema}.store s) THEN tenant END ORDER BY position DESC)),
+  WINDOW w AS (PARTITION BY CASE WHEN ` + tenantsql.HasTenantsSQL + ` THEN tenant END ORDER BY position DESC)),
 ranked AS (SELECT position, count(*) OVER w AS nth, sum(size) OVER w AS bytes FROM used WINDOW w AS (ORDER BY part, position DESC)),
 gone AS (
   DELETE FROM {schema}.failed_commands WHERE position = ANY (ARRAY(SELECT position FROM ranked WHERE nth > $1::bigint OR bytes > $2::bigint)) RETURNING 1),

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
 
@@ -26,9 +27,9 @@ type row struct {
 }
 
 // These queries select the rows of tenant $1, without the values that have a meaning only in the source.
-const (
-	ownErasureSQL = `$1 IN ('', CASE WHEN ` + control.IsDeletionSQL + ` THEN {schema}.tenant_of(e.subject) ELSE split_part(e.subject, '/', 1) END)`
-	ownScopeSQL   = `($1 = '' OR o.scope >= $1 || '/' AND o.scope < $1 || '0')`
+var (
+	ownErasureSQL = `$1 IN ('', CASE WHEN ` + control.IsDeletionSQL + ` THEN {schema}.tenant_of(e.subject) ELSE ` + tenantsql.OwnerSQL("e.subject") + ` END)`
+	ownScopeSQL   = `($1 = '' OR ` + tenantsql.InRangeSQL("$1", "o.scope") + `)`
 
 	erasuresSQL = `
 SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": [], "outside": []}' FROM {schema}.erasures e WHERE ` + ownErasureSQL

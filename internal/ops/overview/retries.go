@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // failingWork is a saga step, timer, job or erasure that has failed repeatedly and is still being retried.
@@ -92,10 +93,9 @@ func (r *reader) readFailing(ctx context.Context) error {
 	return err
 }
 
-// failingSQL leaves out the timers that have used up their attempts, which are postponed by centuries.
-const failingSQL = `
+var failingSQL = `
 SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM (SELECT 'saga:' || saga AS queue FROM {schema}.saga_names) q, LATERAL (
-  SELECT * FROM (SELECT * FROM {schema}.timers WHERE queue = q.queue AND attempts > 0 AND visible_at < now() + interval '100 years' ORDER BY visible_at LIMIT $2) t
+  SELECT * FROM (` + timers.RetryingSQL("q.queue") + ` ORDER BY visible_at LIMIT $2) t
    WHERE attempts > 1 AND {served} ORDER BY due_at LIMIT 1) t
 UNION ALL
 (SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -155,10 +156,9 @@ func splitTimerName(stored string) (key, name string) {
 	return rest[:n], name
 }
 
-const overdueTimersSQL = `
+var overdueTimersSQL = `
 SELECT s.saga, t.name, t.due_at, t.error FROM unnest($1::text[]) s(saga), LATERAL (
-  SELECT name, due_at, error FROM {schema}.timers
-   WHERE queue || '' = 'saga:' || s.saga AND visible_at < now() - interval '30 seconds' ORDER BY visible_at LIMIT $2::int) t
+  ` + timers.OverdueSQL("'saga:' || s.saga", "now() - interval '30 seconds'") + ` ORDER BY visible_at LIMIT $2::int) t
  ORDER BY t.due_at, s.saga, t.name LIMIT $2::int`
 
 var notARefusal = regexp.MustCompile(`^(failed|expired)($|: | \(| \d+ times)`)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // TenantGroup describes the tenants that are in one state.
@@ -43,7 +44,7 @@ SELECT s.tenants AND (SELECT bool_and(g.tgenabled IN ('O', 'A')) FROM pg_trigger
 func (r *reader) withoutPaused(sql string) string {
 	served := "true"
 	if len(r.Tenants) > 0 {
-		served = `tenant NOT IN (SELECT n.name FROM {schema}.tenants n WHERE n.state <> 'active' AND n.state <> 'draining')`
+		served = `tenant NOT IN (` + tenantsql.ExceptSQL(tenancy.Active, tenancy.Draining) + `)`
 	}
 	return strings.ReplaceAll(sql, "{served}", served)
 }

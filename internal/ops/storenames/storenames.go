@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -31,8 +32,8 @@ var (
 	Consumer    = Kind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
 	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
 	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE kind IN ('projection', 'inline')`, nil}
-	Tenant      = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants`, nil}
-	LetterOwner = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
+	Tenant      = Kind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
+	LetterOwner = Kind{"tenant", "tenants", tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
 	TenantView  = Kind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
 	Group       = Kind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
 	Redrive     = Kind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}

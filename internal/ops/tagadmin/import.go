@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // Import lets one transaction store events without their tags, and leaves them to the backfill.
@@ -26,7 +27,7 @@ func BeginImport(b *pgx.Batch, schema string, events []eventstore.RecordedEvent)
 	i := &Import{schema: schema}
 	b.Queue(pgsql.Expand(`
 SELECT t.affected, CASE WHEN t.affected THEN pg_advisory_xact_lock($2) END, set_config('daybook.tagged', t.declared, true)
-  FROM (SELECT count(*) > 0 AND NOT EXISTS (SELECT FROM {schema}.tenants WHERE name = $3 AND state = 'arriving') AS affected,
+  FROM (SELECT count(*) > 0 AND `+tenantsql.StateSQL("$3")+` <> 'arriving' AS affected,
                string_agg(E'\n' || name || ' ' || type || E'\n', '') AS declared
           FROM {schema}.tagged_types WHERE type = ANY ($1) AND (enforced_after IS NOT NULL OR is_unique)) t`, schema),
 		typesOf(events), tagsql.StoreLock(schema), movedTenant(events)).

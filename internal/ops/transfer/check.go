@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -18,7 +19,7 @@ import (
 // keys the new events need, each with its first line.
 //
 // The events of a stream that the file deletes are skipped. An export has them if it ran during the deletion.
-const planSQL = `
+var planSQL = `
 DELETE FROM lines WHERE kind = 'event' AND stream_id IN (SELECT stream_id FROM lines WHERE kind = 'deletion');
 ANALYZE lines (position, kind, subject, stream_id, version, id);
 CREATE TEMP TABLE numbered AS
@@ -33,7 +34,7 @@ CREATE TEMP VIEW planned AS SELECT * FROM lines JOIN numbered ON line = position
 CREATE TEMP TABLE needed AS
 SELECT s AS subject, min(line) AS line FROM planned, unnest(encrypted) s
  WHERE number > stored AND NOT EXISTS (SELECT FROM lines WHERE kind = 'erasure' AND subject = s)
-   AND NOT EXISTS (SELECT FROM {schema}.subject_keys WHERE subject = s AND wrapped IS NULL) GROUP BY 1;
+   AND NOT ` + keyring.ForgottenSQL("s") + ` GROUP BY 1;
 CREATE UNIQUE INDEX ON needed (subject);
 ANALYZE needed`
 

@@ -11,7 +11,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -236,11 +235,11 @@ func (d Database) exportKeys(ctx context.Context, records *json.Encoder, tenants
 				return err
 			}
 			for i, subject := range page.Subjects {
-				tenant, _, _ := strings.Cut(subject, "/")
+				tenant, _, _ := tenancy.Split(subject)
 				if after = subject; d.includes(tenants, tenant) {
 					_ = records.Encode(record{Key: &wrappedKey{subject, page.Wrapped[i]}})
 					count++
-				} else if d.Tenant != "" && subject > d.Tenant+"/" {
+				} else if d.Tenant != "" && subject > tenancy.Prefix(d.Tenant, "") {
 					return nil
 				}
 			}

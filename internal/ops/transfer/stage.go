@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -65,15 +66,14 @@ func (im *importer) stage(ctx context.Context, r io.Reader) error {
 	if _, err := im.conn.Exec(ctx, stageSQL); err != nil {
 		return fmt.Errorf("create a temporary table, which needs the TEMPORARY privilege on the database: %w", err)
 	}
-	rows, _ := im.conn.Query(ctx, im.sql(`SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %' AND record->>'kind' = $1`), shape.Event)
-	fields, err := pgx.CollectRows(rows, pgx.RowTo[personal.Field])
+	fields, err := shapecheck.PersonalFields(ctx, im.conn, im.Schema)
 	if err != nil {
 		return err
 	}
 	in := &im.input
 	in.into, in.runSagas = im.Tenant, im.RunSagas
 	if err := im.conn.QueryRow(ctx, im.sql(`
-SELECT tenants, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {schema}.consumers UNION ALL SELECT FROM {schema}.shapes) FROM {schema}.store`)).
+SELECT `+tenantsql.HasTenantsSQL+`, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {schema}.consumers) AND NOT `+shapecheck.CheckedSQL)).
 		Scan(&in.hasTenants, &in.unused); err != nil {
 		return err
 	} else if in.into != "" && !in.hasTenants {
@@ -81,7 +81,9 @@ SELECT tenants, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {
 	}
 	in.tagged = map[string][]personal.Field{}
 	for _, f := range fields {
-		in.tagged[f.Type] = append(in.tagged[f.Type], f)
+		if f.Kind == shape.Event {
+			in.tagged[f.Type] = append(in.tagged[f.Type], f)
+		}
 	}
 	lines, err := scanLines(r)
 	if err != nil {

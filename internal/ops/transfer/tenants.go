@@ -85,14 +85,15 @@ func (in *input) assign(line *event, data []byte) error {
 var tenantChecks = []lineCheck{{
 	"tenant %[1]q is unknown: run `daybook tenant add` first, or keep the tenant_state lines of the export",
 	`SELECT position, tenant, '', '' FROM lines l WHERE (kind <> 'event' OR flags & (1 << 24) <> 0) AND tenant <> ''
-	    AND tenant NOT IN (SELECT name FROM {schema}.tenants UNION SELECT tenant FROM lines WHERE kind = 'tenant')`,
+	    AND tenant NOT IN (` + tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM lines WHERE kind = 'tenant')`,
 }, {
 	"tenant %[1]q is %[2]s in this store: import only into an active tenant",
-	`SELECT line, tenant, t.state, '' FROM planned JOIN {schema}.tenants t ON t.name = tenant WHERE number > stored AND flags & (1 << 24) <> 0 AND t.state <> 'active'`,
+	`SELECT line, tenant, ` + tenantsql.StateSQL("tenant") + `, '' FROM planned
+	  WHERE number > stored AND flags & (1 << 24) <> 0 AND tenant IN (` + tenantsql.ExceptSQL(tenancy.Active) + `)`,
 }, {
 	"tenant %[1]q is %[2]s in the file, but has data here or in the file: remove its lines, or import into a new store",
 	`SELECT position, tenant, type, '' FROM lines l WHERE kind = 'tenant' AND type IN ('left', 'deleted')
-	    AND tenant IN (SELECT tenant FROM lines WHERE kind = 'event' UNION SELECT name FROM {schema}.tenants WHERE state NOT IN ('left', 'deleted'))`,
+	    AND tenant IN (SELECT tenant FROM lines WHERE kind = 'event' UNION ` + tenantsql.ExceptSQL(tenancy.Left, tenancy.Deleted) + `)`,
 }}
 
 // checkEnable refuses to turn tenants on with a role that may not.
@@ -113,7 +114,7 @@ func (im *importer) storeTenants(ctx context.Context) error {
 			return fmt.Errorf("turn tenants on: %w", cmp.Or(err, errors.New("the store is no longer empty: import into a new store")))
 		}
 	}
-	return im.changeTenants(ctx, tenancy.Unknown, `t.name IS NULL`)
+	return im.changeTenants(ctx, tenancy.Unknown, tenantsql.StateSQL("l.tenant")+` = ''`)
 }
 
 func (im *importer) suspendTenants(ctx context.Context) error {
@@ -124,7 +125,7 @@ func (im *importer) suspendTenants(ctx context.Context) error {
 func (im *importer) changeTenants(ctx context.Context, from tenancy.State, where string) error {
 	var t tenantState
 	rows, _ := im.conn.Query(ctx, im.sql(`
-SELECT l.tenant, l.type, l.actor, convert_from(l.data, 'UTF8') FROM lines l LEFT JOIN {schema}.tenants t ON t.name = l.tenant WHERE l.kind = 'tenant' AND `+where))
+SELECT l.tenant, l.type, l.actor, convert_from(l.data, 'UTF8') FROM lines l WHERE l.kind = 'tenant' AND `+where))
 	_, err := pgx.ForEachRow(rows, []any{&t.Name, &t.State, &t.Actor, &t.Reason}, func() error {
 		if from == tenancy.Unknown && t.hasData() {
 			t.State = tenancy.Active

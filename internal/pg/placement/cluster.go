@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // Cluster is a set of shards. Its fields must not change after the first use.
@@ -62,8 +63,8 @@ type answer struct {
 	placed string // the tenant's shard, if the answer comes from the directory
 }
 
-const askSQL = `
-SELECT s.name, s.id::text, s.cluster::text, s.directory, coalesce((SELECT t.state FROM {schema}.tenants t WHERE t.name = $1), ''),
+var askSQL = `
+SELECT s.name, s.id::text, s.cluster::text, s.directory, ` + tenantsql.StateSQL("$1") + `,
        coalesce((SELECT p.shard FROM {schema}.placements p WHERE p.tenant = $1), ''),
        coalesce((SELECT m.copied FROM {schema}.tenant_moves m WHERE m.tenant = $1), 0) FROM {schema}.shard s`
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // An inbox receives the messages of the tenants of all shards, so a deletion must also reach the other shards.
@@ -43,7 +44,7 @@ func (c *Cluster) Deleted(ctx context.Context, shard string) (tenants []string, 
 		return nil, err
 	}
 	err = c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(`SELECT ARRAY(SELECT t.name FROM {schema}.tenants t WHERE t.state = 'deleted' ORDER BY 1)`)).Scan(&tenants)
+		return db.QueryRow(ctx, c.sql(`SELECT ARRAY(`+tenantsql.InStateSQL(tenancy.Deleted)+` ORDER BY 1)`)).Scan(&tenants)
 	})
 	return tenants, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // Each calls f for all shards at once, and joins the errors.
@@ -85,14 +86,17 @@ func (c *Cluster) found(ctx context.Context) error {
 	return c.Verify(ctx, first)
 }
 
-const (
-	usedSQL  = `SELECT EXISTS (SELECT FROM {schema}.tenants)`
+var (
+	usedSQL  = `SELECT EXISTS (` + tenantsql.ExceptSQL() + `)`
 	foundSQL = `
 WITH label AS (INSERT INTO {schema}.shard (name, id, cluster, directory) SELECT $1, id, id, $1 FROM gen_random_uuid() id
                    ON CONFLICT DO NOTHING RETURNING name, id),
      member AS (INSERT INTO {schema}.shard_members SELECT name, id FROM label)
-INSERT INTO {schema}.placements (tenant, shard) SELECT t.name, l.name FROM {schema}.tenants t, label l`
+INSERT INTO {schema}.placements (tenant, shard) SELECT t.name, l.name FROM (` + tenantsql.ExceptSQL() + `) t, label l`
 )
+
+// IsShardSQL is true if the store has joined a cluster.
+const IsShardSQL = `EXISTS (SELECT FROM {schema}.shard)`
 
 // enroll labels a store, and then lists it in the directory. listed is the ID that the directory had for it, or "".
 func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
@@ -103,7 +107,7 @@ func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
 	} else if errors.Is(err, ErrNotJoined) {
 		if err := c.withTenantsLocked(ctx, shard, func(tx pgx.Tx) error {
 			var used bool
-			if err := tx.QueryRow(ctx, c.sql(usedSQL+` AND NOT EXISTS (SELECT FROM {schema}.shard)`)).Scan(&used); err != nil || used {
+			if err := tx.QueryRow(ctx, c.sql(usedSQL+` AND NOT `+IsShardSQL)).Scan(&used); err != nil || used {
 				return cmp.Or(err, errors.New("the store has tenants, which only the first shard can bring: use an empty database, and import them"))
 			}
 			_, err := tx.Exec(ctx, c.sql(`INSERT INTO {schema}.shard (name, cluster, directory) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING`),

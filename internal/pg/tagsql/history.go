@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 
@@ -19,9 +20,9 @@ type Event struct {
 }
 
 // computedSQL selects the rows of event_tags for the arguments of [computed], except those of forgotten subjects.
-const computedSQL = `
+var computedSQL = `
   SELECT r.position, ` + rowColumns + ` FROM unnest(` + rowArrays + `, $8::bigint[]) AS r(` + rowNames + `, position)
-   WHERE NOT EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = r.subject AND k.wrapped IS NULL)`
+   WHERE NOT ` + keyring.ForgottenSQL("r.subject")
 
 // computed returns the arguments $1 to $8 for the tags of one name, or of all. $9 holds the positions of all events.
 func computed(ctx context.Context, db pgsql.DB, schema, name string, events []Event) (args []any, claims bool, err error) {
@@ -130,7 +131,7 @@ WITH computed (position, `+rowNames+`) AS (`+computedSQL+`)
 SELECT name, min(type), position, EXISTS (SELECT FROM {schema}.event_tags t WHERE t.position = x.position AND t.name = x.name)
   FROM (SELECT position, key, kind, name, subject, types[1] AS type FROM computed
         UNION ALL SELECT position, key, kind, name, subject, types[1] FROM {schema}.event_tags t WHERE position = ANY ($9)
-           AND NOT EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = t.subject AND k.wrapped IS NULL)) x
+           AND NOT `+keyring.ForgottenSQL("t.subject")+`) x
  GROUP BY position, key, kind, name, subject HAVING count(*) = 1 ORDER BY position, name`, schema), args...)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Difference])
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -17,8 +18,10 @@ import (
 // standby.
 const durable = `set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true), ` + pgsql.ShowWarningsSQL
 
-// HasTenantsSQL is true if stored subjects begin with a tenant. It also works on a schema from before tenants.
-const HasTenantsSQL = `EXISTS (SELECT FROM {schema}.store x WHERE to_jsonb(x) @> '{"tenants": true}')`
+// ForgottenSQL is true if the stored subject that an SQL expression names was forgotten.
+func ForgottenSQL(subject string) string {
+	return `EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = ` + subject + ` AND k.wrapped IS NULL)`
+}
 
 // Table reads and writes the keys of one store. For writes, DB must not be in a transaction.
 type Table struct {
@@ -54,7 +57,7 @@ func (t Table) Root(ctx context.Context) (ring personal.Keyring, root []byte, er
 func (t Table) describe(ctx context.Context) (s store, root []byte, err error) {
 	var id pgtype.UUID
 	var database string
-	err = t.row(ctx, `SELECT id, root, current_database()::text, `+HasTenantsSQL+` FROM {schema}.keyring`).Scan(&id, &root, &database, &s.tenants)
+	err = t.row(ctx, `SELECT id, root, current_database()::text, `+tenantsql.HasTenantsSQL+` FROM {schema}.keyring`).Scan(&id, &root, &database, &s.tenants)
 	s.ring = personal.Keyring{ID: id.Bytes, Location: pgsql.Quote(database, cmp.Or(t.Schema, pgsql.DefaultSchema))}
 	return s, root, err
 }

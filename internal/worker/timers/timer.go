@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // Timer is a claimed timer.
@@ -122,7 +123,7 @@ const (
 WITH n AS MATERIALIZED (SELECT coalesce($1::timestamptz, clock_timestamp()) AS now),
 s AS MATERIALIZED (
   SELECT s.queue, s.name, coalesce(s.since, n.now) + s.after AS due, s.does, coalesce(s.payload, '') AS payload,
-         CASE WHEN s.tenant <> '' AND (SELECT tenants FROM {schema}.store WHERE singleton) THEN s.tenant ELSE '' END AS tenant
+         CASE WHEN s.tenant <> '' AND ` + tenantsql.HasTenantsSQL + ` THEN s.tenant ELSE '' END AS tenant
     FROM n, unnest($2::text[], $3::text[], $4::interval[], $5::timestamptz[], $6::text[], $7::bytea[], $8::text[]) AS s(queue, name, after, since, does, payload, tenant)
    ORDER BY s.queue COLLATE "C", s.name COLLATE "C")
 INSERT INTO {schema}.timers AS t (queue, name, due_at, visible_at, does, payload, tenant)

@@ -33,7 +33,7 @@ func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int,
 	return st, s.wrap("read the status", err)
 }
 
-const pollSQL = `
+var pollSQL = `
 SELECT (SELECT json_agg(h) FROM (
           SELECT s.key, s.run FROM {schema}.sagas s
            WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.version = ANY ($3::int[]) ORDER BY s.held LIMIT $4) h),
@@ -41,8 +41,8 @@ SELECT (SELECT json_agg(h) FROM (
          WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.stuck = '' AND s.version <> ALL ($3::int[]) ORDER BY s.held LIMIT 1) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.saga_plans p
                 WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())),
-       (SELECT t.visible_at FROM {schema}.timers t
-         WHERE t.queue || '' = $5 AND t.visible_at < (SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval) ORDER BY t.visible_at, t.id + 0 LIMIT 1),
+       (SELECT t.visible_at FROM (` + timers.OverdueSQL("$5", "(SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval)") + `) t
+         ORDER BY t.visible_at, t.id + 0 LIMIT 1),
        count(*)::int, min(k.stuck_since)
   FROM (SELECT s.stuck_since FROM {schema}.sagas s WHERE s.saga = $1 AND s.stuck <> '' ORDER BY s.stuck_since LIMIT $7) k`
 
@@ -72,8 +72,7 @@ func (s Store) Pending(ctx context.Context, db pgsql.DB) (work string, err error
 	err = db.QueryRow(ctx, s.sql(`
 SELECT CASE WHEN EXISTS (SELECT FROM {schema}.saga_plans WHERE saga = $1 AND state = 'running') THEN 'a running plan'
             WHEN EXISTS (SELECT FROM {schema}.sagas WHERE saga = $1 AND held > 0 AND paused_at IS NULL AND (stuck = '' OR stuck_step <> '')) THEN 'buffered inputs'
-            WHEN EXISTS (SELECT FROM {schema}.timers WHERE queue = $2 AND due_at <= coalesce($3::timestamptz, now())
-                            AND visible_at < due_at + $4::interval) THEN 'due timers'
-            ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now(), timers.Never/2).Scan(&work)
+            WHEN `+timers.AnyDueSQL("$2", "coalesce($3::timestamptz, now())")+` THEN 'due timers'
+            ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now()).Scan(&work)
 	return work, s.wrap("read the pending work", err)
 }

@@ -5,12 +5,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // HasTenants reports whether the store has tenants.
 func (s Store) HasTenants(ctx context.Context, db pgsql.DB) (has bool, err error) {
-	err = db.QueryRow(ctx, s.sql(`SELECT tenants FROM {schema}.store`)).Scan(&has)
+	has, err = tenantsql.HasTenants(ctx, db, s.Schema)
 	return has, s.wrap("read the store's mode", err)
 }
 
@@ -18,6 +20,8 @@ func (s Store) HasTenants(ctx context.Context, db pgsql.DB) (has bool, err error
 // function purge_tenant_sagas waits, so that it cannot miss a row of the others. Call it before [Store.Lock].
 func (s Store) GoneTenants(b *pgx.Batch, tenants []string, gone *[]string) {
 	b.Queue(s.sql(`SELECT pg_advisory_xact_lock_shared(hashtextextended('daybook saga tenants ' || '{schema}.sagas'::regclass::oid, 0))`))
-	b.Queue(s.sql(`SELECT ARRAY(SELECT name FROM {schema}.tenants WHERE name = ANY ($1::text[]) AND state IN ('left', 'deleting', 'deleted'))`), tenants).
-		QueryRow(scan(gone))
+	b.Queue(s.sql(goneTenantsSQL), tenants).QueryRow(scan(gone))
 }
+
+var goneTenantsSQL = `
+SELECT ARRAY(SELECT name FROM (` + tenantsql.InStateSQL(tenancy.Left, tenancy.Deleting, tenancy.Deleted) + `) gone WHERE name = ANY ($1::text[]))`

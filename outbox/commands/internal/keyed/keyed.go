@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -149,7 +150,7 @@ func MarkBusy(err error) error {
 }
 
 // tenantSecretSQL returns NULL if the store has no tenants. The outbox refuses a tenant that is not served.
-const tenantSecretSQL = `
-SELECT CASE WHEN s.tenants THEN coalesce((SELECT t.secret FROM {schema}.tenants t WHERE t.name = $1), s.secret) END FROM {schema}.store s`
+var tenantSecretSQL = `
+SELECT CASE WHEN s.tenants THEN coalesce(` + tenantsql.SecretSQL("$1") + `, s.secret) END FROM {schema}.store s`
 
 const requestsSQL = `SELECT o.id::text, o.request FROM {schema}.operations o WHERE o.id = ANY ($1::text[]::uuid[])`

@@ -1,0 +1,46 @@
+package shapecheck
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// What other packages ask of the table shapes.
+const (
+	// CheckedSQL is true once an application has started on the store, or events were imported.
+	CheckedSQL = `EXISTS (SELECT FROM {schema}.shapes)`
+
+	// PersonalDigestSQL computes a hash of the personal fields that the store's applications have recorded. It omits the
+	// fields that were recorded again only because their type was renamed.
+	PersonalDigestSQL = `(
+  SELECT left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
+    FROM {schema}.shapes WHERE scope LIKE 'personal %' AND NOT record ? 'renamed')`
+)
+
+// HasCopiesSQL is true if [MarkCopies] was called for the consumer that an SQL expression names.
+func HasCopiesSQL(consumer string) string {
+	return `EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope = 'copies ' || ` + consumer + `)`
+}
+
+// PersonalFields returns the fields that the store's applications have tagged as personal.
+func PersonalFields(ctx context.Context, db pgsql.DB, schema string) ([]personal.Field, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %'`, schema))
+	return pgx.CollectRows(rows, pgx.RowTo[personal.Field])
+}
+
+// PersonalEvents returns, by stream category, the event types that have ever had a personal field.
+func PersonalEvents(ctx context.Context, db pgsql.DB, schema string) (map[string][]string, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(`
+SELECT substr(scope, length('aggregate ') + 1), jsonb_object_keys(record -> 'personal') FROM {schema}.shapes WHERE scope LIKE 'aggregate %'`, schema))
+	types := map[string][]string{}
+	var category, name string
+	_, err := pgx.ForEachRow(rows, []any{&category, &name}, func() error {
+		types[category] = append(types[category], name)
+		return nil
+	})
+	return types, err
+}
