@@ -228,7 +228,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	spec := consumer.Spec{
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered, ByTenant: d.ordered && s.tenants,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
-		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
+		Replays: true, LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Grants:   b.GrantSQL(cmp.Or(login.RuntimeParams["role"], login.User)),
 		Diagnose: func(ctx context.Context, err error) error { return b.Diagnose(ctx, s.conns.Background, err) },
 		StandbyReason: func(ctx context.Context, db pgsql.Conn) (string, error) {

@@ -90,7 +90,8 @@ func (l *batchLoop) close() {
 	}
 }
 
-// next returns the feed's next batch without the events of other segments, and without those that a [Skipper] has applied.
+// next returns the feed's next batch without the events of other segments, discarded events, and those that a [Skipper]
+// has applied.
 func (l *batchLoop) next(until time.Time) (Batch, error) {
 	batch, err := l.feed.Next(l.feedCtx, until)
 	if l.w.spec.Segments > 1 {
@@ -98,6 +99,7 @@ func (l *batchLoop) next(until time.Time) (Batch, error) {
 			return e.Partition < l.First || e.Partition > l.Last
 		})
 	}
+	batch.Events = l.leftOut.Without(batch.Events)
 	if s, ok := l.w.spec.Applier.(Skipper); ok && !batch.Floor.IsZero() && len(batch.Marks) == 0 { // a batch of a log
 		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool { return s.AlreadyApplied(&e) })
 	}

@@ -86,6 +86,7 @@ func (l *batchLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Fa
 	if err != nil {
 		return nil, nil, err
 	}
+	q.events = l.leftOut.Without(q.events)
 	n := l.drainSize(key.Key, q.events[:l.limitSize(len(q.events))])
 	var failed *failedError
 	if n > 0 {

@@ -44,6 +44,8 @@ type Spec struct {
 	Ordered bool
 	// ByTenant gives all events of a tenant the partition key control.TenantKey. It needs Ordered and one segment.
 	ByTenant bool
+	// Replays marks a consumer that can meet an event again. It then leaves out the event if that was discarded.
+	Replays bool
 	// Rebuild is set for a projection that is being built from old events.
 	Rebuild Rebuild
 	// Diagnose, if set, is asked about an outage or a missing table. If it returns an error, no event is at fault, and

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -82,6 +83,7 @@ type term struct {
 	filter  eventstore.Filter
 	pace    *logtail.Pace
 	ceiling registry.Cut // the last result of Rebuild.Ceiling
+	leftOut parking.Discards
 }
 
 func (w *Worker) newTerm(lt *lease.Term) *term {
@@ -130,6 +132,9 @@ func (t *term) begin() error {
 	if err := t.readCeiling(); err != nil {
 		return t.sourceError(err)
 	}
+	if err := t.readDiscards(); err != nil {
+		return err
+	}
 	limits := Start{Fixed: t.w.spec.FixedStart}
 	if len(t.ceiling.Applied) > 0 {
 		limits.Ceiling = slices.Min(t.ceiling.Applied)
@@ -142,6 +147,14 @@ func (t *term) begin() error {
 		return t.Commit(lease.ProgressAt(start), nil, nil)
 	}
 	return nil
+}
+
+// readDiscards needs no repetition during the term, because whoever adds a discard ahead of the worker fences it.
+func (t *term) readDiscards() (err error) {
+	if t.w.spec.Replays {
+		t.leftOut, err = t.Blocked.Owner().ReadDiscards(t.Held, t.Pool.Work)
+	}
+	return err
 }
 
 // AnySource is the stored source of a consumer that has a start position but has not run yet.

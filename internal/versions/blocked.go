@@ -49,6 +49,12 @@ func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bo
 			return false, err
 		}
 	}
+	if len(gaps) > 0 && next.IsShadow() {
+		found, err := repeatDiscards(ctx, pool, active, next)
+		if found || err != nil {
+			return false, err
+		}
+	}
 	var deferred []string
 	var problem string
 	for _, g := range gaps {

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -169,18 +170,20 @@ type Unerased struct {
 
 	failure string
 	sources []string
+	tenants bool                                       // the store has tenants
 	start   func(context.Context, pgx.Tx, Build) error // begins the next step; nil if the build can only wait
 }
 
 // ListUnerased returns the builds that are marked for any of the subjects.
 func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...string) ([]Unerased, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources)
+SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources),
+       `+tenantsql.HasTenantsSQL+`
   FROM {schema}.projection_erasures e
   JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = abs(e.version)
  WHERE e.subject = ANY ($1::text[]) GROUP BY 1, 2 ORDER BY 1, 2`, store), subjects)
 	marked, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (u Unerased, err error) {
-		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources)
+		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources, &u.tenants)
 		return u, err
 	})
 	if err != nil || len(marked) == 0 {
@@ -202,6 +205,10 @@ func (u *Unerased) planNextStep(builds []Build) {
 	u.Build = b
 	needOperator := func(format string, args ...any) { u.Waits, u.NeedsOperator = fmt.Sprintf(format, args...), true }
 	shadow, rebuilding := Find(builds, -b.Number())
+	cause := shadow.Blocked()
+	if u.tenants { // the cause can quote the data of another tenant
+		cause = "it has failed or stopped"
+	}
 	switching := b.Role == Building && b.Live && b.Automatic() && b.Blocked() == ""
 	inactive := b.Role != Active && !b.IsShadow() && !switching
 	switch {
@@ -221,13 +228,13 @@ func (u *Unerased) planNextStep(builds []Build) {
 			u.Waits = fmt.Sprintf("reads %s and %s", strings.Join(u.sources, ", "), u.Waits)
 		}
 	case rebuilding && strings.Contains(shadow.Blocked(), "(SQLSTATE 23505)"):
-		needOperator(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, shadow.Blocked())
+		needOperator(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, cause)
 	case rebuilding && shadow.Blocked() != "":
-		needOperator("cannot finish its rebuild: %s: see `%s`", shadow.Blocked(), safetext.Command("daybook projection show %s", b.Name))
+		needOperator("cannot finish its rebuild: %s: see `%s`", cause, safetext.Command("daybook projection show %s", b.Name))
 	case rebuilding || switching:
 		u.Waits = "is rebuilding"
 	default:
-		u.Waits, u.start = "will be rebuilt", addShadow
+		u.Waits, u.start = "will be rebuilt", addFaithfulShadow
 	}
 }
 

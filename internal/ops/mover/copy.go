@@ -13,6 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // copier copies a tenant whose data no longer changes. Every step can be repeated.
@@ -28,6 +30,9 @@ func (c *copier) copy(ctx context.Context) error {
 	if err := c.copyRows(ctx, erasuresSQL, deletedStreamsSQL); err != nil {
 		return err
 	}
+	if err := c.copyDiscards(ctx); err != nil {
+		return err
+	}
 	if err := c.copyEvents(ctx); err != nil {
 		return err
 	}
@@ -38,6 +43,20 @@ func (c *copier) copy(ctx context.Context) error {
 		return c.copyRows(ctx, streamsSQL, outcomesSQL)
 	}
 	return c.copyRows(ctx, streamsSQL, outcomesSQL, operationsSQL, sagasSQL)
+}
+
+// copyDiscards comes before the events, so that the target's projections leave out the same ones as the source's.
+func (c *copier) copyDiscards(ctx context.Context) error {
+	discards, err := parking.TenantDiscards(ctx, pgsql.Maintenance(c.from.Pool), c.from.Schema, c.from.Tenant)
+	if err != nil || len(discards) == 0 {
+		return err
+	}
+	if c.adopts() {
+		for i := range discards {
+			discards[i].Stream = tenancy.Key(c.to.Tenant, discards[i].Stream)
+		}
+	}
+	return c.to.transact(ctx, func(tx pgx.Tx) error { return versions.AddDiscards(ctx, tx, c.to.Schema, c.to.Tenant, discards) })
 }
 
 // history returns the position of the tenant's last event, and the number of its events. It fails if any is missing.

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -23,10 +24,11 @@ const pageEvents = 1000
 
 // applied describes the events that a view's rows contain.
 type applied struct {
-	registry.Cut         // empty for an inline view, whose queue is consulted when events are read
-	discarded    []int64 // sorted
-	start        int64   // exclusive; not 0 if a subscription began at the head
-	settled      int64   // up to here, only dead letters can still be applied
+	registry.Cut                  // empty for an inline view, whose queue is consulted when events are read
+	discarded    []int64          // sorted
+	leftOut      parking.Discards // also those without a dead letter
+	start        int64            // exclusive; not 0 if a subscription began at the head
+	settled      int64            // up to here, only dead letters can still be applied
 	end          int64
 }
 
@@ -51,6 +53,10 @@ SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pend
 SELECT ARRAY(SELECT position FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'discarded' ORDER BY position),
        (SELECT coalesce(min(start_position), 0) FROM {schema}.subscribers WHERE consumer = $1 AND version = $2)`), b.Name, b.Version).
 		Scan(&a.discarded, &a.start)
+	if err != nil {
+		return a, err
+	}
+	a.leftOut, err = parking.Owner{Schema: b.Store, Consumer: b.Name, Version: b.Version}.ReadDiscards(ctx, tx)
 	return a, err
 }
 
@@ -61,7 +67,7 @@ func (a applied) contains(e *eventstore.RecordedEvent) bool {
 		blockedFrom, blocked = a.Parked[control.TenantKey(tenant)]
 	}
 	_, discarded := slices.BinarySearch(a.discarded, position)
-	return position <= a.Applied[e.Partition] && !(blocked && position >= blockedFrom) && !discarded
+	return position <= a.Applied[e.Partition] && !(blocked && position >= blockedFrom) && !discarded && !a.leftOut.Has(e)
 }
 
 // continues reports whether a contains the same events as earlier, up to the settled position of earlier.

@@ -19,6 +19,7 @@ var closedFunctions = []string{
 	"first_not_passed(text, bigint)",
 	"follow_range()",
 	"guard_tags(text[])",
+	"note_discard()",
 	"note_tenant_change()",
 	"prepare_subscriber()",
 	"publish_store(name)",

@@ -45,6 +45,12 @@ var letterTables = []Table{
 		},
 	},
 	{
+		Name: "discards", Owner: parkingOwner, Since: 38, Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "stream_id tenant", Label: "consumer"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: copied},
+	},
+	{
 		Name: "redrives", Owner: parkingOwner, Worker: readWrite,
 		Shared:     "a redrive can cover several tenants",
 		Columns:    Columns{OperatorText: "actor reason selection", Label: "consumer state"},

@@ -118,14 +118,18 @@ func (m *message) event(partition int, key string) (eventstore.RecordedEvent, er
 
 // columnsOf returns the values of a message's columns, from id to recorded_at.
 func columnsOf(e eventstore.RecordedEvent) []any {
-	stream := ""
-	if e.Stream != (eventstore.StreamID{}) {
-		stream = e.Stream.String()
-	}
 	return []any{
-		e.ID, stream, int64(e.Version), e.Type, int32(e.SchemaVersion), int32(e.Flags), e.ContentType, e.Metadata.Tenant,
+		e.ID, streamOf(&e), int64(e.Version), e.Type, int32(e.SchemaVersion), int32(e.Flags), e.ContentType, e.Metadata.Tenant,
 		e.Metadata.CorrelationID, e.Metadata.CausationID, e.Metadata.Actor, headersOf(e), pgsql.NotNull(e.Data), e.RecordedAt,
 	}
+}
+
+// streamOf returns the stored stream ID of a message, which is empty if the message is no event.
+func streamOf(e *eventstore.RecordedEvent) string {
+	if e.Stream == (eventstore.StreamID{}) {
+		return ""
+	}
+	return e.Stream.String()
 }
 
 // headersOf encodes the headers of e. They were decoded from the same format, so this cannot fail.

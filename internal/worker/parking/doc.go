@@ -1,6 +1,6 @@
 // Package parking keeps a failed message from delaying other partition keys. It blocks the message's key, stores the
 // message as a dead letter, queues the key's later messages, and retries them in order. It is the only writer of the
-// tables parked, held, letters, letter_actions, redrives and redrive_items.
+// tables parked, held, letters, letter_actions, discards, redrives and redrive_items.
 //
 // The owner of a segment loads its blocked keys into a [Set] after it has acquired the lease. It collects [Changes] to
 // the set and commits them with its checkpoint. Between batches it runs a [Retrier], which moves each blocked key

@@ -34,9 +34,16 @@ func (o Owner) Purge(b *pgx.Batch) {
 	o.queue(b, cancelRedrivesSQL)
 }
 
-// ReplaceWith replaces the blocked keys and dead letters of o with those of from, which is a rebuild of o. The caller
-// fences both.
+// ReplaceWith replaces the blocked keys, dead letters and discards of o with those of from, which is a rebuild of o. The
+// caller fences both.
 func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
+	if err := o.InheritDiscards(ctx, tx, from); err != nil {
+		return err
+	}
+	leftOut, err := o.ReadDiscards(ctx, tx)
+	if err != nil {
+		return err
+	}
 	var positions []int64
 	if err := tx.QueryRow(ctx, o.sql(`SELECT array_agg(position) FROM {schema}.letters WHERE consumer = $1 AND version = $2`),
 		from.Consumer, from.Version).Scan(&positions); err != nil {
@@ -48,8 +55,12 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 	}
 	b := &pgx.Batch{}
 	o.Reset(b, By{Actor: "rebuild", Reason: "the projection was rebuilt"})
-	// The rebuild processed discarded events too, so undoing a discard would apply one twice.
-	o.queue(b, `UPDATE {schema}.letters SET state = 'taken over' WHERE consumer = $1 AND version = $2 AND state = 'discarded'`)
+	// The rebuild processed the other discarded events, so undoing their discards would apply them twice.
+	if len(leftOut) == 0 {
+		o.queue(b, takeOverDiscardedSQL)
+	} else {
+		o.queue(b, takeOverDiscardedSQL+notLeftOutSQL)
+	}
 	o.queue(b, `DELETE FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND position = ANY ($3)`, positions)
 	from.queue(b, moveDeadLettersSQL, o.Version, positions, ids.Strings())
 	from.queue(b, `UPDATE {schema}.parked SET version = $3 WHERE consumer = $1 AND version = $2`, o.Version)
@@ -57,6 +68,10 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 	from.queue(b, cancelRedrivesSQL)
 	return tx.SendBatch(ctx, b).Close()
 }
+
+const takeOverDiscardedSQL = `UPDATE {schema}.letters SET state = 'taken over' WHERE consumer = $1 AND version = $2 AND state = 'discarded'`
+
+const notLeftOutSQL = ` AND (` + messageKey + `) NOT IN (SELECT ` + messageKey + ` FROM {schema}.discards d WHERE d.consumer = $1 AND d.version = $2)`
 
 const cancelRedrivesSQL = `
 UPDATE {schema}.redrives SET state = 'cancelled', ended_at = clock_timestamp() WHERE consumer = $1 AND version = $2 AND state = 'running'`
