@@ -54,9 +54,7 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 
 func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
 	for _, p := range reading.Attention() {
-		switch p.Kind {
-		case overview.Findings, overview.LateEvents, overview.DuplicateValues, overview.SlotLagging, overview.LongTransaction, overview.WorkPaused, overview.Unreadable:
-		default:
+		if p.Kind.DegradesHealth() {
 			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
 		}
 	}

@@ -26,54 +26,6 @@ const (
 
 func (s Severity) rank() int { return slices.Index([]Severity{OK, Info, Warning, Critical}, s) }
 
-// Kind identifies the rule that found a problem.
-type Kind string
-
-// The kinds of problems.
-const (
-	HistoryMissing   Kind = "history_missing"
-	CheckpointAhead  Kind = "checkpoint_ahead"
-	SafeHeadStalled  Kind = "safe_head_stalled"
-	ConsumerStopped  Kind = "stopped"
-	WorkerMissing    Kind = "no_worker"
-	OutboxStale      Kind = "outbox_stale"
-	TimersOverdue    Kind = "timers_overdue"
-	SagaStuck        Kind = "saga_stuck"
-	DeadLetters      Kind = "dead_letters"
-	CommandsRetrying Kind = "commands_retrying"
-	LateEvents       Kind = "late_events"
-	TagsNotReady     Kind = "tags_not_ready"
-	DuplicateValues  Kind = "duplicate_values"
-	Findings         Kind = "findings"
-	Lagging          Kind = "lag"
-	Rebuild          Kind = "rebuild"
-	ScheduleLate     Kind = "schedule_late"
-	ScheduleFailed   Kind = "schedule_failed"
-	ErasurePending   Kind = "erasure_pending"
-	SlotLagging      Kind = "replication_slot"
-	LongTransaction  Kind = "long_transaction"
-	WorkPaused       Kind = "paused"
-	DiskFull         Kind = "disk_full"
-	WritesFailing    Kind = "writes_failing"
-	CrashLoop        Kind = "crash_loop"
-	WorkerFailing    Kind = "worker_failing"
-	InboxGap         Kind = "inbox_gap"
-	Retrying         Kind = "retrying"
-	CommandsFailed   Kind = "commands_failed"
-	Unreadable       Kind = "unreadable"
-	ShardUnread      Kind = "shard_unread"
-	TenantsUnchecked Kind = "tenants_unchecked"
-	TenantStuck      Kind = "tenant_stuck"
-)
-
-// Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
-func Kinds() []Kind {
-	return []Kind{ShardUnread, DiskFull, HistoryMissing, CheckpointAhead, TenantsUnchecked, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped,
-		WorkerFailing, WorkerMissing, TenantStuck, OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed,
-		LateEvents, TagsNotReady, DuplicateValues, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending,
-		SlotLagging, LongTransaction, WorkPaused, Unreadable}
-}
-
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
 // must escape.
 type Problem struct {
@@ -146,9 +98,8 @@ func (r *Reading) diagnose() {
 }
 
 func (r *Reading) rankProblems() {
-	kinds := Kinds()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
-		return cmp.Or(b.Severity.rank()-a.Severity.rank(), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), cmp.Compare(b.Age, a.Age))
+		return cmp.Or(b.Severity.rank()-a.Severity.rank(), a.Kind.rank()-b.Kind.rank(), cmp.Compare(b.Age, a.Age))
 	})
 }
 
