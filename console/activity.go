@@ -108,7 +108,7 @@ func redriveActivity(p deadletter.Plan) activity {
 		a.Result += fmt.Sprintf(", %d failed again", p.Failed)
 	}
 	switch a.Result += "."; {
-	case lacksWorker(p):
+	case p.NoWorker:
 		a.State, a.Result = "waiting", a.Result+" "+waitsForWorker
 	case !p.Settled():
 		a.State = "running"
@@ -116,8 +116,4 @@ func redriveActivity(p deadletter.Plan) activity {
 		a.State = "failed"
 	}
 	return a
-}
-
-func lacksWorker(p deadletter.Plan) bool {
-	return strings.HasPrefix(p.ETA, "waits:") || strings.HasPrefix(p.ETA, "never:")
 }

@@ -2,8 +2,9 @@ package console
 
 import (
 	"context"
-	"regexp"
 	"slices"
+
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -47,15 +48,21 @@ func (r *request) hidesSagaErrors(ctx context.Context, saga, key string) bool {
 	return found || err != nil
 }
 
-// quotesDeadLetter matches the description of a saga's problem that repeats the error of a dead letter.
-var quotesDeadLetter = regexp.MustCompile(`dead letter [0-9a-f]{8}-`)
-
-// hideSagaText replaces an error of an instance. reason is the code of its problem, or "".
-func (r *request) hideSagaText(ctx context.Context, saga, key, reason string, text *string) {
-	switch {
-	case *text == "" || reason == admin.ReasonPaused:
-	case reason == admin.ReasonOutboxBlocked || quotesDeadLetter.MatchString(*text), r.hidesSagaErrors(ctx, saga, key):
+// hideSagaText replaces an error of an instance.
+func (r *request) hideSagaText(ctx context.Context, saga, key string, text *string) {
+	if *text != "" && r.hidesSagaErrors(ctx, saga, key) {
 		r.hideErrors(ctx, text)
+	}
+}
+
+// hideSagaProblem replaces the description of an instance's problem, which has the given reason and dead letter.
+func (r *request) hideSagaProblem(ctx context.Context, saga, key, reason string, letter uuid.UUID, text *string) {
+	switch {
+	case reason == admin.ReasonPaused:
+	case reason == admin.ReasonOutboxBlocked, letter != uuid.Nil: // the error may concern another payload than the instance's
+		r.hideErrors(ctx, text)
+	default:
+		r.hideSagaText(ctx, saga, key, text)
 	}
 }
 
@@ -81,22 +88,16 @@ func (r *request) hideDeadLetterErrors(ctx context.Context, all ...deadLetterErr
 	}
 }
 
-// buildFailure matches the stored problems of a build, which a paused consumer can also show.
-var buildFailure = regexp.MustCompile(`^(blocked|inline|the switch failed): `)
-
-// errorFreeProblems are the kinds whose detail is no error text, unless it repeats the failure of a consumer.
-var errorFreeProblems = []overview.Kind{overview.SafeHeadStalled, overview.WorkPaused, overview.WorkerMissing}
-
 func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Reading) {
 	var failures []string
 	for i := range reading.Consumers {
-		if c := &reading.Consumers[i]; c.State == overview.Stopped || c.State == overview.Blocked || buildFailure.MatchString(c.Reason) {
+		if c := &reading.Consumers[i]; c.QuotesError() {
 			failures = append(failures, c.Reason)
 			r.hideErrors(ctx, &c.Reason)
 		}
 	}
 	for i := range reading.Problems {
-		if p := &reading.Problems[i]; !slices.Contains(errorFreeProblems, p.Kind) || slices.Contains(failures, p.Detail) {
+		if p := &reading.Problems[i]; !p.Kind.HasPublicDetail() || slices.Contains(failures, p.Detail) {
 			r.hideErrors(ctx, &p.Detail)
 		}
 	}
@@ -110,7 +111,7 @@ func (r *request) hideMatchErrors(ctx context.Context, m browse.Matches) {
 	r.hideDeadLetterErrors(ctx, letters...)
 	for i, s := range m.Sagas {
 		if s.State == "stuck" {
-			r.hideSagaText(ctx, s.Name, s.Key, "", &m.Sagas[i].Detail)
+			r.hideSagaText(ctx, s.Name, s.Key, &m.Sagas[i].Detail)
 		}
 	}
 }
@@ -119,7 +120,7 @@ func (r *request) hideTraceErrors(ctx context.Context, t browse.Trace) {
 	r.hideMatchErrors(ctx, browse.Matches{Sagas: t.Sagas})
 	for _, n := range t.Nodes {
 		if n.Step != nil {
-			r.hideSagaText(ctx, n.Step.Saga, n.Step.Key, "", &n.Step.Reason)
+			r.hideSagaText(ctx, n.Step.Saga, n.Step.Key, &n.Step.Reason)
 		}
 	}
 }
@@ -129,7 +130,7 @@ var errorFreeEntries = []string{"started", "sent", "sent again", "undo", "skippe
 
 func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
 	for i, p := range v.Problems {
-		r.hideSagaText(ctx, v.Saga, v.Key, p.Reason, &v.Problems[i].Text)
+		r.hideSagaProblem(ctx, v.Saga, v.Key, p.Reason, p.Letter, &v.Problems[i].Text)
 	}
 	if !r.hidesSagaErrors(ctx, v.Saga, v.Key) {
 		return

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -93,7 +94,7 @@ func (overviewData) NeedsRemedy(p overview.Problem) bool {
 		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 
-func (overviewData) IsProjection(kind string) bool { return kind == "projection" || kind == "inline" }
+func (overviewData) IsProjection(kind string) bool { return registry.Kind(kind).IsProjection() }
 
 // capped formats a number of saga instances, with a plus sign if more is set or counting stopped at its limit.
 func capped(n int, more bool) string {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/browse"
@@ -217,7 +216,7 @@ func (v sagaView) buttons() (remedies, others []button) {
 		offer(&remedies, "retry", step, label, "primary")
 	}
 	for _, l := range v.Letters { // no problem names a dead letter that only shares the trace
-		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return strings.Contains(p.Text, l.ID.String()) }) {
+		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return p.Letter == l.ID }) {
 			remedies = append(remedies, button{Label: "Redrive " + l.Type, Style: "primary", URL: link("deadletter-redrive", "id", l.ID)})
 		}
 	}

@@ -5,19 +5,17 @@ import (
 	"encoding/json"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
+// refusalPrefix matches the start of the stored result of a refused answer.
 var refusalPrefix = regexp.MustCompile(`^saga: answer .*?" run \d+: `)
 
 // advises reports whether a problem of the step is resolved by "daybook saga verb".
 func (v sagaView) advises(verb, step string) bool {
-	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool {
-		return p.Step == step && slices.ContainsFunc(p.Commands, func(c string) bool { return strings.HasPrefix(c, "daybook saga "+verb+" ") })
-	})
+	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return p.Step == step && slices.Contains(p.Actions, verb) })
 }
 
 // awaitsResult reports whether the step's command was sent and has not succeeded yet.
@@ -90,7 +88,7 @@ func (r *request) awaitAnswer(ctx context.Context, plan admin.Plan) (message str
 	switch {
 	case len(plan.Refusals) > 0:
 		text := refusalPrefix.ReplaceAllString(plan.Refusals[0].Result, "") // the form already names the instance
-		r.hideSagaText(ctx, plan.Saga, plan.Refusals[0].Key, "", &text)
+		r.hideSagaText(ctx, plan.Saga, plan.Refusals[0].Key, &text)
 		return "", conflict("The saga did not accept this result: %s", text)
 	case plan.Done > 0:
 		return "Result recorded.", nil

@@ -44,7 +44,7 @@ func TestRemediesOfferOnlyBlockingDeadLetter(t *testing.T) {
 	blocking := uuid.New()
 	remedies, _ := sagaView{Explanation: admin.Explanation{
 		Letters:  []admin.LetterInfo{{ID: uuid.New()}, {ID: blocking}},
-		Problems: []admin.Problem{{Reason: admin.ReasonDeadLetter, Text: "payment.taken is dead letter " + blocking.String()}},
+		Problems: []admin.Problem{{Reason: admin.ReasonDeadLetter, Letter: blocking}},
 	}}.buttons()
 	if len(remedies) != 1 || remedies[0].URL != "deadletter-redrive?id="+blocking.String() {
 		t.Errorf("got remedies %+v, want one redrive of the blocking dead letter", remedies)

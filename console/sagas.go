@@ -62,7 +62,7 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 			return page{}, err
 		}
 		for _, s := range found.Sagas {
-			r.hideSagaText(ctx, s.Saga, s.Key, s.Reason, &s.Text)
+			r.hideSagaProblem(ctx, s.Saga, s.Key, s.Reason, s.Letter, &s.Text)
 			d.Instances = append(d.Instances, sagaRow{s})
 		}
 		if d.Saga != "" {

@@ -56,7 +56,7 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 		r.hideErrors(ctx, &d.Summary.Troubled[i].Error)
 	}
 	for i, t := range d.Timers {
-		r.hideSagaText(ctx, t.Saga, t.Key, "", &d.Timers[i].Error)
+		r.hideSagaText(ctx, t.Saga, t.Key, &d.Timers[i].Error)
 	}
 	return page{Template: "schedules", Title: "Schedules", Subtitle: "Cron jobs, and saga timers that should have fired.", Data: d}, err
 }

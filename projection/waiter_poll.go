@@ -97,13 +97,15 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 	case epoch != q.token.Epoch().String():
 		q.server.otherEpoch = true
 		return nil, nil, &eventstore.HistoryError{
-			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
-			Remedy: "discard the token and read the current state",
+			Reason:  fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
+			Remedy:  "discard the token and read the current state",
+			OfToken: true,
 		}
 	case lost:
 		return nil, nil, &eventstore.HistoryError{
-			Reason: "the token's commit was lost in a failover or recovery",
-			Remedy: "drop the token, read the current state and send the command again if it still applies",
+			Reason:  "the token's commit was lost in a failover or recovery",
+			Remedy:  "drop the token, read the current state and send the command again if it still applies",
+			OfToken: true,
 		}
 	case !q.exact && (!active || kind == ""):
 		*inactive = append(*inactive, q.projections[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
@@ -140,8 +142,9 @@ func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	}
 	if !exists {
 		return &eventstore.HistoryError{
-			Reason: fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
-			Remedy: "the write has not committed, or the log has lost commits: check the transaction and the database, then discard the token",
+			Reason:  fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
+			Remedy:  "the write has not committed, or the log has lost commits: check the transaction and the database, then discard the token",
+			OfToken: true,
 		}
 	}
 	return nil

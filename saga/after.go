@@ -243,7 +243,7 @@ func (m *afterMachine) onReply(r *recorder, s *flow.Step) {
 	switch r.in.Reply.State {
 	case flow.ReplyDone:
 		s.State, s.Carried, s.EndedAt = flow.Done, true, r.now
-		m.end(r, executedText)
+		m.end(r, flow.ExecutedText)
 	case flow.ReplyRefused:
 		s.State, s.Text, s.EndedAt = flow.Refused, text, r.now
 		r.note("refused", sendStep, text)

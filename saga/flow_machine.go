@@ -221,10 +221,10 @@ func (fx *Effects) recordResult(s *flow.Step, r *flow.Reply, undo bool) {
 		fx.note("undone", s.Name, text)
 	case r.State == flow.ReplyDone:
 		s.State, s.Carried = flow.Done, true
-		fx.note("answered", s.Name, executedText)
+		fx.note("answered", s.Name, flow.ExecutedText)
 	case undo:
 		s.State, s.Text = flow.UndoFailed, text
-		fx.note("failed", s.Name, "undoing: "+text)
+		fx.note("failed", s.Name, flow.UndoPrefix+text)
 	case r.State == flow.ReplyFailed:
 		s.State, s.Text = flow.Refused, text
 		fx.note("failed", s.Name, text)

@@ -163,7 +163,7 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	s.State = flow.UndoLater
 	wait := retryDelay(t.m.undoRetry, s.UndoAttempts, flow.CommandID(t.i.Ref, step.name, flow.Undo, s.UndoIntent))
 	t.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Description: "undoes " + step.name + " again"})
-	t.note("failed", step.name, "undoing: "+text)
+	t.note("failed", step.name, flow.UndoPrefix+text)
 	t.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
 	return nil
 }

@@ -295,7 +295,7 @@ func (t *transition) onFinalReply(text string) error {
 	}
 	switch t.in.Reply.State {
 	case flow.ReplyDone:
-		t.completeFinal(s, executedText)
+		t.completeFinal(s, flow.ExecutedText)
 	case flow.ReplyRefused:
 		s.State, s.Text, s.KeyIntent = flow.Refused, text, 0
 		t.note("refused", s.Name, text)

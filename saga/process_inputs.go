@@ -22,7 +22,7 @@ func (t *transition) onEvent() error {
 	if !ok {
 		if _, starts := t.m.starts[e.Type]; starts {
 			// Package overview matches this stored text.
-			t.ignore("", "the instance is under way already: "+e.Type)
+			t.ignore("", flow.RunningPrefix+e.Type)
 		} else {
 			t.ignore(t.in.Origin.Step, "not an expected answer: "+e.Type)
 		}
@@ -128,15 +128,12 @@ func (t *transition) onSuccess(step *stepPlan, s *flow.Step, intent int, answer 
 	return t.succeed(step, s, t.successText())
 }
 
-// executedText is the history text for a successful reply. Package overview matches it, also in earlier releases.
-const executedText = "carried out"
-
 // successText describes the input that reported a success, for the history.
 func (t *transition) successText() string {
 	if t.in.Event != nil {
 		return t.in.Event.Type
 	}
-	return executedText
+	return flow.ExecutedText
 }
 
 // undoSent reports whether an undo was sent for the step's latest intent.
@@ -230,7 +227,7 @@ func (t *transition) onTimer() error {
 
 // onDeadline handles a step's expired deadline, which makes its outcome unknown.
 func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
-	text := fmt.Sprintf("no outcome within %v", step.deadline)
+	text := flow.DeadlinePrefix + step.deadline.String()
 	switch s.State {
 	case flow.Waiting, flow.RetryLater:
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:

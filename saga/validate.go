@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -14,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -42,10 +42,10 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 
 // checkCommon checks the name, version and catalog, which every definition has.
 func (c *validator) checkCommon() {
-	switch {
+	switch _, replies := registry.SagaOf(registry.SagaConsumer(c.saga)); {
 	case !flow.NamePattern.MatchString(c.saga):
 		c.addError("", "use 1 to 40 lowercase letters, digits and dashes, starting with a letter", "field Name: %q is invalid", c.saga)
-	case strings.HasSuffix(c.saga, "-replies"):
+	case replies:
 		c.addError("", "use another suffix", "field Name: %q ends in \"-replies\", which is reserved for the reply consumers of sagas", c.saga)
 	}
 	if c.version < 1 || c.version > 1_000_000 {
@@ -152,8 +152,8 @@ func checkCommand[S any](c *validator, step, field string, command Command[S]) {
 }
 
 func checkRetry(c *validator, step, field string, r Retry) {
-	if err := r.policy().Validate(); err != nil {
-		c.addError(step, "correct the retry policy", "field %s: %s", field, strings.ReplaceAll(err.Error(), "Policy.", ""))
+	if err := r.policy().ValidateAs(""); err != nil {
+		c.addError(step, "correct the retry policy", "field %s: %v", field, err)
 	}
 	if r.Forever && r.Attempts != 0 {
 		c.addError(step, "remove one of them", "field %s has both Attempts and Forever", field)

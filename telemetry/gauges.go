@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -181,7 +182,7 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	var ahead float64
 	for _, c := range r.Consumers {
 		ahead += oneIf(c.Ahead && c.InService())
-		if c.Kind == "projection" || c.Kind == "inline" {
+		if registry.Kind(c.Kind).IsProjection() {
 			g.reportProjection(set, c)
 		} else {
 			g.reportConsumer(set, c)

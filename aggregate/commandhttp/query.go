@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
@@ -78,9 +77,8 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	ctx, cancel := a.workContext(r.Context())
 	defer cancel()
 	found, err := q.Load(ctx, r)
-	// Load may wait for the token itself. The reasons of projection.Waiter's token errors start with "the token". Any
-	// other HistoryError concerns the store, and is not the client's fault.
-	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && strings.HasPrefix(history.Reason, "the token") {
+	// Load may wait for the token itself. Any other HistoryError concerns the store, and is not the client's fault.
+	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && history.OfToken {
 		return waitProblem(err, want.token, a.cfg.Tokens)
 	}
 	if err != nil {

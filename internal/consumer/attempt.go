@@ -93,7 +93,7 @@ func (t *term) timeoutError(err error, n int) *failedError {
 	if e, ok := errors.AsType[*EventError](err); ok {
 		err = e.Err
 	}
-	f.err = fmt.Errorf("handler was not done after %v (Config.Timeout): %w", t.w.cfg.Timeout, err)
+	f.err = fmt.Errorf("handler was not done "+afterTimeout+": %w", t.w.cfg.Timeout, err)
 	f.kind = t.w.kindOf(err)
 	return f
 }

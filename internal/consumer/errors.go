@@ -3,6 +3,7 @@ package consumer
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -118,7 +119,23 @@ func (e *failedError) at(index int) *failedError {
 type stillRunsError struct{ limit time.Duration }
 
 func (e *stillRunsError) Error() string {
-	return fmt.Sprintf("handler still runs: it ignores the end of its context, which came after %v (Config.Timeout)", e.limit)
+	return fmt.Sprintf("handler still runs: it ignores the end of its context, which came "+afterTimeout, e.limit)
+}
+
+// afterTimeout ends the text of a handler that was too slow or hangs.
+const afterTimeout = "after %v (Config.Timeout)"
+
+var afterTimeoutForm = regexp.MustCompile(fmt.Sprintf(regexp.QuoteMeta(afterTimeout), `(\S+)`))
+
+// StoredTimeout reports whether the stored error of a dead letter is a timeout of its handler, and returns the limit.
+// The table has no column for it.
+func StoredTimeout(text string) (limit time.Duration, ok bool) {
+	match := afterTimeoutForm.FindStringSubmatch(text)
+	if match == nil {
+		return 0, false
+	}
+	limit, err := time.ParseDuration(match[1])
+	return limit, err == nil
 }
 
 // panicError is a panic of user code. Its text includes the panic's value. Its stack goes only to the log.

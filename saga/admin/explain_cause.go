@@ -3,7 +3,6 @@ package admin
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -15,7 +14,7 @@ import (
 func (r *inspection) compensationCause(e Explanation) string {
 	for _, h := range r.history {
 		switch {
-		case h.Kind == "timer" && strings.HasPrefix(h.Text, "no outcome within "):
+		case flow.IsMissedDeadline(h.Kind, h.Text):
 			return formatCause(h.Step, "missed its deadline", h.Text)
 		case h.Kind == "action" && h.Text == flow.ActionCancel+": compensating all steps":
 			return formatCause("an operator", "cancelled it", h.Reason)
@@ -36,7 +35,7 @@ func (r *inspection) compensationCause(e Explanation) string {
 	}
 	for _, h := range slices.Backward(r.history) { // a step was given up with an unknown outcome, and is undone too
 		s := r.step(h.Step)
-		if h.Kind == "failed" && s != nil && s.Attempts > 0 && !flow.IsFinalStep(s.Name) && !strings.HasPrefix(h.Text, "undoing: ") {
+		if flow.IsStepFailure(h.Kind, h.Text) && s != nil && s.Attempts > 0 && !flow.IsFinalStep(s.Name) {
 			_, why := describeRefusal(h.Text)
 			return formatCause(h.Step, "was given up", why)
 		}

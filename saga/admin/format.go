@@ -2,36 +2,15 @@ package admin
 
 import (
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // sanitize shortens stored text and makes it safe for a terminal.
 func sanitize(text string, limit int) string {
 	return safetext.Printable(safetext.Shorten(text, limit))
-}
-
-// storedPhrases maps the openings of stored causes to plainer wording. Rows keep the wording with which they were
-// stored.
-var storedPhrases = []struct {
-	stored *regexp.Regexp
-	plain  string
-}{
-	{regexp.MustCompile(`^failed \(attempts_exhausted\):`), "every attempt failed:"},
-	{regexp.MustCompile(`^what was kept for it failed`), "a buffered input failed"},
-	{regexp.MustCompile(`^it is undone, and was tried as often as it may be:`), "the step was undone and has no attempts left:"},
-	{regexp.MustCompile(`^((?:undoing )?failed \d+ times), at last:`), "$1; last error:"},
-}
-
-// plainCause rewords a stored cause for display.
-func plainCause(text string) string {
-	for _, phrase := range storedPhrases {
-		text = phrase.stored.ReplaceAllString(text, phrase.plain)
-	}
-	return text
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
@@ -95,26 +74,12 @@ func joinReason(code, reason string) string {
 	return code + ": " + reason
 }
 
-var repeatedFailure = regexp.MustCompile(`^failed \d+ times, `)
-
 // describeRefusal splits the stored text of a refused step into a verb ("given up", "expired" or "refused") and the
 // cause.
 func describeRefusal(text string) (verb, why string) {
-	if repeatedFailure.MatchString(text) {
-		return "given up", plainCause(text)
+	state, code, reason := flow.RefusalOf(text)
+	if state == flow.ReplyFailed {
+		return "given up", joinReason(code, reason)
 	}
-	for prefix, verb := range map[string]string{"failed": "given up", "expired": "expired", "refused": "refused"} {
-		rest, ok := strings.CutPrefix(text, prefix)
-		switch {
-		case !ok:
-		case rest == "":
-			return verb, ""
-		case strings.HasPrefix(rest, ": "):
-			return verb, rest[2:]
-		case strings.HasPrefix(rest, " (") && strings.Contains(rest, ")"):
-			code, reason, _ := strings.Cut(rest[2:], ")")
-			return verb, joinReason(code, strings.TrimPrefix(reason, ": "))
-		}
-	}
-	return "refused", text
+	return string(state), joinReason(code, reason)
 }

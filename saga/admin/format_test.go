@@ -1,6 +1,10 @@
 package admin
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
 
 func TestStoredCausesAreReworded(t *testing.T) {
 	for stored, want := range map[string]string{
@@ -10,7 +14,7 @@ func TestStoredCausesAreReworded(t *testing.T) {
 		"it is undone, and was tried as often as it may be: busy": "the step was undone and has no attempts left: busy",
 		"refused: failed 2 times, at last: quoted":                "refused: failed 2 times, at last: quoted",
 	} {
-		if got := plainCause(stored); got != want {
+		if got := flow.PlainCause(stored); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -33,6 +34,7 @@ type Summary struct {
 	Step       string    `json:"step,omitempty"`
 	Text       string    `json:"text,omitempty"`
 	StuckSince time.Time `json:"stuck_since,omitzero"`
+	Letter     uuid.UUID `json:"-"` // the dead letter of the main problem, or zero
 	PausedAt   time.Time `json:"paused_at,omitzero"`
 	Awaits     string    `json:"awaits,omitempty"`
 	StartedAt  time.Time `json:"started_at"`

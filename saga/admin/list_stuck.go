@@ -198,6 +198,7 @@ func (r *inspection) summary() Summary {
 	if n >= 0 {
 		p := all[n]
 		s.Reason, s.Step, s.Text, s.StuckSince = p.Reason, p.Step, p.Text, p.Since
+		s.Letter = p.Letter
 	}
 	s.Stuck = slices.ContainsFunc(all, isBlocking)
 	return s

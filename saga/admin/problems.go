@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -50,14 +49,21 @@ func (r *inspection) cliCommand(verb, step string) string {
 	return r.storeCommand("daybook saga "+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
 }
 
-// answerCommand returns the command line that records the success of a step. If the state needs the result of the
-// step's call, the line has the placeholder RESULT_JSON for it.
-func (r *inspection) answerCommand(step string) string {
-	command := r.cliCommand("answer", step)
-	if s := r.step(step); s != nil && s.LacksResult {
-		command += " --event " + flow.ResultAnswer + " --payload RESULT_JSON"
+// offered is an operator's action that a remedy names. step is empty if it acts on the whole instance.
+type offered struct{ verb, step string }
+
+// offer sets a problem's remedy and its actions. If the state needs the result of an answered step's call, the command
+// line has the placeholder RESULT_JSON for it.
+func (r *inspection) offer(p *Problem, remedy string, actions ...offered) {
+	p.Remedy = remedy
+	for _, a := range actions {
+		command := r.cliCommand(a.verb, a.step)
+		if s := r.step(a.step); a.verb == "answer" && s != nil && s.LacksResult {
+			command += " --event " + flow.ResultAnswer + " --payload RESULT_JSON"
+		}
+		p.Commands = append(p.Commands, command)
+		p.Actions = append(p.Actions, a.verb)
 	}
-	return command
 }
 
 // storeCommand formats a command line like [safetext.Command], and adds --schema if the store is not in the default
@@ -76,7 +82,8 @@ func (r *inspection) pauseProblem() []Problem {
 	if i.pausedAt.IsZero() && i.stuck != flow.Paused {
 		return nil
 	}
-	p := Problem{Reason: ReasonPaused, Since: i.pausedAt, Text: "it was paused", Remedy: "resume it", Commands: []string{r.cliCommand("resume", "")}}
+	p := Problem{Reason: ReasonPaused, Since: i.pausedAt, Text: "it was paused"}
+	r.offer(&p, "resume it", offered{"resume", ""})
 	if p.Since.IsZero() {
 		p.Since = i.stuckSince
 	}
@@ -98,7 +105,7 @@ func (r *inspection) storedProblem() []Problem {
 	if i.stuck == "" || i.stuck == flow.Paused {
 		return nil
 	}
-	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(plainCause(i.stuckText), 500)}
+	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(flow.PlainCause(i.stuckText), 500)}
 	step := r.step(i.stuckStep)
 	undoing := step != nil && (step.State == flow.UndoFailed || step.State == flow.UndoLater || step.State == flow.Undoing)
 	switch {
@@ -109,24 +116,24 @@ func (r *inspection) storedProblem() []Problem {
 		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
 	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
 		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first, a timer: deploy a fix", formatCountIs(i.held, "input")),
-			r.cliCommand("retry", ""))
+			offered{"retry", ""})
 	case r.inputFails():
 		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first: deploy a fix; or skip that input", formatCountIs(i.held, "input")),
-			r.cliCommand("retry", ""), r.cliCommand("skip", ""))
+			offered{"retry", ""}, offered{"skip", ""})
 	case i.stuck == flow.CompensationFailed || undoing:
 		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
 		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // in a flow, only a reaction can send a new command
-			p.Remedy, p.Commands = "undo the step manually and mark it as undone", []string{r.cliCommand("mark", i.stuckStep)}
+			r.offer(&p, "undo the step manually and mark it as undone", offered{"mark", i.stuckStep})
 			break
 		}
-		p.Remedy = "remove the cause and retry the compensation; or undo the step manually and mark it as undone"
-		p.Commands = []string{r.cliCommand("retry", i.stuckStep), r.cliCommand("mark", i.stuckStep)}
+		r.offer(&p, "remove the cause and retry the compensation; or undo the step manually and mark it as undone",
+			offered{"retry", i.stuckStep}, offered{"mark", i.stuckStep})
 	case i.stuckStep == "":
-		r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
+		r.advise(&p, "remove the cause and retry", offered{"retry", ""})
 	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // in a flow, only a reaction can send a new command
-		r.advise(&p, "record its result manually", r.answerCommand(i.stuckStep))
+		r.advise(&p, "record its result manually", offered{"answer", i.stuckStep})
 	default:
-		r.advise(&p, "remove the cause and retry the step; or record its result manually", r.cliCommand("retry", i.stuckStep), r.answerCommand(i.stuckStep))
+		r.advise(&p, "remove the cause and retry the step; or record its result manually", offered{"retry", i.stuckStep}, offered{"answer", i.stuckStep})
 	}
 	p.Text = cmp.Or(p.Text, "it needs an operator")
 	return []Problem{p}
@@ -141,18 +148,17 @@ func (r *inspection) cause() flow.Cause {
 func (r *inspection) inputFails() bool { return r.row.held > 0 && r.cause().Code == flow.InputFailed }
 
 // advise sets a problem's remedy, and offers cancellation where that is allowed.
-func (r *inspection) advise(p *Problem, remedy string, commands ...string) {
-	p.Remedy, p.Commands = remedy, commands
+func (r *inspection) advise(p *Problem, remedy string, actions ...offered) {
+	r.offer(p, remedy, actions...)
 	if r.beforePivot() {
-		p.Remedy, p.Commands = remedy+"; or cancel the saga", append(commands, r.cliCommand("cancel", ""))
+		r.offer(p, remedy+"; or cancel the saga", offered{"cancel", ""})
 	}
 }
 
 // restrictRemedy removes from a remedy the commands that the instance would refuse now, and says what must happen
 // first.
 func (r *inspection) restrictRemedy(p *Problem) {
-	isAction := func(command string) bool { return strings.HasPrefix(command, "daybook saga ") }
-	if !slices.ContainsFunc(p.Commands, isAction) {
+	if len(p.Actions) == 0 {
 		return
 	}
 	i := r.row
@@ -181,7 +187,8 @@ func (r *inspection) restrictRemedy(p *Problem) {
 	if r.ended() && n < 0 {
 		p.Remedy = precondition
 	}
-	p.Commands = append(instead, slices.DeleteFunc(slices.Clone(p.Commands), isAction)...)
+	p.Commands = instead
+	p.Actions = nil
 }
 
 func (r *inspection) step(name string) *flow.Step {
@@ -204,7 +211,7 @@ func (r *inspection) deadLetterProblems() []Problem {
 			continue
 		}
 		p := Problem{
-			Reason: ReasonDeadLetter, Since: l.FailedAt, Remedy: "remove the cause and redrive the dead letter", Commands: show(l.ID),
+			Reason: ReasonDeadLetter, Since: l.FailedAt, Remedy: "remove the cause and redrive the dead letter", Commands: show(l.ID), Letter: l.ID,
 			Text: fmt.Sprintf("%s could not be processed by %s and is dead letter %s: %s", sanitize(l.Type, 100), sanitize(l.Consumer, 100), l.ID, sanitize(l.Error, 300)),
 		}
 		if l.State == "retrying" {
@@ -219,7 +226,7 @@ func (r *inspection) deadLetterProblems() []Problem {
 		if c.blockedAtRelay() {
 			all = append(all, Problem{
 				Reason: ReasonDeadLetter, Step: c.Step, Since: c.sent(), Remedy: "remove the cause and redrive the dead letter", Commands: show(c.Letter),
-				Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
+				Letter: c.Letter, Text: fmt.Sprintf("%s, sent at %s, %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now)),
 			})
 		}
 	}
@@ -239,9 +246,10 @@ func (r *inspection) retries() []Problem {
 			prefix = "the undo of "
 		}
 		p := Problem{
-			Reason: ReasonRetrying, Step: s.Name, Since: cmp.Or(f.Since, s.SentAt), Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},
+			Reason: ReasonRetrying, Step: s.Name, Since: cmp.Or(f.Since, s.SentAt),
 			Text: fmt.Sprintf("%s%s has failed %s", prefix, sanitize(s.Name, 100), formatTimes(failed)),
 		}
+		r.offer(&p, "wait, or retry now", offered{"retry", s.Name})
 		if s.Text != "" {
 			p.Text += " (" + sanitize(s.Text, 300) + ")"
 		}
@@ -262,10 +270,9 @@ func (r *inspection) commandRetries() []Problem {
 			if s := r.step(c.Step); s != nil {
 				since = cmp.Or(s.Failure(r.now).Since, c.failingSince, since)
 			}
-			all = append(all, Problem{
-				Reason: ReasonRetrying, Step: c.Step, Since: since, Text: describeCommand(c) + " " + c.WhereText(r.now),
-				Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", c.Step)},
-			})
+			p := Problem{Reason: ReasonRetrying, Step: c.Step, Since: since, Text: describeCommand(c) + " " + c.WhereText(r.now)}
+			r.offer(&p, "wait, or retry now", offered{"retry", c.Step})
+			all = append(all, p)
 		}
 	}
 	return all

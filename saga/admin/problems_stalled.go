@@ -135,7 +135,7 @@ func (r *inspection) exhaustedTimer(t TimerInfo) Problem {
 		Reason: flow.DeadLetter, Step: timerStep(t.Name), Since: t.DueAt,
 		Text: fmt.Sprintf("timer %s has no attempts left: it failed %s", sanitize(t.Name, 100), formatTimes(t.Attempts)),
 	}
-	r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
+	r.advise(&p, "remove the cause and retry", offered{"retry", ""})
 	if t.Error != "" {
 		p.Text += ": " + sanitize(t.Error, 300)
 	}
@@ -169,12 +169,12 @@ func (r *inspection) overdueReplies() []Problem {
 		}
 		p := Problem{
 			Reason: ReasonReplyOverdue, Step: c.Step, Since: c.sent(),
-			Text:     fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
-			Remedy:   "retry, which resends the command with the same ID; or record its result manually",
-			Commands: []string{r.cliCommand("retry", c.Step), r.answerCommand(c.Step)},
+			Text: fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
 		}
 		if c.Direction == string(flow.Undo) {
-			p.Remedy, p.Commands[1] = "retry, which resends the command with the same ID; or mark the step as undone", r.cliCommand("mark", c.Step)
+			r.offer(&p, "retry, which resends the command with the same ID; or mark the step as undone", offered{"retry", c.Step}, offered{"mark", c.Step})
+		} else {
+			r.offer(&p, "retry, which resends the command with the same ID; or record its result manually", offered{"retry", c.Step}, offered{"answer", c.Step})
 		}
 		all = append(all, p)
 	}

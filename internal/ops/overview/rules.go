@@ -3,11 +3,12 @@ package overview
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -86,11 +87,16 @@ func (c Consumer) command(verb string) string {
 // suggest returns a shell command in backquotes.
 func suggest(format string, args ...any) string { return "`" + safetext.Command(format, args...) + "`" }
 
-// buildFailures explains the prefixes of a build's stored problem, whose rest can quote a payload.
-var buildFailures = map[string]string{
-	"blocked":           "It fails on an event. ",
-	"inline":            "It fails on an event. ",
-	"the switch failed": "The database refuses the switch, for example because of a dependent object. ",
+// buildFailures explains the notes of a build's stored problem, whose rest can quote a payload.
+var buildFailures = map[registry.Note]string{
+	registry.EventFailed:  "It fails on an event. ",
+	registry.InlineFailed: "It fails on an event. ",
+	registry.SwitchFailed: "The database refuses the switch, for example because of a dependent object. ",
+}
+
+// QuotesError reports whether c.Reason may be an error text. A paused consumer can also show the problem of its build.
+func (c Consumer) QuotesError() bool {
+	return c.State == Stopped || c.State == Blocked || buildFailures[registry.NoteOf(c.Reason)] != ""
 }
 
 func (r *Reading) checkConsumer(c Consumer) {
@@ -134,12 +140,12 @@ func (r *Reading) checkConsumer(c Consumer) {
 				c.lagRemedy())
 		}
 	case Blocked:
-		stage, _, _ := strings.Cut(c.Reason, ": ")
+		note := registry.NoteOf(c.Reason)
 		severity, summary := Warning, " cannot finish building."
-		if stage == "inline" && c.serving() {
+		if note == registry.InlineFailed && c.serving() {
 			severity, summary = Critical, " is out of date."
 		}
-		r.report(about, severity, Rebuild, title+summary, buildFailures[stage]+"See the cause with "+c.command("show")+".")
+		r.report(about, severity, Rebuild, title+summary, buildFailures[note]+"See the cause with "+c.command("show")+".")
 	case Waiting:
 		if c.needsNewerCode() {
 			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" needs newer code to finish building.", deployNewer)
@@ -169,9 +175,6 @@ func (r *Reading) checkConsumer(c Consumer) {
 	r.checkProgress(c)
 }
 
-// timedOut finds the duration of a call in the errors of package consumer for a handler that was too slow or hangs.
-var timedOut = regexp.MustCompile(`after (\S+) \(Config\.Timeout\)`)
-
 func (r *Reading) checkDeadLetters(c Consumer) {
 	about, cause := c.problem(c.DeadLetters.Age), ""
 	if about.Detail = c.failure.text; c.failure.messageType != "" {
@@ -181,8 +184,7 @@ func (r *Reading) checkDeadLetters(c Consumer) {
 		r.report(about, Warning, DeadLetters, fmt.Sprintf("%s has %s.", c.title(), d.describe("dead letter")),
 			cause+"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
 	} else if about.Age = c.retryingFor; c.Retrying > 0 {
-		if match := timedOut.FindStringSubmatch(c.failure.text); match != nil { // the age counts from the start of the call
-			took, _ := time.ParseDuration(match[1])
+		if took, ok := consumer.StoredTimeout(c.failure.text); ok { // the age counts from the start of the call
 			about.Age, cause = about.Age+took, cause+"Its handler hangs or is too slow. "
 		}
 		r.report(about, escalate(about.Age >= retryGrace, Info, Warning), DeadLetters,

@@ -3,7 +3,6 @@ package overview
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -161,32 +161,10 @@ SELECT s.saga, t.name, t.due_at, t.error FROM unnest($1::text[]) s(saga), LATERA
   ` + timers.OverdueSQL("'saga:' || s.saga", "now() - interval '30 seconds'") + ` ORDER BY visible_at LIMIT $2::int) t
  ORDER BY t.due_at, s.saga, t.name LIMIT $2::int`
 
-var notARefusal = regexp.MustCompile(`^(failed|expired)($|: | \(| \d+ times)`)
+// EntryKind returns the kind of a saga's history entry for display.
+func EntryKind(e admin.Entry) string { return flow.EntryKind(e.Kind, e.Text) }
 
-// EntryKind returns the kind of a saga's history entry for display. A step that failed or expired is also stored as
-// "refused", and differs only in its text.
-func EntryKind(e admin.Entry) string {
-	if match := notARefusal.FindStringSubmatch(e.Text); e.Kind == "refused" && match != nil {
-		return match[1]
-	}
-	return e.Kind
-}
-
-// EntryText rewords the stored text of a saga's history entry for display beside its kind. The texts that it matches
-// are stored data, so they must not change.
+// EntryText returns the text of a saga's history entry for display beside its kind.
 func EntryText(e admin.Entry) string {
-	e.Kind = EntryKind(e)
-	if e.Text == e.Kind || e.Text == "done" || e.Text == "carried out" {
-		return ""
-	}
-	if event, ok := strings.CutPrefix(e.Text, "the instance is under way already: "); ok {
-		return "the instance is already running: " + event
-	}
-	if code, rest, found := strings.Cut(e.Text, ": "); found && stuckCauses[code] != "" {
-		e.Text = rest
-	}
-	for _, prefix := range []string{"failed (attempts_exhausted): ", e.Kind + ": ", e.Kind + " "} {
-		e.Text = strings.TrimPrefix(e.Text, prefix)
-	}
-	return e.Text
+	return flow.EntryText(e.Kind, e.Text, func(reason string) bool { return stuckCauses[reason] != "" })
 }

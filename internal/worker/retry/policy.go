@@ -34,20 +34,25 @@ func (p Policy) WithDefaults() Policy {
 }
 
 // Validate returns all errors in p, joined. An invalid policy guarantees only that its delays are not negative.
-func (p Policy) Validate() error {
+func (p Policy) Validate() error { return p.ValidateAs("Policy.") }
+
+// ValidateAs is like Validate, but puts prefix before the names of the fields.
+func (p Policy) ValidateAs(prefix string) error {
 	var errs []error
-	addf := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addf := func(format string, args ...any) {
+		errs = append(errs, fmt.Errorf("%s%s", prefix, fmt.Sprintf(format, args...)))
+	}
 	if p.Attempts < 0 {
-		addf("Policy.Attempts: %d: must be at least 1, or 0 for %d", p.Attempts, defaultAttempts)
+		addf("Attempts: %d: must be at least 1, or 0 for %d", p.Attempts, defaultAttempts)
 	}
 	if p.Base < 0 {
-		addf("Policy.Base: %v: must be above 0, or 0 for %v", p.Base, defaultBase)
+		addf("Base: %v: must be above 0, or 0 for %v", p.Base, defaultBase)
 	}
 	if p.Cap < 0 {
-		addf("Policy.Cap: %v: must be above 0, or 0 for %v", p.Cap, defaultCap)
+		addf("Cap: %v: must be above 0, or 0 for %v", p.Cap, defaultCap)
 	}
 	if effective := p.WithDefaults(); effective.Base > 0 && effective.Cap > 0 && effective.Cap < effective.Base {
-		addf("Policy.Cap: %v is below Policy.Base, %v: set Cap to at least Base, or Base to at most Cap", effective.Cap, effective.Base)
+		addf("Cap: %v is below %sBase, %v: set Cap to at least Base, or Base to at most Cap", effective.Cap, prefix, effective.Base)
 	}
 	return errors.Join(errs...)
 }
