@@ -1,0 +1,162 @@
+-- Removes the unencrypted copies that the store may hold of forgotten subjects' values: snapshots and error texts.
+-- It runs as the owner, because workers cannot update outcomes or the outbox. Workers can write to erasures, so it checks
+-- that the keys are destroyed and that the listed streams belong to the subjects.
+CREATE OR REPLACE FUNCTION {schema}.erase_all_copies(p_subjects text[])
+ RETURNS void
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET jit TO 'off'
+ SET plan_cache_mode TO 'force_custom_plan'
+ SET standard_conforming_strings TO 'on'
+AS $function$
+DECLARE
+  subjects text[];
+  needles bytea[];
+  numbers bigint[];
+  n bigint;
+  valid_from bigint;
+  refusals text[];
+  mention text;
+  own_streams text[];
+  own_keys text[];
+  own_commands text[];
+  named_streams text[];
+  envelope CONSTANT bytea := '\301DBPRIV';
+  instance record;
+BEGIN
+  FOR instance IN
+    SELECT s AS subject FROM unnest(p_subjects) s WHERE NOT EXISTS (
+      SELECT FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE e.subject = s AND e.completed_at IS NULL AND k.erasure IS NOT NULL)
+  LOOP
+    RAISE 'subject % is not being forgotten: use `daybook forget`', quote_literal(instance.subject);
+  END LOOP;
+  SELECT array_agg(k.erasure), max(k.erasure), array_agg({schema}.subject_needle(convert_to(subject, 'UTF8'))),
+         array_agg(subject) FILTER (WHERE k.had_key OR EXISTS (
+           SELECT FROM {schema}.events v WHERE v.stream_id = ANY (e.streams) AND position({schema}.subject_needle(convert_to(subject, 'UTF8')) IN v.data) > 0))
+    INTO numbers, n, needles, subjects FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE subject = ANY (p_subjects);
+  IF n IS NULL THEN RETURN; END IF;
+  own_streams := ARRAY(SELECT DISTINCT unnest(e.streams) FROM {schema}.erasures e WHERE e.subject = ANY (p_subjects));
+  own_streams := ARRAY(SELECT DISTINCT e.stream_id FROM {schema}.events e WHERE e.stream_id = ANY (own_streams) AND {schema}.has_subject(e.data, needles));
+  own_keys := own_streams || ARRAY(SELECT {schema}.target_key(s) FROM unnest(subjects) s UNION SELECT {schema}.target_key(substr(s, strpos(s, '-') + 1)) FROM unnest(own_streams) s);
+
+  -- A snapshot of personal data is valid for the erasure count in its fingerprint. Those of other streams are carried
+  -- over, if this call covers every erasure since. Later ones of the subjects' streams may hold a field that had no tag yet.
+  valid_from := (SELECT max(x - 1) FROM unnest(numbers) x WHERE x - 1 <> ALL (numbers));
+  WITH stale AS (
+    DELETE FROM {schema}.stream_snapshots s
+     WHERE substring(s.fingerprint FROM '\+e(\d+)$')::bigint < n OR s.stream_id = ANY (own_streams) RETURNING s.*)
+  INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
+  SELECT s.stream_id, regexp_replace(s.fingerprint, '\d+$', n::text), s.version, s.position, s.content_type, s.data, s.taken_at
+    FROM stale s WHERE substring(s.fingerprint FROM '\+e(\d+)$')::bigint >= valid_from AND s.stream_id <> ALL (own_streams) ON CONFLICT DO NOTHING;
+
+  IF subjects IS NULL THEN RETURN; END IF;
+
+  -- A command concerns the subject if it carries its values or ran on one of its streams. If its operation names no
+  -- stream, its target or the text of its refusal decides.
+  refusals := ARRAY(SELECT DISTINCT left(o.reason, 200) FROM {schema}.outcomes o
+                     WHERE o.reason NOT IN ('', '[erased]') AND EXISTS (SELECT FROM unnest(o.streams) s WHERE s = ANY (own_streams)));
+  own_commands := ARRAY(
+    SELECT o.id::text FROM {schema}.operations o
+     WHERE {schema}.has_subject(substr(o.request, 33), needles) OR o.stream = ANY (own_streams)
+        OR o.stream = '' AND o.state = 'refused' AND EXISTS (SELECT FROM unnest(refusals) t WHERE strpos(o.reason, t) > 0)
+    UNION SELECT c.id::text
+      FROM (SELECT o.id, o.key, o.data FROM {schema}.outbox o WHERE o.topic = 'commands'
+            UNION ALL SELECT s.command, {schema}.saga_target_key(s.key, s.target), s.data FROM {schema}.saga_commands s) c
+     WHERE {schema}.has_subject(c.data, needles)
+        OR c.key = ANY (own_keys) AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.id AND o.stream <> ''));
+
+  FOR instance IN
+    WITH seen AS (SELECT e.id, e.position FROM {schema}.events e
+                   WHERE e.stream_id = ANY (own_streams) AND ({schema}.has_subject(e.data, needles) OR position(envelope IN e.data) <> 1))
+    SELECT s.saga, s.key, s.run FROM {schema}.sagas s WHERE {schema}.has_subject(s.data, needles) OR s.started_by IN (SELECT id FROM seen)
+    UNION SELECT h.saga, h.key, h.run FROM {schema}.saga_history h WHERE h.event IN (SELECT id FROM seen)
+    UNION SELECT i.saga, i.key, i.run FROM {schema}.saga_inputs i WHERE {schema}.has_subject(i.body, needles)
+    UNION SELECT c.saga, c.key, c.run FROM {schema}.saga_commands c
+           WHERE c.command::text = ANY (own_commands) OR c.position IN (SELECT position FROM seen)
+    ORDER BY 1, 2, 3
+  LOOP
+    UPDATE {schema}.sagas s SET stuck_text = {schema}.redacted(s.stuck_text), progress = {schema}.redacted_progress(s.progress), revision = s.revision + 1
+     WHERE (s.saga, s.key, s.run) = (instance.saga, instance.key, instance.run);
+    UPDATE {schema}.saga_history h SET text = {schema}.redacted(h.text) WHERE (h.saga, h.key, h.run) = (instance.saga, instance.key, instance.run);
+    UPDATE {schema}.saga_inputs i SET body = {schema}.redacted_field(i.body, 'reason')
+     WHERE (i.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.kind = 'reply';
+    UPDATE {schema}.saga_plan_items i SET result = '[erased]' FROM {schema}.saga_plans p
+     WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.result <> '';
+    UPDATE {schema}.saga_plans p SET arguments = '{}' FROM {schema}.saga_plan_items i -- an operator's answer is not encrypted
+     WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND p.action = 'answer' AND p.state <> 'running';
+    UPDATE {schema}.timers t SET error = '[erased]'
+     WHERE t.queue = 'saga:' || instance.saga AND t.error <> ''
+       AND starts_with(t.name, concat(octet_length(instance.key), ':', instance.key, ':', instance.run, ':'));
+    WITH sent AS (
+      UPDATE {schema}.saga_commands c SET reason = {schema}.redacted(c.reason)
+       WHERE (c.saga, c.key, c.run) = (instance.saga, instance.key, instance.run) RETURNING c.command)
+    SELECT own_commands || array_agg(command::text) INTO own_commands FROM sent;
+    -- An error that can quote the state names the instance as flow.Ref.String does. Only the part of the key that needs
+    -- no escaping is compared.
+    mention := substring(instance.key FROM '^[ !#-\[\]-~]{0,100}');
+    mention := concat(instance.saga, ' "', mention, CASE mention WHEN instance.key THEN '"' END);
+    UPDATE {schema}.letters l SET errors = '{[erased]}', first_errors = '{[erased]}'
+     WHERE l.consumer = 'saga-' || instance.saga AND strpos(array_to_string(l.errors || l.first_errors, ' '), mention) > 0;
+  END LOOP;
+
+  -- A refusal with neither streams nor personal values could be about anyone.
+  UPDATE {schema}.outcomes o SET reason = '[erased]'
+   WHERE o.reason NOT IN ('', '[erased]') AND ({schema}.has_subject(substr(o.request, 33), needles)
+      OR EXISTS (SELECT FROM unnest(o.streams) s WHERE s = ANY (own_streams))
+      OR o.key = ANY (own_commands) OR o.streams = '{}' AND length(o.request) <= 32 AND NOT ((SELECT tenants FROM {schema}.store)
+    AND split_part(o.scope, '/', 1) NOT IN (SELECT split_part(x, '/', 1) FROM unnest(subjects) x)));
+
+  -- The result of a command keeps its text if enough of the command is stored to show that it does not concern the subject.
+  WITH unrelated AS MATERIALIZED (
+    SELECT o.id::text FROM {schema}.outbox o WHERE o.topic = 'commands'
+    UNION SELECT c.command::text FROM {schema}.saga_commands c
+    UNION SELECT o.id::text FROM {schema}.operations o WHERE o.request <> '' AND o.stream <> ''
+    EXCEPT SELECT unnest(own_commands) UNION SELECT o.id::text FROM {schema}.operations o WHERE ((SELECT tenants FROM {schema}.store)
+    AND split_part(o.scope, '/', 1) NOT IN (SELECT split_part(x, '/', 1) FROM unnest(subjects) x))),
+  results AS (
+    UPDATE {schema}.operations o SET reason = {schema}.redacted(o.reason), note = '', revision = o.revision + 1
+     WHERE (o.reason <> {schema}.redacted(o.reason) OR o.note <> '') AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = o.id::text)),
+  replies AS (
+    UPDATE {schema}.outbox o SET data = {schema}.redacted_field(o.data, 'Reason')
+     WHERE CASE o.type WHEN 'daybook.command.reply' THEN o.data <> {schema}.redacted_field(o.data, 'Reason') END
+       AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = o.causation_id)),
+  held_replies AS (
+    UPDATE {schema}.held h SET data = {schema}.redacted_field(h.data, 'Reason')
+     WHERE h.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = h.causation_id))
+  UPDATE {schema}.letters l SET data = {schema}.redacted_field(l.data, 'Reason'), errors = '{[erased]}', first_errors = '{[erased]}'
+   WHERE l.type = 'daybook.command.reply' AND NOT EXISTS (SELECT FROM unrelated u WHERE u.id = l.causation_id);
+
+  -- A result without tags is removed if its command carries the subject's values, or its stream has the subject's ID.
+  named_streams := ARRAY(SELECT s FROM unnest(own_streams) s WHERE substr(s, strpos(s, '-') + 1) = ANY (subjects));
+  UPDATE {schema}.outcomes o SET result = '', content_type = ''
+   WHERE o.result <> '' AND ({schema}.has_subject(substr(o.request, 33), needles)
+      OR EXISTS (SELECT FROM unnest(o.streams) s WHERE s = ANY (named_streams)));
+  WITH own AS MATERIALIZED (
+    SELECT o.id FROM {schema}.operations o WHERE {schema}.has_subject(substr(o.request, 33), needles) OR o.stream = ANY (named_streams)
+    UNION SELECT o.id FROM {schema}.outbox o WHERE o.topic = 'commands' AND position(envelope IN o.data) = 1 AND {schema}.has_subject(o.data, needles)
+    UNION SELECT c.command FROM {schema}.saga_commands c WHERE position(envelope IN c.data) = 1 AND {schema}.has_subject(c.data, needles)),
+  results AS (
+    UPDATE {schema}.operations o SET result = '', content_type = '', revision = o.revision + 1
+     WHERE o.id IN (TABLE own) AND o.result <> '' AND position(envelope IN o.result) = 0),
+  replies AS (
+    UPDATE {schema}.outbox o SET data = {schema}.without_result(o.data)
+     WHERE o.type = 'daybook.command.reply' AND o.causation_id IN (SELECT id::text FROM own) AND position(envelope IN o.data) = 0),
+  held_replies AS (
+    UPDATE {schema}.held h SET data = {schema}.without_result(h.data)
+     WHERE h.type = 'daybook.command.reply' AND h.causation_id IN (SELECT id::text FROM own) AND position(envelope IN h.data) = 0)
+  UPDATE {schema}.letters l SET data = {schema}.without_result(l.data)
+   WHERE l.type = 'daybook.command.reply' AND l.causation_id IN (SELECT id::text FROM own) AND position(envelope IN l.data) = 0;
+
+  -- The text of a deferred event is fixed, and its retry depends on it.
+  UPDATE {schema}.letters l SET first_errors = '{[erased]}',
+         errors = coalesce((SELECT array_agg(t) FROM unnest(l.errors) t WHERE t LIKE 'deferred: the active version %'), '{[erased]}')
+   WHERE {schema}.has_subject(l.data, needles) OR l.stream_id = ANY (own_streams) OR l.sequence = ANY (own_keys) OR l.causation_id = ANY (own_commands);
+
+  -- Nothing links these texts to a subject.
+  UPDATE {schema}.schedule_firings SET error = '[erased]' WHERE failures > 0 AND error NOT IN ('', '[erased]');
+  UPDATE {schema}.timers SET error = '[erased]' WHERE queue NOT LIKE 'saga:%' AND error NOT IN ('', '[erased]');
+  UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped';
+  UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
+  UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a subject was forgotten meanwhile: try again' WHERE ended_at IS NOT NULL;
+END $function$;

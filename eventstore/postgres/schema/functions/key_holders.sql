@@ -1,0 +1,17 @@
+-- The streams that have claimed a value of a unique key and not released it. Only events from before the key was enforced
+-- can give a value several holders. The function is not inlined, because its estimated cost would start the JIT compiler.
+CREATE OR REPLACE FUNCTION {schema}.key_holders(p_key bytea)
+ RETURNS TABLE(stream_id text, claimed_at bigint)
+ LANGUAGE plpgsql
+ STABLE ROWS 1
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+ SET plan_cache_mode TO 'force_generic_plan'
+AS $function$
+BEGIN
+  RETURN QUERY SELECT c.stream_id, c.position FROM {schema}.event_tags c
+   WHERE c.key = p_key AND c.kind = 'claim'
+     AND (SELECT true FROM {schema}.event_tags r WHERE r.key = c.key AND r.position > c.position AND r.stream_id = c.stream_id LIMIT 1) IS NULL
+     AND (SELECT true FROM {schema}.event_tags r
+           WHERE r.key = {schema}.release_all_key(c.name, c.stream_id) AND r.position > c.position LIMIT 1) IS NULL;
+END $function$;
