@@ -15,6 +15,9 @@ import (
 	"testing"
 )
 
+// schemaDir holds the installed tables and functions.
+const schemaDir = "eventstore/postgres/schema"
+
 // sources holds the text of Go and SQL files by their path in the module.
 type sources map[string]string
 
@@ -41,14 +44,14 @@ func readSources(t *testing.T) sources {
 	return files
 }
 
-// texts returns the string literals of each Go file and the content of each migration. It evaluates concatenations: a
+// texts returns the string literals of each Go file and the content of each file in schemaDir. It evaluates concatenations: a
 // constant of the same package is replaced by its value, and any other operand by "?".
 func (s sources) texts(t *testing.T) map[string][]string {
 	t.Helper()
 	texts, parsed := map[string][]string{}, map[string]*ast.File{}
 	constants := map[[2]string]ast.Expr{}
 	for name, text := range s {
-		if path.Base(path.Dir(name)) == "migrations" {
+		if within(name, schemaDir) {
 			texts[name] = []string{sqlComment.ReplaceAllString(text, "")}
 		}
 		if path.Ext(name) != ".go" {
@@ -100,32 +103,31 @@ func (s sources) texts(t *testing.T) map[string][]string {
 const qualified = `(?:\{schema\}|\bdaybook|%s|\?)\."?(\w+)`
 
 var (
-	sqlComment     = regexp.MustCompile(`--.*`)
-	createTable    = regexp.MustCompile(`(?i)CREATE (?:UNLOGGED )?TABLE (?:IF NOT EXISTS )?\{schema\}\.(\w+)(?: PARTITION OF \{schema\}\.(\w+))?`)
-	createFunction = regexp.MustCompile(`(?is)CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) \{schema\}\.(\w+).*?\$\w*\$(.*?)\$\w*\$`)
-	createTrigger  = regexp.MustCompile(`(?i)CREATE (?:OR REPLACE )?TRIGGER [^;]*? ON \{schema\}\.(\w+)[^;]*? FUNCTION \{schema\}\.(\w+)`)
-	reference      = regexp.MustCompile(`(?i)(\b(?:INSERT\s+INTO|MERGE\s+INTO|UPDATE|DELETE\s+FROM|COPY|TRUNCATE(?:\s+TABLE)?)\s+(?:ONLY\s+)?)?` + qualified)
+	sqlComment    = regexp.MustCompile(`--.*`)
+	createTable   = regexp.MustCompile(`CREATE (?:UNLOGGED )?TABLE \{schema\}\.(\w+)(?: PARTITION OF \{schema\}\.(\w+))?`)
+	createTrigger = regexp.MustCompile(`(?i)CREATE (?:OR REPLACE |CONSTRAINT )?TRIGGER [^;]*? ON \{schema\}\.(\w+)[^;]*? FUNCTION \{schema\}\.(\w+)`)
+	reference     = regexp.MustCompile(`(?i)(\b(?:INSERT\s+INTO|MERGE\s+INTO|UPDATE|DELETE\s+FROM|COPY|TRUNCATE(?:\s+TABLE)?)\s+(?:ONLY\s+)?)?` + qualified)
 )
 
 // schema describes the store's tables, functions and triggers.
 type schema struct {
 	tables    map[string]string   // the table for the name of each table and table partition
-	functions map[string]string   // by name; the bodies of all versions and overloads are concatenated
+	functions map[string]string   // by name; the text includes all overloads
 	triggers  map[string][]string // function names by table
 }
 
 func parseSchema(texts map[string][]string) schema {
 	s := schema{map[string]string{}, map[string]string{}, map[string][]string{}}
 	for name, all := range texts {
-		if !within(name, "eventstore/postgres") {
+		if !within(name, schemaDir) {
 			continue
 		}
 		text := strings.Join(all, ";")
 		for _, m := range createTable.FindAllStringSubmatch(text, -1) {
 			s.tables[m[1]] = cmp.Or(m[2], m[1])
 		}
-		for _, m := range createFunction.FindAllStringSubmatch(text, -1) {
-			s.functions[m[1]] += m[2]
+		if path.Base(path.Dir(name)) == "functions" {
+			s.functions[strings.TrimSuffix(path.Base(name), ".sql")] = text
 		}
 		for _, m := range createTrigger.FindAllStringSubmatch(text, -1) {
 			s.triggers[m[1]] = append(s.triggers[m[1]], m[2])

@@ -167,17 +167,13 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 
 func TestCheckTablesFindsFaults(t *testing.T) {
 	t.Parallel()
-	const migration = `
-CREATE TABLE {schema}.a (n int);
-CREATE FUNCTION {schema}.clear() RETURNS void AS $$ DELETE FROM {schema}.a $$;
-CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
 	const tableB = `CREATE TABLE {schema}.b (n int);`
 	owners := map[string]string{"a": "owner", "b": "other"}
 	reader := tableRule{reads: "a"}
 	for _, c := range []struct {
-		sql, migration string
-		rule           tableRule
-		want           string
+		sql, tables string
+		rule        tableRule
+		want        string
 	}{
 		{`"SELECT FROM {schema}.a FOR UPDATE"`, "", reader, ""},
 		{`"SELECT {schema}.tidy()"`, "", tableRule{calls: "tidy"}, ""},
@@ -198,9 +194,11 @@ CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`
 		{`""`, "", reader, "no longer uses a"},
 	} {
 		files := sources{
-			"eventstore/postgres/migrations/1.sql": migration + c.migration,
-			"owner/x.go":                           `package owner; const sql = "DELETE FROM {schema}.a"`,
-			"other/x.go":                           "package other; var sql = " + c.sql,
+			schemaDir + "/tables.sql":          `CREATE TABLE {schema}.a (n int);` + c.tables,
+			schemaDir + "/functions/clear.sql": `CREATE FUNCTION {schema}.clear() RETURNS void AS $$ SELECT $s$text$s$; DELETE FROM {schema}.a $$;`,
+			schemaDir + "/functions/tidy.sql":  `CREATE FUNCTION {schema}.tidy() RETURNS void AS $$ SELECT {schema}.clear() $$;`,
+			"owner/x.go":                       `package owner; const sql = "DELETE FROM {schema}.a"`,
+			"other/x.go":                       "package other; var sql = " + c.sql,
 		}
 		if strings.HasSuffix(c.sql, "table") {
 			files["other/y.go"] = `package other; const table = "{schema}.a"`
