@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -130,47 +132,24 @@ type Lag struct {
 func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 	lags := make([]Lag, len(r.defined))
 	for i, d := range r.defined {
-		l := Lag{Projection: d.ref.Name, Version: d.ref.Version}
-		var applied, head int64
-		var age float64
-		var oldest *time.Time
-		err := r.life.DB(r.pool).QueryRow(ctx, pgsql.Expand(lagSQL, d.ref.Store), pgx.QueryExecModeExec, d.ref.Name, d.ref.Version).
-			Scan(&l.State, &l.Reason, &l.Owner, &applied, &head, &age, &l.Retrying, &l.Parked, &l.Draining, &oldest)
+		found, err := progress.Read(ctx, r.life.DB(r.pool), lagQuery(d.ref))
+		if err == nil && (len(found) == 0 || len(found[0].Segments) == 0) {
+			err = pgx.ErrNoRows
+		}
 		if err != nil {
 			return nil, fmt.Errorf("projection: lag of %s: %w", d, err)
 		}
-		if oldest != nil {
-			l.Oldest = *oldest
+		c := found[0]
+		s, blocked := c.Slowest(), c.Blocked()
+		lags[i] = Lag{
+			Projection: c.Name, Version: c.Version, State: c.State, Reason: c.Reason, Owner: strings.Join(c.Workers(), ", "),
+			Applied: eventstore.PositionAt(s.Checkpoint), Head: eventstore.PositionAt(s.Newest), Behind: s.Newest - s.Checkpoint, Age: c.Age(s.Oldest),
+			Retrying: int(blocked.Retrying), Parked: int(blocked.Parked), Draining: int(blocked.Draining), Oldest: blocked.Since,
 		}
-		l.Applied, l.Head = eventstore.PositionAt(applied), eventstore.PositionAt(head)
-		l.Behind, l.Age = head-applied, time.Duration(age*float64(time.Second))
-		lags[i] = l
 	}
 	return lags, nil
 }
 
-// lagSQL reads only positions above the checkpoint, and is planned on each call, so that it skips old table partitions.
-// If a consumer follows a topic that carries only part of the log, consumers.source names that topic, and the query
-// reads the outbox. An outbox row can cover several positions, but never overlaps another row of its topic or crosses a
-// multiple of 4,096. The search therefore starts at the last such multiple before the checkpoint.
-const lagSQL = `
-SELECT c.state, c.reason, coalesce(s.owners, ''), s.floor,
-       coalesce(CASE WHEN c.source LIKE 'topic %' THEN
-         (SELECT o.last_position FROM {schema}.outbox o
-           WHERE o.first_position >= (s.floor >> 12) << 12 AND o.last_position > s.floor AND o.topic = substr(c.source, 7)
-           ORDER BY o.first_position DESC LIMIT 1)
-       ELSE (SELECT max(e.position) FROM {schema}.events e WHERE e.position > s.floor) END, s.floor),
-       coalesce(greatest(extract(epoch FROM clock_timestamp() - CASE WHEN c.source LIKE 'topic %' THEN
-         (SELECT o.recorded_at FROM {schema}.outbox o
-           WHERE o.first_position >= (s.floor >> 12) << 12 AND o.last_position > s.floor AND o.topic = substr(c.source, 7)
-           ORDER BY o.first_position LIMIT 1)
-       ELSE (SELECT e.recorded_at FROM {schema}.events e WHERE e.position > s.floor ORDER BY e.position LIMIT 1) END), 0), 0)::double precision,
-       p.retrying, p.parked, p.draining, p.oldest
-  FROM {schema}.consumers c
-  JOIN LATERAL (SELECT min(g.floor) AS floor, string_agg(DISTINCT g.owner, ', ') FILTER (WHERE g.expires_at > clock_timestamp()) AS owners
-                  FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) s ON s.floor IS NOT NULL
-  CROSS JOIN LATERAL (
-    SELECT count(*) FILTER (WHERE x.state = 'retrying') AS retrying, count(*) FILTER (WHERE x.state = 'parked') AS parked,
-           count(*) FILTER (WHERE x.state = 'draining') AS draining, min(x.since) AS oldest
-      FROM {schema}.parked x WHERE x.consumer = c.consumer AND x.version = c.version) p
- WHERE c.consumer = $1 AND c.version = $2`
+func lagQuery(ref consumer.Ref) progress.Query {
+	return progress.Query{Schema: ref.Store, Names: []string{ref.Name}, Version: ref.Version, Blocked: true, Lag: progress.Exact}
+}

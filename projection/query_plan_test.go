@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -74,6 +75,7 @@ func TestQueriesUseIndexes(t *testing.T) {
 		}
 		w.append("planned", events...)
 	}
+	lagSQL, _ := lagQuery(consumer.Ref{Name: "planned", Version: 1}).Statement()
 	for _, st := range []struct{ name, sql, values string }{
 		{"head", waitHeadSQL, "3999"}, {"lag", lagSQL, "'planned', 1"},
 	} {

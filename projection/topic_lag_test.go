@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -98,12 +97,13 @@ func TestTopicLagUsesIndexes(t *testing.T) {
 	w.exec(`INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, id, type, content_type, headers, data)
 		SELECT p, p, 0, CASE WHEN p % 2 = 0 THEN $1 ELSE $2 END, 'k', gen_random_uuid(), 'test', 'text/plain', '', ''
 		  FROM (SELECT nextval('daybook.log_position') AS p FROM generate_series(1, 20000)) x`, topicSome, topicAll)
+	lagSQL, _ := lagQuery(v.ConsumerRef()).Statement()
 	for _, analysed := range []bool{false, true} {
 		if analysed {
 			w.exec("VACUUM ANALYZE")
 		}
 		w.exec("UPDATE daybook.segments SET floor = 23990 WHERE consumer = $1", v.Name)
-		checkNoSeqScan(t, w.fixture, "lag", pgsql.Expand(lagSQL, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
+		checkNoSeqScan(t, w.fixture, "lag", lagSQL, "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/watch"
 )
@@ -67,7 +68,6 @@ func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
 	stopped := &StoppedError{Projection: ref.Name, Version: s.version}
 	var quiet bool
 	var have, want int64
-	var age float64
 	err = queryByIndex(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since, &quiet, &have, &want, &s.perTenant),
 		pgsql.Expand(watch.ProgressSQL, ref.Store), ref.Name, s.version, stallLimit.Seconds())
 	if err != nil {
@@ -77,23 +77,19 @@ func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
 		s.stall = nil
 		return stopped, nil
 	}
-	var owners string
-	read := func(deniedUntil *time.Time, sql string, targets ...any) (done bool) {
-		if time.Now().Before(*deniedUntil) {
-			return false
+	var age time.Duration
+	var idle bool
+	if quiet {
+		c, err := s.readLag(ctx)
+		if err != nil {
+			return nil, err
 		}
-		err = query(ctx, s.pool, scanInto(targets...), pgsql.Expand(sql, ref.Store), pgx.QueryExecModeExec, ref.Name, s.version)
-		if !pgsql.Is(err, pgsql.InsufficientPrivilege) {
-			return true
+		if slowest := c.Slowest(); len(c.Segments) > 0 {
+			have = slowest.Checkpoint
+			want = slowest.Newest
+			age = c.Age(slowest.Oldest)
 		}
-		*deniedUntil, err = time.Now().Add(time.Minute), nil
-		return false
-	}
-	if quiet && !read(&s.lagDenied, lagSQL, nil, nil, &owners, &have, &want, &age, nil, nil, nil, nil) {
-		read(&s.positionsDenied, watch.PositionsSQL, &owners, &have, &want)
-	}
-	if err != nil {
-		return nil, err
+		idle = len(c.Workers()) == 0
 	}
 	switch stalled := time.Since(s.stalledSince); {
 	case want <= have:
@@ -101,10 +97,33 @@ func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
 	case s.stall == nil || s.stall.Version != s.version || s.stall.Have.Ordinal() != have:
 		s.stalledSince, s.stall = time.Now(), &StaleError{
 			Projection: ref.Name, Version: s.version, Want: eventstore.PositionAt(want), Have: eventstore.PositionAt(have),
-			Behind: want - have, Idle: quiet && owners == "", Err: errNoProgress,
+			Behind: want - have, Idle: idle, Err: errNoProgress,
 		}
-	case stalled >= stallLimit, stalled >= stallConfirm && age >= stallLimit.Seconds():
+	case stalled >= stallLimit, stalled >= stallConfirm && age >= stallLimit:
 		return s.stall, nil
 	}
 	return nil, nil
+}
+
+// readLag reads as much of the view's lag as the role may. It tries a denied way again after a minute.
+func (s *watchSource) readLag(ctx context.Context) (progress.Consumer, error) {
+	ref := s.view.ConsumerRef()
+	for _, way := range []struct {
+		lag         progress.Lag
+		deniedUntil *time.Time
+	}{{progress.Exact, &s.lagDenied}, {progress.Positions, &s.positionsDenied}} {
+		if time.Now().Before(*way.deniedUntil) {
+			continue
+		}
+		found, err := progress.Read(ctx, s.pool, progress.Query{Schema: ref.Store, Names: []string{ref.Name}, Version: s.version, Lag: way.lag})
+		switch {
+		case pgsql.Is(err, pgsql.InsufficientPrivilege):
+			*way.deniedUntil = time.Now().Add(time.Minute)
+		case err != nil || len(found) == 0:
+			return progress.Consumer{}, err
+		default:
+			return found[0], nil
+		}
+	}
+	return progress.Consumer{}, nil
 }

@@ -3,13 +3,14 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Status summarizes the store and its consumers for an operator.
@@ -65,7 +66,7 @@ type ConsumerStatus struct {
 
 // Foreign reports whether Applied is a position in another store, as it is for an inbox. The lag is then unknown here,
 // so Positions and Oldest are zero. Use the inbox's Lag method instead.
-func (c ConsumerStatus) Foreign() bool { return c.Kind == "inbox" }
+func (c ConsumerStatus) Foreign() bool { return registry.Kind(c.Kind).IsForeign() }
 
 // Status returns the state of the store and all its consumers. Its cost depends on the number of consumers and blocked
 // keys, not on the number of events.
@@ -86,16 +87,16 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 	if held {
 		st.Blocker = &blocker
 	}
-	p := newPipeline()
-	p.add(s.sql.sequenceSettings, nil) // Otherwise the planner may sort the whole outbox to find its first row.
-	p.add(s.sql.consumers, func(rows pgx.Rows) (err error) {
-		st.Consumers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (ConsumerStatus, error) {
-			return consumerStatus(row, st.SafeHead.Ordinal())
-		})
-		return err
-	}, st.SafeHead.Ordinal())
-	if err := s.run(ctx, p); err != nil {
+	head := st.SafeHead.Ordinal()
+	consumers, err := s.readProgress(ctx, progress.Query{Blocked: true, Lag: progress.Bounded, UpTo: head})
+	if err != nil {
 		return st, fmt.Errorf("postgres: read consumers: %w", err)
+	}
+	st.Consumers = []ConsumerStatus{}
+	for _, c := range consumers {
+		for _, segment := range c.Listed(head) {
+			st.Consumers = append(st.Consumers, consumerStatus(c, segment, head))
+		}
 	}
 	rows, _ := s.pool.Query(ctx, eventlog.SlotsSQL, eventlog.SlotLimit) // CollectRows returns the error
 	if st.Slots, err = pgx.CollectRows(rows, pgx.RowToStructByPos[SlotStatus]); err != nil {
@@ -104,23 +105,28 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 	return st, nil
 }
 
-func consumerStatus(row pgx.CollectableRow, head int64) (ConsumerStatus, error) {
-	var c ConsumerStatus
-	var applied int64
-	var oldest, noWorker *time.Time
-	err := row.Scan(&c.Consumer, &c.Version, &c.Kind, &c.Segment, &c.State, &c.Reason, &c.Since, &c.Owner, &applied, &oldest, &c.Parked, &noWorker)
-	if noWorker != nil {
-		c.NoWorkerSince = noWorker.UTC()
+func (s *Store) readProgress(ctx context.Context, q progress.Query) (consumers []progress.Consumer, err error) {
+	q.Schema = s.cfg.Schema
+	sql, args := q.Statement()
+	p := newPipeline()
+	p.add(s.sql.sequenceSettings, nil) // Otherwise the planner may sort the whole outbox to find its first row.
+	p.add(sql, func(rows pgx.Rows) (err error) {
+		consumers, err = progress.Collect(rows)
+		return err
+	}, args...)
+	err = s.run(ctx, p)
+	return consumers, err
+}
+
+func consumerStatus(c progress.Consumer, s progress.Segment, head int64) ConsumerStatus {
+	status := ConsumerStatus{
+		Consumer: c.Name, Kind: string(c.Kind), Version: c.Version, Segment: s.Number, State: c.State, Reason: c.ReasonOf(s), Since: c.Since,
+		Owner: s.Worker, NoWorkerSince: s.NoWorkerSince, Applied: eventstore.PositionAt(s.Checkpoint), Oldest: s.Oldest, Parked: s.Blocked.Total(),
 	}
-	c.Applied = eventstore.PositionAt(applied)
-	if c.Foreign() {
-		return c, err
+	if !status.Foreign() {
+		status.Positions = max(head-s.Checkpoint, 0)
 	}
-	c.Positions = max(head-applied, 0)
-	if oldest != nil {
-		c.Oldest = oldest.UTC()
-	}
-	return c, err
+	return status
 }
 
 // maxUnsentAge is how long a message may wait without a relay before Health reports it.
@@ -207,34 +213,31 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 // relayHealth derives the relay's health from its rows, so it works without a running relay. known is false if no relay
 // has ever run.
 func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known bool, err error) {
-	var (
-		state, reason    string
-		since            time.Time
-		segments, absent int
-		unowned          *int
-		age, waiting     float64 // seconds: the age of the oldest unsent message in any segment, and in segments without an owner
-	)
-	p := newPipeline()
-	p.add(s.sql.sequenceSettings, nil)
-	p.add(s.sql.relayHealth, func(rows pgx.Rows) error {
-		known = false
-		_, err := pgx.ForEachRow(rows, []any{&state, &reason, &since, &segments, &absent, &unowned, &age, &waiting}, func() error {
-			known = true
-			return nil
-		})
-		return err
-	}, int64(math.MaxInt64))
-	if err := s.run(ctx, p); err != nil || !known {
+	found, err := s.readProgress(ctx, progress.Query{Names: []string{"outbox-relay"}, Lag: progress.Unsent})
+	if err != nil || len(found) == 0 || found[0].Kind != registry.Relay {
 		return h, false, err
 	}
-	h = eventstore.Health{Component: "relay", State: state, Reason: reason, Since: since, Ready: state != "stopped"}
-	oldest := time.Duration(age * float64(time.Second)).Round(time.Millisecond)
-	switch wait := time.Duration(waiting * float64(time.Second)); {
-	case state != "running":
-	case unowned != nil && wait > maxUnsentAge:
+	relay := found[0]
+	var oldest, wait time.Duration // the age of the oldest unsent message in any segment, and in segments without an owner
+	var absent, first int
+	for _, segment := range relay.Segments {
+		age := relay.Age(segment.Oldest)
+		oldest = max(oldest, age.Round(time.Millisecond))
+		if !segment.Leased {
+			if wait == 0 {
+				first = segment.Number
+			}
+			absent++
+			wait = max(wait, age)
+		}
+	}
+	h = eventstore.Health{Component: "relay", State: relay.State, Reason: relay.Reason, Since: relay.Since, Ready: relay.State != "stopped"}
+	switch {
+	case relay.State != "running":
+	case wait > maxUnsentAge:
 		h.Ready, h.State, h.Since = false, "no owner", time.Now().Add(-wait)
 		h.Reason = fmt.Sprintf("no relay owns %d of %d segments (the first is %d), and the oldest unsent message there has waited for %v: run outbox.Relay",
-			absent, segments, *unowned, wait.Round(time.Millisecond))
+			absent, len(relay.Segments), first, wait.Round(time.Millisecond))
 	case oldest > 0:
 		h.Reason = fmt.Sprintf("the oldest unsent message has waited for %v", oldest)
 	}

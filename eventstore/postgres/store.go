@@ -21,7 +21,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -244,7 +243,7 @@ type statements struct {
 	appended, searchIDs, streamHead, lifecycle                                        string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
-	blocker, ensureRanges, rangesTop, notify, consumers, relayHealth                  string
+	blocker, ensureRanges, rangesTop, notify                                          string
 	requireHistory, requireMessages                                                   string
 	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
@@ -266,7 +265,6 @@ func newStatements(schema string) statements {
 		safeHead: x(eventlog.SafeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(eventlog.LastDrawnSQL),
 		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
-		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL),
 		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -75,7 +76,7 @@ func (p *Projections) Show(ctx context.Context, name string) (all []Status, err 
 
 func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([]Status, error) {
 	var head int64
-	if err := p.pool.QueryRow(ctx, pgsql.Expand("SELECT coalesce(max(position), 0) FROM {schema}.events", p.schema)).Scan(&head); err != nil {
+	if err := p.pool.QueryRow(ctx, pgsql.Expand("SELECT "+eventlog.EndSQL, p.schema)).Scan(&head); err != nil {
 		return nil, err
 	}
 	all := make([]Status, len(builds))

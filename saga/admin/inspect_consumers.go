@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -21,7 +23,24 @@ type consumerStatus struct {
 	segments, live int       // all segments, and those with an unexpired lease
 	committedAt    time.Time // the latest commit of any segment
 	leaseExpiry    time.Time // the latest lease expiry
+	checkpoint     int64     // the lowest of any segment
 	behind         bool      // a segment has unread events
+}
+
+// statusAt judges the leases by now, which can be a simulated time.
+func statusAt(c progress.Consumer, now time.Time) consumerStatus {
+	status := consumerStatus{
+		name: c.Name, version: c.Version, state: c.State, reason: c.Reason, since: c.Since,
+		segments: len(c.Segments), checkpoint: c.Slowest().Checkpoint,
+	}
+	for _, s := range c.Segments {
+		if s.ExpiresAt.After(now) {
+			status.live++
+		}
+		status.committedAt = latest(status.committedAt, s.CommittedAt)
+		status.leaseExpiry = latest(status.leaseExpiry, s.ExpiresAt)
+	}
+	return status
 }
 
 // describe returns the consumer's state as a predicate, such as "has never run".
@@ -55,16 +74,13 @@ const (
 
 func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 	names := []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga), dispatcherName, relayName}
-	rows, _ := r.tx.Query(ctx, r.sql(consumersSQL), names, r.now)
-	all, err := bulk.Collect(rows, func(c *consumerStatus) []any {
-		return []any{&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.committedAt, &c.leaseExpiry, &c.behind}
-	})
+	all, err := progress.Read(ctx, r.tx, progress.Query{Schema: r.schema, Names: names})
 	if err != nil {
 		return err
 	}
 	r.consumers, r.checkpoints = map[string]consumerStatus{}, map[string][]int64{}
 	for _, c := range all {
-		r.consumers[c.name] = c // rows are ordered by version, so the highest wins
+		r.consumers[c.Name] = statusAt(c, r.now) // they are ordered by version, so the highest wins
 	}
 	for _, name := range names[1:] { // the consumers of the outbox
 		applied, err := registry.Progress(ctx, r.tx, registry.Ref{Store: r.schema, Name: name, Version: r.consumers[name].version})
@@ -74,17 +90,17 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 		r.checkpoints[name] = make([]int64, partitions)
 		copy(r.checkpoints[name], applied)
 	}
-	return r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed)
+	var lastDrawn int64
+	err = r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed, &lastDrawn)
+	for name, c := range r.consumers {
+		c.behind = c.checkpoint < lastDrawn
+		r.consumers[name] = c
+	}
+	return err
 }
 
-const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = $1 AND t.version = $2 AND t.topic = 'commands')`
-
-const consumersSQL = `
-SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int, (count(*) FILTER (WHERE g.expires_at > $2))::int,
-       max(g.committed_at), max(g.expires_at) FILTER (WHERE g.expires_at > '-infinity'),
-       coalesce(min(g.floor) < {schema}.last_drawn(), false)
-  FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
- WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
+const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = $1 AND t.version = $2 AND t.topic = 'commands'),
+       coalesce((` + eventlog.LastDrawnSQL + `), 0)`
 
 // deadLetter is an unresolved dead letter of one of the saga's consumers.
 type deadLetter struct {

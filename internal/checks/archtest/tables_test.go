@@ -24,7 +24,7 @@ type tableRule struct {
 var tableRules = map[string]tableRule{
 	".": {reads: "erasures operations outbox projection_versions segments"},
 	"eventstore/postgres": {
-		reads: "consumers outbox_tails parked projection_versions segments subscribers",
+		reads: "consumers projection_versions subscribers",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
@@ -36,6 +36,7 @@ var tableRules = map[string]tableRule{
 		reads: "operations outbox outcomes saga_commands segments",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
+	"internal/ops/progress":   {reads: "consumers outbox_tails parked projection_versions segments"},
 	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics projection_versions redrives saga_names saga_plans sagas shapes streams"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
@@ -58,7 +59,7 @@ var tableRules = map[string]tableRule{
 	"internal/ops/tagadmin":         {reads: "events"},
 	"internal/worker/handlertx":     {reads: "consumers"},
 	"internal/evolution/names":      {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":         {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives store suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
@@ -69,7 +70,7 @@ var tableRules = map[string]tableRule{
 	"internal/ops/transfer":         {reads: "consumers erasures events keyring streams subject_keys"},
 	"internal/ops/viewcheck":        {reads: "erasures events letters projection_pending streams subscribers"},
 	"outbox": {
-		reads:   "consumers letters outbox outbox_topics segments store",
+		reads:   "letters outbox_topics store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
@@ -79,8 +80,8 @@ var tableRules = map[string]tableRule{
 	"outbox/deadletter":           {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
 	"outbox/inbox":                {reads: "held"},
 	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
-	"projection/internal/watch":   {reads: "consumers events letters parked projection_pending projection_versions segments streams"},
-	"projection/admin":            {reads: "events projection_checks"},
+	"projection/internal/watch":   {reads: "consumers letters parked projection_pending projection_versions segments streams"},
+	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs events outbox store"},
 	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
 	"saga/internal/store":         {reads: "consumers events letters operations outbox parked segments"},
@@ -131,7 +132,7 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 			continue
 		}
 		pkg := path.Dir(file)
-		if within(pkg, "eventstore/postgres/internal") || pkg == "internal/ops/statussql" { // these packages are parts of the store
+		if within(pkg, "eventstore/postgres/internal") { // these packages are parts of the store
 			pkg = "eventstore/postgres"
 		} else if within(pkg, "outbox/commands/internal") {
 			pkg = "outbox/commands"

@@ -4,67 +4,32 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
-
-// segmentRow is a row of segmentsSQL. The version of a shadow is negative.
-type segmentRow struct {
-	Segment
-	name, kind, reason, source, role, intent string
-	state                                    State
-	version, first, last                     int
-	oldest, seen, advanced                   time.Time
-	retirement                               string
-	deployed, replaying                      bool
-}
-
-// segmentsSQL reads one row per segment. After a resume or switch, a process with a heartbeat has 15 seconds to take
-// the leases before they count as missing. A switch revokes leases without recording the time, so the version's last
-// heartbeat is used instead.
-const segmentsSQL = `
-SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.floor, s.oldest, s.parked,
-       CASE WHEN g.expires_at = '-infinity' AND s.state = 'running' AND v.seen_until > now()
-             AND greatest(s.no_worker, (SELECT max(o.retired_at) FROM {schema}.projection_versions o WHERE o.consumer = s.consumer))
-               > now() - interval '15 seconds' THEN NULL
-            WHEN g.expires_at = '-infinity' AND v.role IS NOT NULL THEN greatest(s.no_worker, least(v.seen_until, now())) ELSE s.no_worker END,
-       c.source, coalesce(g.first_partition, 0), coalesce(g.last_partition, 2147483647),
-       coalesce(v.role, ''), coalesce(v.intent, ''), coalesce(v.seen_until > now(), false), greatest(v.seen_until, s.since),
-       CASE WHEN s.owner = '' AND g.owner LIKE '` + registry.RetiredBy + `%' THEN g.owner ELSE '' END,
-       coalesce(s.floor < v.target, false), greatest(g.committed_at, CASE WHEN g.segment IS NOT NULL THEN s.since END)
-  FROM (` + statussql.Consumers + `) s(consumer, version, kind, segment, state, reason, since, owner, floor, oldest, parked, no_worker)
-  JOIN {schema}.consumers c USING (consumer, version)
-  LEFT JOIN {schema}.segments g USING (consumer, version, segment)
-  LEFT JOIN {schema}.projection_versions v USING (consumer, version)
- ORDER BY s.consumer, abs(s.version), s.version DESC, s.segment`
 
 func (r *reader) readConsumers(ctx context.Context) error {
 	if i := slices.IndexFunc(r.unread, func(u unreadPart) bool { return u.name == PartLog || u.name == PartConsumers }); i >= 0 {
 		return r.unread[i].err
 	}
-	rows, err := bulk.Collect(r.query(ctx, segmentsSQL, r.Log.SafeHead), func(s *segmentRow) []any {
-		return []any{&s.name, &s.version, &s.kind, &s.state, &s.reason, &s.Number, &s.Owner, &s.Checkpoint, &s.oldest, &s.BlockedKeys,
-			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen, &s.retirement, &s.replaying, &s.advanced}
-	})
+	sql, args := progress.Query{Schema: r.Schema, Builds: true, Blocked: true, Lag: progress.Bounded, UpTo: r.Log.SafeHead}.Statement()
+	stored, err := progress.Collect(r.query(ctx, sql, args...))
 	if err != nil {
 		return err
 	}
-	all := []Consumer{}
-	for len(rows) > 0 {
-		n := 1
-		for n < len(rows) && rows[n].name == rows[0].name && rows[n].version == rows[0].version {
-			n++
-		}
-		c, err := r.combineSegments(ctx, rows[:n])
+	slices.SortFunc(stored, func(a, b progress.Consumer) int { // a shadow follows its version
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Number(), b.Number()), cmp.Compare(b.Version, a.Version))
+	})
+	all := make([]Consumer, len(stored))
+	for i, p := range stored {
+		all[i], err = r.combineSegments(ctx, p)
 		if err != nil {
 			return err
 		}
-		all, rows = append(all, c), rows[n:]
 	}
 	r.Consumers, r.noRelay = all, true
 	r.markDeployments()
@@ -119,67 +84,68 @@ func (c Consumer) queuedFor() time.Duration {
 	return c.Lag.Age
 }
 
-// combineSegments builds one consumer from the rows of its segments.
-func (r *reader) combineSegments(ctx context.Context, rows []segmentRow) (Consumer, error) {
-	first := &rows[0]
+// combineSegments counts the lag of p's segments, and derives the state of the whole consumer.
+func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Consumer, error) {
+	segments := p.Listed(r.Log.SafeHead)
 	c := Consumer{
-		Name: first.name, Version: max(first.version, -first.version), Shadow: first.version < 0, Kind: first.kind, Role: first.role,
-		State: first.state, Reason: first.reason, LagUnknown: first.kind == "inbox", Owners: []string{},
-		deployed: first.deployed,
+		Name: p.Name, Version: p.Number(), Shadow: p.IsShadow(), Kind: string(p.Kind), Role: p.Build.Role,
+		State: State(p.State), Reason: p.ReasonOf(segments[0]), LagUnknown: p.Kind.IsForeign(), Owners: pgsql.NotNull(p.Workers()),
+		deployed: p.Build.Deployed,
 	}
-	r.describeBuild(&c, first)
-	c.Checkpoint = slices.MinFunc(rows, func(a, b segmentRow) int { return cmp.Compare(a.Checkpoint, b.Checkpoint) }).Checkpoint
-	for _, s := range rows {
-		if !c.LagUnknown {
-			if err := r.readLag(ctx, &s, c.Checkpoint, max(maxCounted/len(rows), minCounted)); err != nil {
-				return c, err
-			}
-			c.Ahead = c.Ahead || s.Checkpoint > r.Log.end
-		}
-		if s.Owner == "hold" || s.Owner == "operator" { // reservations, not workers
-			s.Owner = ""
-		}
-		if s.Owner != "" && !slices.Contains(c.Owners, s.Owner) {
-			c.Owners = append(c.Owners, s.Owner)
+	c.replaying = slices.ContainsFunc(segments, func(s progress.Segment) bool { return s.Checkpoint < p.Build.Target })
+	r.describeBuild(&c, &segments[0])
+	c.Checkpoint = segments[0].Checkpoint
+	for _, s := range segments {
+		lag, err := r.backlog(r.counter().Count(ctx, p, s))
+		if err != nil {
+			return c, err
 		}
 		if !s.NoWorkerSince.IsZero() && c.Working() {
 			c.State = NoWorker
 		}
-		c.Reason = cmp.Or(c.Reason, s.reason)
-		c.Lag.add(s.Lag)
-		c.replaying, c.stalledFor = c.replaying || s.replaying, max(c.stalledFor, min(s.Lag.Age, r.age(s.advanced)))
+		if p.Kind.HoldsLeases() {
+			c.stalledFor = max(c.stalledFor, min(lag.Age, r.age(latest(s.CommittedAt, p.Since))))
+		}
+		c.Checkpoint = min(c.Checkpoint, s.Checkpoint)
+		c.Ahead = c.Ahead || !c.LagUnknown && s.Checkpoint > r.Log.end
+		c.Reason = cmp.Or(c.Reason, p.ReasonOf(s))
+		c.Lag.add(lag)
 		c.NoWorkerFor = max(c.NoWorkerFor, r.age(s.NoWorkerSince))
-		c.Segments = append(c.Segments, s.Segment)
+		c.Segments = append(c.Segments, Segment{
+			Number: s.Number, Owner: s.Worker, NoWorkerSince: s.NoWorkerSince, Checkpoint: s.Checkpoint, Lag: lag, BlockedKeys: s.Blocked.Total(),
+		})
 	}
 	if c.Lag.Estimated { // the errors of the segments can add up
 		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
 	if c.Kind == "inline" { // it has no lease, so its next event or its heartbeat gives the time
-		if c.absentFor = r.age(first.seen); c.needsNewerCode() {
+		if c.absentFor = r.age(latest(p.Build.SeenUntil, p.Since)); c.needsNewerCode() {
 			c.NoWorkerFor = c.Lag.Age
 		} else if c.State == NoWorker {
 			c.NoWorkerFor = c.absentFor
 		}
 	}
 	for _, l := range r.deadLetters {
-		if l.Consumer == first.name && l.Version == first.version {
+		if l.Consumer == p.Name && l.Version == p.Version {
 			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
 			c.retryingFor = r.age(l.Oldest)
 		}
 	}
 	if c.DeadLetters.Count+c.Retrying > 0 {
-		if err := r.row(ctx, failureSQL, []any{first.name, first.version, c.DeadLetters.Count > 0}, &c.failure.messageType, &c.failure.text); err != nil {
+		if err := r.row(ctx, failureSQL, []any{p.Name, p.Version, c.DeadLetters.Count > 0}, &c.failure.messageType, &c.failure.text); err != nil {
 			return c, err
 		}
 	}
-	if !slices.ContainsFunc(rows, func(s segmentRow) bool { return s.retirement == "" }) {
-		if err := r.retire(ctx, &c, first.retirement); err != nil {
+	if !slices.ContainsFunc(segments, func(s progress.Segment) bool { return s.Retirement == "" }) {
+		if err := r.retire(ctx, &c, segments[0].Retirement); err != nil {
 			return c, err
 		}
 	}
-	r.finishConsumer(&c, first.intent)
+	r.finishConsumer(&c, p.Build.Intent)
 	return c, nil
 }
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 const failureSQL = `
 SELECT coalesce(min(type), ''), coalesce(min(left(errors[1], 1000)), '') FROM (
@@ -189,7 +155,7 @@ SELECT coalesce(min(type), ''), coalesce(min(left(errors[1], 1000)), '') FROM (
 // retire applies an operator's retirement, unless messages wait that only this relay or dispatcher can deliver.
 func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err error) {
 	if c.Kind == "relay" { // commands and replies need no relay
-		c.Lag, err = r.sampleOutbox(ctx, false, c.Name)
+		c.Lag, err = r.backlog(r.counter().SampleOutbox(ctx, false, c.Name))
 	}
 	if c.Lag.Count > 0 {
 		c.Reason = "retired, but still needed for " + c.Lag.describe("undelivered message")
@@ -200,7 +166,7 @@ func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err erro
 }
 
 // describeBuild adds the status from projection/admin, which is the only source of an inline projection's checkpoint.
-func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
+func (r *reader) describeBuild(c *Consumer, first *progress.Segment) {
 	for _, p := range r.projections {
 		if p.Name != c.Name || p.Version != c.Version || (p.Role == "shadow") != c.Shadow {
 			continue
@@ -213,7 +179,8 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 			c.CatchUp = &CatchUp{ETA: p.ETA}
 		}
 		if c.Kind == "inline" && p.Applied < p.Head {
-			row.Checkpoint, row.replaying = p.Applied, state == Rebuilding
+			first.Checkpoint = p.Applied
+			c.replaying = state == Rebuilding
 		}
 	}
 }
@@ -228,7 +195,7 @@ func (r *reader) finishConsumer(c *Consumer, intent string) {
 		c.State = Rebuilding
 	case inactive && intent == versions.Rejected,
 		c.Role == versions.Retired && intent != versions.Requested,
-		c.Kind == "saga" && c.State == Paused && strings.HasPrefix(c.Reason, "retired by "):
+		c.Kind == "saga" && c.State == Paused && registry.NoteOf(c.Reason) == registry.Retired:
 		c.State = Retired
 	case inactive && c.State == NoWorker:
 		c.State = Waiting

@@ -96,6 +96,11 @@ func WithoutEpochs(source string) string {
 // ReadsTopicSQL is true for a source that [TopicSource] has returned.
 func ReadsTopicSQL(source string) string { return "(" + source + " LIKE '" + topicPrefix + "%')" }
 
+// TopicOfSQL is the topic of a source for which [ReadsTopicSQL] is true.
+func TopicOfSQL(source string) string {
+	return "substr(" + source + ", length('" + topicPrefix + "') + 1)"
+}
+
 // ReadsLog reports whether source is the whole log, or may still become it.
 func ReadsLog(source string) bool { return source == "" || source == AnySource }
 

@@ -197,13 +197,6 @@ SELECT CASE WHEN c.state = 'running' OR v.role = 'retired' THEN '' ELSE c.state 
        (SELECT min(position), max(position) FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) p(first, last)
  WHERE c.consumer = $1 AND c.version = $2`
 
-// PositionsSQL selects the owner and checkpoint of the segment that is farthest behind, and the end of the log. It is for
-// a role that may read only the positions of events. It has no row for a view on a topic that carries part of the log.
-const PositionsSQL = `
-SELECT CASE WHEN g.expires_at > now() THEN g.owner ELSE '' END, g.floor, coalesce((SELECT max(position) FROM {schema}.events WHERE position > g.floor), 0)
-  FROM {schema}.segments g JOIN {schema}.consumers c USING (consumer, version)
- WHERE consumer = $1 AND version = $2 AND (c.source LIKE 'topic %') IS NOT TRUE ORDER BY g.floor LIMIT 1`
-
 // ParkedSQL selects the oldest parked key for each of the names $3. A name matches the partition key itself, and the
 // name or ID of each of its streams.
 var ParkedSQL = `
