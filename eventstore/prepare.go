@@ -64,6 +64,9 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 		for k, e := range w.Events {
 			size += len(e.Data)
 			events[k], err = completeEvent(e, shared)
+			if e.Flags&FlagTenant == 0 { // a copy of an imported event is new; a store with tenants clears the flag itself
+				events[k].Flags &^= FlagMoved
+			}
 			if err == nil && personal.IsMarked(e.Data) {
 				err = checkPersonal(w, e, allowPersonal)
 			}

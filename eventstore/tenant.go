@@ -18,12 +18,12 @@ var (
 	ErrTenantMoved = errors.New("eventstore: tenant moved")
 )
 
-// The flags that a store with tenants sets.
+// The flags that a store sets.
 const (
 	// FlagTenant marks an event that belongs to its Metadata.Tenant. See [StreamID.InTenant].
 	FlagTenant Flags = 1 << 24
-	// FlagMoved marks an event that came with its tenant from another store, where it has already had its effects.
-	// Read models apply it. Sagas and reactors skip it, and handlers emit nothing for it.
+	// FlagMoved marks an event that an import or a move brought from another store, where it has already had its effects.
+	// Read models apply it. Sagas and reactors skip it, and handlers emit nothing for it. An append clears the flag.
 	FlagMoved Flags = 1 << 25
 )
 

@@ -96,7 +96,8 @@ func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 
 // Replaying reports whether the handler that received ctx runs for an inactive version, which is being built or is
 // retained for rollback. The active version has then already processed the event. A projection's first version is
-// active from the start.
+// active from the start. Replaying also reports true for an imported or moved event, which has had its effects in
+// another store; see [eventstore.FlagMoved].
 //
 // During a replay, calls that use ctx to enqueue messages, send commands or append events succeed without doing
 // anything. Their results have no token or version, so do not derive rows from them. Use Replaying to skip any other

@@ -162,7 +162,8 @@ func checkRename(ctx context.Context, db pgsql.DB, st store.Store, all map[strin
 // precedence over the StartAt of a subscription.
 func FromNow(d Definition) Definition { return withStart(d, flow.FromNow) }
 
-// FromBeginning makes a new saga or reactor process all stored events, and send commands for them. See [FromNow].
+// FromBeginning makes a new saga or reactor process all stored events, and send commands for them. Like every saga,
+// it skips imported history, unless the import asked for effects. See [FromNow].
 func FromBeginning(d Definition) Definition { return withStart(d, flow.FromBeginning) }
 
 func withStart(d Definition, start flow.Start) Definition {

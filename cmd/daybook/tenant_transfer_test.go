@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
@@ -116,6 +119,13 @@ func TestTransferWithTenants(t *testing.T) {
 					t.Errorf("got %v for an event outside its tenant, want ErrInvalid", importErr)
 				}
 			}
+			livetest.Exec(t, target.pool, `INSERT INTO daybook.tenants (name, state, secret) VALUES ('new', 'arriving', '')`)
+			e := eventstore.RecordedEvent{Stream: eventstore.NewStreamID("order", "new/1"), Version: 1, RecordedAt: time.Now()}
+			e.EventData = eventstore.EventData{ID: uuid.New(), Type: "x", ContentType: "text/plain", Metadata: eventstore.Metadata{Tenant: "new"}}
+			_, err := store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, nil) }, postgres.ImportConfig{})
+			if !errors.Is(err, eventstore.ErrTenantMoved) {
+				t.Errorf("got %v for a tenant that is arriving, want ErrTenantMoved", err)
+			}
 		})
 	})
 	t.Run("a store without tenants", func(t *testing.T) {
@@ -125,7 +135,6 @@ func TestTransferWithTenants(t *testing.T) {
 		wantContains(t, plain.fail(numberedEvents(1), "import", "-", "--tenant", "acme"), "the store has no tenants")
 		plain.forget("cy")
 		livetest.Exec(t, target.pool, `INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('saga-checkout', 1, 'saga')`)
-		wantContains(t, target.fail(numberedEvents(1), "import", "-", "--tenant", "acme"), "--run-sagas")
 		wantContains(t, target.run(plain.run("", "export"), "import", "-", "--tenant", "acme"), "Imported 1 event and 1 erasure")
 		target.wantColumn(`SELECT concat_ws(' ', stream_id, partition_key, tenant, flags >> 24) FROM daybook.events WHERE type = 'x'`, "order-acme/1 -acme/c7 acme 3") // both flags
 		target.wantColumn(`SELECT subject FROM daybook.erasures WHERE subject LIKE '%cy'`, "acme/cy")

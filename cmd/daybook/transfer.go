@@ -108,6 +108,9 @@ standard input. The file may be in UTF-16 or compressed with gzip.
 Every line is checked first, so a bad line stores nothing. Stored events are
 skipped, so the same command resumes an interrupted import. Nothing is published.
 
+The events count as history: read models apply them, sagas and reactors skip them,
+and handlers emit nothing. With --run-sagas, they have the effects of new events.
+
 A line needs stream, type and data:
   {"stream":"account-42","type":"account.opened","data":{"Owner":"c-7"}}
 It may have version, id, recorded_at, schema_version, partition_key, tenant,
@@ -144,12 +147,19 @@ needs data_base64 and content_type instead of data. A line has at most 96 MiB.`,
 	}
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "check the file against the store without changing anything")
 	cmd.Flags().StringVar(&tenant, "tenant", "", "put the events of a store without tenants into this tenant")
-	cmd.Flags().BoolVar(&opts.RunSagas, "run-sagas", false, "let installed sagas and reactors react to the imported events")
+	cmd.Flags().BoolVar(&opts.RunSagas, "run-sagas", false, "let sagas, reactors, handlers and OnFire treat the imported events as new ones")
 	s.addOutputFlag(cmd)
 	return cmd
 }
 
 func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
+	switch {
+	case r.Events == r.Skipped:
+	case r.Effects:
+		printLine(w, "The events have the effects of new ones, also in consumers that are installed later.")
+	default:
+		printLine(w, "The events have no effects: read models apply them, sagas and reactors skip them, and handlers emit nothing. See --run-sagas.")
+	}
 	if len(r.Sagas) > 0 {
 		printf(w, "These sagas and reactors react to the events: %s.\n", strings.Join(r.Sagas, ", "))
 	}

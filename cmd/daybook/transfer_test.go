@@ -67,14 +67,15 @@ func (s transferStore) fail(stdin string, args ...string) string {
 	return err.Error()
 }
 
-// content returns digests of the events in log order, of the streams, and of the keys.
+// content returns digests of the events in log order, of the streams, and of the keys. It ignores the flag that
+// an import sets.
 func (s transferStore) content() [3]string {
 	s.t.Helper()
 	digest := func(row, from string) string {
 		return livetest.QueryValue[string](s.t, s.pool, `SELECT concat(count(*), ' ', md5(string_agg(r, ''))) FROM (SELECT md5((`+row+`)::text) r FROM `+from+`) x`)
 	}
 	return [3]string{
-		digest(`stream_id, version, id, recorded_at, partition, partition_key, type, schema_version, flags, content_type, tenant, correlation_id,
+		digest(`stream_id, version, id, recorded_at, partition, partition_key, type, schema_version, flags | (1 << 25), content_type, tenant, correlation_id,
 			causation_id, actor, headers, data`, "daybook.events ORDER BY position"),
 		digest("stream_id, version, partition, partition_key", "daybook.streams ORDER BY stream_id"),
 		digest("subject, wrapped, root", "daybook.subject_keys, daybook.keyring ORDER BY subject"),

@@ -117,9 +117,10 @@ func (p *plan) rereadHeads(ctx context.Context, q pgsql.DB) error {
 
 const streamHeadSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1`
 
-// sameContent compares two events without their metadata, which may differ in a retry, for example by its trace.
+// sameContent compares two events without their metadata, which may differ in a retry, for example by its trace. The
+// stored event may have been imported or moved since the first attempt.
 func sameContent(a, b eventstore.EventData) (bool, error) {
-	if a.Type != b.Type || a.SchemaVersion != b.SchemaVersion || a.ContentType != b.ContentType || a.Flags != b.Flags {
+	if a.Type != b.Type || a.SchemaVersion != b.SchemaVersion || a.ContentType != b.ContentType || (a.Flags^b.Flags)&^eventstore.FlagMoved != 0 {
 		return false, nil
 	}
 	return personal.Equal(a.Data, b.Data)

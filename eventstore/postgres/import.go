@@ -26,6 +26,9 @@ type ImportConfig struct {
 	// ID. No keys need to be open, but the store must have the keys that encrypted it. `daybook import` copies them
 	// first. Default false: Import decrypts such a payload and encrypts it again.
 	KeepEncrypted bool
+	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones, except those that
+	// already have [eventstore.FlagMoved]. Default false: Import gives every event that flag.
+	RunEffects bool
 }
 
 // ImportResult counts the events of an import. The first Imported + Skipped events are stored, even after an error.
@@ -41,8 +44,9 @@ type ImportResult struct {
 // Import commits every 5,000 events or 4 MiB, and can run concurrently with appends and readers. To resume after any
 // error, call it again with the same IDs, from the start or from any event up to the first that is missing.
 //
-// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards. Import logs a
-// warning if any are installed. The application's next start checks all imported payloads against its event types.
+// The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and hooks and handlers
+// run as in a replay. Sagas and reactors skip them, also those that are installed later. Import logs a warning if any
+// are installed. The application's next start checks all imported payloads against its event types.
 // Personal fields are encrypted only in payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose
 // keys must be open in this process.
 //
@@ -57,7 +61,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	case replay.Active(ctx):
 		return result, nil
 	}
-	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, KeepEncrypted: cfg.KeepEncrypted}
+	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects}
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes
 	}
@@ -67,11 +71,11 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		return result, fmt.Errorf("postgres: import: list the consumers: %w", err)
 	}
 	warn := sync.OnceFunc(func() { s.warnOfImport(cfg, sagas, subscribed) })
-	if !hasTenants { // otherwise all events may be moved ones, which sagas skip
+	if !hasTenants { // otherwise this may be a move, which needs no warning
 		warn()
 	}
 	for chunk, err := range importer.Chunks(ctx, events, hasTenants) {
-		if slices.ContainsFunc(chunk, func(e eventstore.RecordedEvent) bool { return !tenancy.Moved(&e.EventData) }) {
+		if !allMoved(chunk) {
 			warn()
 		}
 		var written []eventstore.RecordedEvent
@@ -99,10 +103,16 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	return result, nil
 }
 
+func allMoved(events []eventstore.RecordedEvent) bool {
+	return !slices.ContainsFunc(events, func(e eventstore.RecordedEvent) bool { return !tenancy.Moved(&e.EventData) })
+}
+
 // warnOfImport logs the consumers that will react to the history, or will miss it.
 func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
-	if len(sagas) > 0 {
-		s.cfg.Logger.Warn("daybook: installed sagas will react to imported events like new ones: install sagas after an import", "consumers", sagas)
+	if len(sagas) > 0 && cfg.RunEffects {
+		s.cfg.Logger.Warn("daybook: installed sagas will react to imported events like new ones, because ImportConfig.RunEffects is set", "consumers", sagas)
+	} else if len(sagas) > 0 {
+		s.cfg.Logger.Warn("daybook: installed sagas will skip imported events: set ImportConfig.RunEffects if they must react", "consumers", sagas)
 	}
 	if len(subscribed) > 0 && !cfg.Publish {
 		s.cfg.Logger.Warn("daybook: projections that a subscription feeds will miss imported events: rebuild them, or set ImportConfig.Publish", "consumers", subscribed)
@@ -129,8 +139,12 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	if err != nil || len(written) == 0 {
 		return nil, mapError(err)
 	}
+	hookCtx := ctx
+	if allMoved(written) {
+		hookCtx = replay.Mark(ctx)
+	}
 	for _, hook := range s.cfg.Hooks {
-		if err := hook(ctx, tx, written); err != nil {
+		if err := hook(hookCtx, tx, written); err != nil {
 			return nil, err
 		}
 	}

@@ -75,6 +75,7 @@ func wantImported(t *testing.T, store *postgres.Store, want []eventstore.Recorde
 		t.Fatalf("the log has %d events, want %d", len(got), len(want))
 	}
 	for i, e := range got {
+		e.Flags &^= eventstore.FlagMoved
 		if e.Position = want[i].Position; !reflect.DeepEqual(e, want[i]) {
 			t.Fatalf("event %d:\n got %+v\nwant %+v", i, e, want[i])
 		}
@@ -228,8 +229,8 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 	for _, e := range events {
 		mustAppend(t, appended, eventstore.Write{Stream: e.Stream, Expected: eventstore.AnyVersion, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}})
 	}
-	mustImport(t, imported, events[:40], postgres.ImportConfig{Publish: true}, 0)
-	mustImport(t, imported, events, postgres.ImportConfig{Publish: true}, 40)
+	mustImport(t, imported, events[:40], postgres.ImportConfig{Publish: true, RunEffects: true}, 0)
+	mustImport(t, imported, events, postgres.ImportConfig{Publish: true, RunEffects: true}, 40)
 	wantImported(t, imported, events)
 	for _, route := range routes() {
 		messages := func(store *postgres.Store) []eventstore.OutboxMessage {

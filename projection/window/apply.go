@@ -83,6 +83,8 @@ type plan[S any] struct {
 	stored []Row[S]
 
 	unfinished bool // see fireAhead
+	isPart     bool // the batch has been split
+	moved      bool // the items are moved; see [spec.isMoved]
 }
 
 // Load implements [consumer.Plan]. It reads nothing: Apply does, so that it can distinguish a missing grant from a
@@ -131,7 +133,7 @@ func positionSpan[S any](items []item[S]) (from, to int64) {
 // Apply implements [consumer.Plan].
 func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	b := &pgx.Batch{}
-	for _, own := range p.byTenant() {
+	for _, own := range p.split() {
 		if err := own.applyItems(ctx, tx, b); err != nil {
 			return err
 		}
@@ -146,7 +148,7 @@ func (p *plan[S]) applyItems(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 		if err := p.loadChunk(ctx, tx, b); err != nil {
 			return err
 		}
-		if first && p.callsOnFire && p.tenant == "" { // a consumer that blocks keys cannot commit part of a plan
+		if first && p.callsOnFire && !p.isPart { // only a whole plan can commit early
 			if err := p.fireAhead(ctx, tx, b); err != nil {
 				return err
 			}
@@ -286,15 +288,18 @@ func (a *applier[S]) readDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after
 }
 
 // callOnFireForDue sends b and calls OnFire for the open windows that end in (from, to].
-func (a *applier[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) (err error) {
+func (p *plan[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) (err error) {
 	var page []Row[S]
 	for after := (Row[S]{End: from.Add(time.Microsecond)}); ; after = page[duePage-1] {
-		if page, err = a.readDue(ctx, tx, b, after, to, []string{}); err != nil {
+		if page, err = p.readDue(ctx, tx, b, after, to, []string{}); err != nil {
 			return err
 		}
 		for _, row := range page {
+			if p.moved && p.clock.onlyMoved(row.Key, row.Start, row.End) {
+				continue
+			}
 			row.markFired()
-			if err := a.callOnFire(ctx, tx, row); err != nil {
+			if err := p.callOnFire(ctx, tx, row); err != nil {
 				return err
 			}
 		}

@@ -16,6 +16,10 @@ type clock struct {
 	Candidate reading     `json:"candidate,omitzero"` // a jump that the next event must confirm
 	Segments  []segment   `json:"segments,omitempty"`
 	Imports   []keyImport `json:"imports,omitempty"` // at most importKeys, the latest last
+	// Moved has the end of each open window that only moved events have changed, by a checksum of its key and start.
+	// Beyond movedRows such windows, all those that end by MovedThrough count as such.
+	Moved        map[uint32]int64 `json:"moved,omitempty"`
+	MovedThrough int64            `json:"moved_through,omitempty"`
 }
 
 // reading is an event time with the RecordedAt, position and segment of its event.

@@ -59,7 +59,8 @@ type Config[S any] struct {
 	Idle time.Duration
 
 	// OnFire runs in the transaction that marks a window as fired or corrected. Many windows that end together fire in
-	// several transactions. Rebuilds do not call it. It must not modify or retain the row's Value, or read the
+	// several transactions. Rebuilds do not call it. An imported event calls it only for a window that also has
+	// appended events, unless the import asked for effects. It must not modify or retain the row's Value, or read the
 	// projection's tables.
 	OnFire func(context.Context, pgx.Tx, Row[S]) error
 

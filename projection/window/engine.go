@@ -29,6 +29,7 @@ type entry[S any] struct {
 	Row[S]
 	settle          func(*S) error
 	stored, changed bool
+	live            bool // an event that was not moved has changed the row since it last fired
 }
 
 func (e *entry[S]) id() rowID { return rowID{e.Key, e.Start.UnixMicro()} }
@@ -45,6 +46,7 @@ type engine[S any] struct {
 	changes changes[S]
 	// importing is set while the current item may change closed windows.
 	importing bool
+	moved     bool // the current item is moved; see [spec.isMoved]
 	// unfired counts the changes of closed windows that OnFire was not called for.
 	unfired      int
 	firstUnfired *item[S]
@@ -89,8 +91,10 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 	g := s.newEngine(c)
 	g.fire = fire
 	s.warnAbout(items)
+	c.forgetFired()
 	for _, row := range stored {
 		if e := (&entry[S]{Row: row, stored: true}); g.rows[e.id()] == nil {
+			e.live = row.Status == Open && !c.onlyMoved(row.Key, row.Start, row.End)
 			g.insert(e)
 		}
 	}
@@ -105,9 +109,10 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 	g.changes.put = make([]Row[S], 0, len(g.rows))
 	for _, e := range g.sorted() {
 		if e.changed {
-			if fire == nil { // saves the caller a second write
+			if fire == nil || g.moved && !e.live { // saves the caller a second write
 				g.markIfDue(e)
 			}
+			c.setOnlyMoved(e.Key, e.Start, e.End, e.Status == Open && !e.live)
 			g.changes.put = append(g.changes.put, e.Row)
 		}
 	}
@@ -115,6 +120,7 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 }
 
 func (g *engine[S]) step(it *item[S]) error {
+	g.moved = g.isMoved(it.event)
 	switch {
 	case it.invalid != "":
 		g.reject(it, it.invalid, 0)
@@ -196,6 +202,7 @@ func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
 			return err
 		}
 	}
+	e.live = !g.moved || e.live && e.Status == Open
 	e.Status, e.changed = Open, true
 	if g.importing && g.firesOnce() && g.expired(e.End.UnixMicro()) {
 		g.correctWithoutFiring(e, it)
@@ -204,7 +211,7 @@ func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
 }
 
 func (g *engine[S]) fireIfDue(e *entry[S]) error {
-	if g.markIfDue(e) && g.fire != nil {
+	if g.markIfDue(e) && g.fire != nil && (e.live || !g.moved) {
 		return g.fire(e.Row)
 	}
 	return nil
@@ -281,6 +288,10 @@ func (g *engine[S]) merge(overlapping []*entry[S], w span) (_ *entry[S], err err
 	if last != first {
 		if first.Value, err = g.Merge(first.Value, last.Value); err != nil {
 			return nil, err
+		}
+		if last.live && last.Status == Open {
+			first.live = true
+			first.Status = Open
 		}
 		first.Firings, first.settle = max(first.Firings, last.Firings), nil
 		g.removeSession(last)

@@ -3,6 +3,7 @@ package window
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -25,20 +26,24 @@ func (v *View[S]) tenantScript(schema string) ([]string, error) {
 	}, nil
 }
 
-// byTenant splits p into plans whose items have one tenant. Without tenants, it returns p.
-//
-// The events that came with a tenant from another store get their own plan. The windows that they make due have already
-// fired there.
-func (p *plan[S]) byTenant() (plans []*plan[S]) {
-	if len(p.items) == 0 || tenancy.Of(&p.items[0].event.EventData) == "" {
+// split divides p into plans whose items have one tenant, and are all moved or all live; see [spec.isMoved]. Without
+// tenants and moved items, it returns p.
+func (p *plan[S]) split() (plans []*plan[S]) {
+	hasTenants := len(p.items) > 0 && tenancy.Of(&p.items[0].event.EventData) != ""
+	if !hasTenants && !slices.ContainsFunc(p.items, func(it item[S]) bool { return p.spec.isMoved(it.event) }) {
 		return []*plan[S]{p}
+	}
+	sql := &p.statements
+	if hasTenants {
+		sql = p.tenantSQL
 	}
 	latest := map[string]*plan[S]{}
 	for _, it := range p.items {
-		tenant, fires := tenancy.Of(&it.event.EventData), p.callsOnFire && !tenancy.Moved(&it.event.EventData)
+		tenant := tenancy.Of(&it.event.EventData)
+		moved := p.spec.isMoved(it.event)
 		own := latest[tenant]
-		if own == nil || own.callsOnFire != fires {
-			own = &plan[S]{applier: &applier[S]{View: p.View, statements: *p.tenantSQL, tenant: tenant, callsOnFire: fires}}
+		if own == nil || own.moved != moved {
+			own = &plan[S]{applier: &applier[S]{View: p.View, statements: *sql, tenant: tenant, callsOnFire: p.callsOnFire}, isPart: true, moved: moved}
 			latest[tenant], plans = own, append(plans, own)
 		}
 		own.items = append(own.items, it)

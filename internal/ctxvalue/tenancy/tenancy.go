@@ -70,7 +70,7 @@ func Of(e *eventstore.EventData) string {
 }
 
 // Moved reports whether an event has already had its effects in another store; see [eventstore.FlagMoved].
-func Moved(e *eventstore.EventData) bool { return e.Flags&eventstore.FlagMoved != 0 && Of(e) != "" }
+func Moved(e *eventstore.EventData) bool { return e.Flags&eventstore.FlagMoved != 0 }
 
 type workerKey struct{}
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -138,7 +137,7 @@ SELECT count(*), count(cleartext), count(encrypted) > 0, coalesce(min(line), 0),
 var errOtherKeyring = errors.New("the file's personal data is encrypted with other keys than this store's, or one side has rotated its keys: " +
 	"import into a new store, or copy the events with Store.Import, which encrypts them again")
 
-// checkConsumers refuses consumers that would react to the history by surprise, or would miss it for good.
+// checkConsumers lists the consumers that will react to the history or miss it, and refuses those that would miss it for good.
 func (im *importer) checkConsumers(ctx context.Context) error {
 	var inline []string
 	err := im.conn.QueryRow(ctx, im.sql(`
@@ -149,11 +148,8 @@ SELECT array_agg(DISTINCT substr(consumer, 6)) FILTER (WHERE kind = 'saga' AND c
 	if err != nil {
 		return err
 	}
-	if im.moved {
+	if !im.RunSagas {
 		im.result.Sagas = nil
-	} else if len(im.result.Sagas) > 0 && !im.RunSagas {
-		return fmt.Errorf("installed sagas and reactors would react to the events like new ones (%s): import before you install them, or give --run-sagas",
-			strings.Join(im.result.Sagas, ", "))
 	}
 	for _, name := range inline {
 		builds, err := versions.List(ctx, im.conn, im.Schema, name)

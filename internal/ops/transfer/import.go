@@ -22,7 +22,7 @@ import (
 type ImportOptions struct {
 	Size     int64 // of the input in bytes, for progress; 0 if unknown
 	DryRun   bool  // check the input, and store nothing
-	RunSagas bool  // accept that installed sagas and reactors react to the events
+	RunSagas bool  // let the events have the effects of new ones, in sagas and all other consumers
 }
 
 // ImportResult describes an import. After a dry run, Imported and Erasures are 0.
@@ -35,6 +35,7 @@ type ImportResult struct {
 	Unencrypted int64 `json:"unencrypted"`
 	// KeyringReplaced means that the file's keyring replaces an unused one. Running applications must restart.
 	KeyringReplaced bool     `json:"keyring_replaced"`
+	Effects         bool     `json:"effects"`           // consumers treat the events as new ones
 	Sagas           []string `json:"sagas,omitempty"`   // will react to the events
 	Rebuild         []string `json:"rebuild,omitempty"` // projections that a subscription feeds, which miss the events
 }
@@ -63,6 +64,7 @@ func (d Database) Import(ctx context.Context, r io.Reader, opts ImportOptions) (
 	}
 	im := &importer{Database: d, ImportOptions: opts, conn: pooled.Hijack()}
 	defer im.conn.Close(ctx) // drops the temporary tables
+	im.result.Effects = opts.RunSagas
 
 	// The pipe lets a cancellation interrupt a read from standard input.
 	pr, pw := io.Pipe()
@@ -179,7 +181,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{KeepEncrypted: true})
+		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas})
 		im.result.Imported += stored.Imported
 		im.result.Skipped += stored.Skipped
 		if err != nil {

@@ -51,9 +51,8 @@ type input struct {
 	sealedBy uuid.UUID                   // the keyring that the encrypted payloads name
 	tagged   map[string][]personal.Field // the target's personal fields, by event type
 
-	into string // the tenant for lines without one
-	// moved means that the events have had their effects, and join a store whose sagas may serve other tenants.
-	moved, runSagas bool
+	into     string // the tenant for lines without one
+	runSagas bool
 	// enable means that the import turns tenants on, which needs a store that no application has used.
 	hasTenants, unused, enable bool
 }
@@ -136,7 +135,6 @@ func (in *input) add(text []byte) (row []any, _ error) {
 	case l.Header != nil:
 		in.isExport, in.enable = true, l.Header.Tenants && in.unused && !in.hasTenants
 		in.hasTenants = in.hasTenants || in.enable
-		in.moved = in.hasTenants && !in.runSagas && in.into+l.Header.Tenant != ""
 	case l.State != nil && !in.hasTenants:
 		return nil, tenantsql.ErrDisabled
 	case l.State != nil && !l.State.isSettled():

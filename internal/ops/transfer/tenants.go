@@ -74,8 +74,8 @@ func (in *input) assign(line *event, data []byte) error {
 	if personal.IsEnvelope(data) && personal.TenantOf(data) != tenancy.Of(&e.EventData) {
 		return invalid("tenant", line.Tenant, "is not the one for which the payload was encrypted", "keep the line as it was exported")
 	}
-	if in.moved {
-		e.Flags |= eventstore.FlagMoved
+	if in.isExport && in.runSagas { // the source may have imported the event itself
+		e.Flags &^= eventstore.FlagMoved
 	}
 	line.Stream, line.PartitionKey, line.Tenant, line.Flags = e.Stream.String(), e.PartitionKey, e.Metadata.Tenant, int32(e.Flags)
 	return nil

@@ -76,8 +76,8 @@ func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, e
 // FindEvent returns one of the given event types that occurs in the log, or "" if none does. It ignores moved events,
 // as sagas do. It may scan the whole log.
 func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found string, err error) {
-	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) AND flags & $2 <> $2 LIMIT 1`),
-		types, int32(eventstore.FlagTenant|eventstore.FlagMoved)).Scan(&found)
+	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) AND flags & $2 = 0 LIMIT 1`),
+		types, int32(eventstore.FlagMoved)).Scan(&found)
 	if found == "" && ignoreNoRows(err) == nil { // a missing table partition might contain such an event
 		_, err = tx.Exec(ctx, s.sql(`SELECT {schema}.require_history()`))
 	}

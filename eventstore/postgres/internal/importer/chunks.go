@@ -94,7 +94,9 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	} else if err != nil {
 		return err
 	}
+	flags := e.Flags
 	e.EventData = writes[0].Events[0]
+	e.Flags = flags // an append would clear FlagMoved
 	e.Data = append([]byte{}, e.Data...)
 	return nil
 }

@@ -37,7 +37,7 @@ func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.Reco
 	for _, route := range w.Routes {
 		for i := range events {
 			switch e := &events[i]; {
-			case tenancy.Moved(&e.EventData), !route.Accepts(e.Stream, e.EventData):
+			case tenancy.Moved(&e.EventData) && tenancy.Of(&e.EventData) != "", !route.Accepts(e.Stream, e.EventData):
 			case route.Map == nil:
 				selected = append(selected, run{route.Topic, e, e})
 			default:

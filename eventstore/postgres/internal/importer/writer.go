@@ -30,6 +30,8 @@ type Writer struct {
 	Keyring    *keyring.Finder
 	// KeepEncrypted leaves payloads unchanged that are already encrypted for this store.
 	KeepEncrypted bool
+	// RunEffects leaves the flags unchanged. Otherwise every event and message gets [eventstore.FlagMoved].
+	RunEffects bool
 }
 
 // Batch is a chunk that is ready to be written: its personal values are encrypted, and its outbox rows are known.
@@ -38,6 +40,24 @@ type Batch struct {
 	selected []run // selected and mapped point into events
 	mapped   []*message
 	appended []bool // by event; see [eventlog.WasAppended]
+	// marked has the tenants of the events that the import has given [eventstore.FlagMoved].
+	marked []string
+}
+
+// markMoved keeps consumers from having effects for the events and messages of b.
+func (b *Batch) markMoved() {
+	for i := range b.events {
+		e := &b.events[i].EventData
+		if tenant := tenancy.Of(e); tenant != "" && !tenancy.Moved(e) {
+			b.marked = append(b.marked, tenant)
+		}
+		e.Flags |= eventstore.FlagMoved
+	}
+	for _, m := range b.mapped {
+		m.Flags |= eventstore.FlagMoved
+	}
+	slices.Sort(b.marked)
+	b.marked = slices.Compact(b.marked)
 }
 
 // Positions returns the highest number of log positions that writing the batch can use.
@@ -70,7 +90,11 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	for i := range chunk {
 		appended[i] = eventlog.WasAppended(ctx, &chunk[i])
 	}
-	return Batch{chunk, selected, mapped, appended}, err
+	batch := Batch{events: chunk, selected: selected, mapped: mapped, appended: appended}
+	if !w.RunEffects { // after routing, because routes skip a tenant's events that arrive with the flag
+		batch.markMoved()
+	}
+	return batch, err
 }
 
 // Write stores the events of batch that are not stored yet, and returns them with their positions. It can be retried
@@ -101,6 +125,9 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	var now time.Time
 	b := &pgx.Batch{}
 	b.Queue(w.SQL.register)
+	if len(batch.marked) > 0 {
+		b.Queue(pgsql.Expand(refuseArrivingSQL, w.Schema), batch.marked)
+	}
 	guarded := tagadmin.BeginImport(b, w.Schema, batch.events)
 	b.Queue(w.SQL.draw, count+len(mapped), w.Now).QueryRow(func(row pgx.Row) error { return row.Scan(&positions, &now) })
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
@@ -220,6 +247,11 @@ SELECT u.ord, e.version, e.id
 	// registerSQL inserts nothing, but fires the events table's statement trigger. The trigger registers the
 	// transaction as a writer, so that readers do not advance past its positions before it commits.
 	registerSQL = `INSERT INTO {schema}.events (position) SELECT 0 WHERE false`
+
+	// refuseArrivingSQL fails if one of the tenants $1 is arriving. The events table would take the flagged events for
+	// those of the move.
+	refuseArrivingSQL = `
+SELECT {schema}.refuse_tenant(tenant, state) FROM unnest($1::text[]) tenant, {schema}.tenant_state(tenant) state WHERE state = 'arriving'`
 
 	drawSQL = `
 SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, clock_timestamp()) FROM generate_series(1, $1::int)`

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// mailer returns a projection that enqueues a message on the topic name for each order, without asking whether it
+// replays. It lists each order in the table seen. It fails while broken is set.
+func mailer(name string, inline bool, broken *atomic.Bool) projection.Projection {
+	handle := func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
+		if broken.Load() {
+			return errors.New("no template")
+		}
+		projection.Queue(ctx, `INSERT INTO public.seen VALUES ($1, $2, $3)`, name, e.Stream.ID, projection.Replaying(ctx))
+		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: name, Key: e.Stream.ID, Type: "mail"})
+	}
+	return projection.Projection{Name: name, Version: 1, Inline: inline, Events: apptest.Events, Handlers: []projection.Handler{projection.Handle(handle)}}
+}
+
+func placed(id string) string {
+	return `{"stream":"order-` + id + `","type":"order.placed","data":{"Cents":1}}` + "\n"
+}
+
+func TestImportRepeatsNoEffect(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	ctx, source, s := t.Context(), newTransferStore(t), newTransferStore(t)
+	livetest.Exec(t, s.pool, `CREATE TABLE public.seen (projection text, id text, replaying boolean)`)
+	source.run(placed("before"), "import", "-", "--run-sagas")
+	s.run(source.run("", "export"), "import", "-")
+
+	var broken atomic.Bool
+	app := daybook.New(s.pool, daybook.Config{MaxConns: apptest.FewConns, Projections: projection.Config{Attempts: 1}})
+	t.Cleanup(app.Close)
+	reactor := saga.NewReactor("pay", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
+	apptest.WithSagas(saga.FromBeginning(apptest.Checkout), reactor)(app)
+	app.Relay(apptest.NewRecorder())
+	app.Project(mailer("mails", false, &broken))
+	livetest.Check(t, app.Migrate(ctx))
+
+	// The workers find these events in one batch.
+	apptest.PlaceOrder(t, app, "live1")
+	wantContains(t, s.run(placed("between"), "import", "-"), "no effects")
+	apptest.PlaceOrder(t, app, "live2")
+	wantContains(t, s.run(placed("asked"), "import", "-", "--run-sagas"), "react to the events: checkout, pay.")
+	store, err := app.Open(ctx)
+	livetest.Check(t, err)
+	for e, err := range store.ReadStream(ctx, eventstore.NewStreamID("order", "between"), eventstore.Range{}) {
+		livetest.Check(t, err)
+		_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", "copy"), eventstore.NoStream, e.EventData))
+		livetest.Check(t, err)
+	}
+	apptest.Start(t, app)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+
+	broken.Store(true)
+	s.run(placed("redriven"), "import", "-")
+	livetest.Until(t, s.pool, "the event is parked", `SELECT EXISTS (SELECT FROM daybook.letters WHERE state = 'parked')`)
+	broken.Store(false)
+	s.run("", "deadletter", "redrive", "--consumer", "mails", "--yes", "--reason=fixed")
+	livetest.Until(t, s.pool, "the key is released", `SELECT NOT EXISTS (SELECT FROM daybook.parked)`)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+
+	live := []string{"asked", "copy", "live1", "live2"}
+	s.wantColumn(`SELECT id FROM public.seen WHERE replaying ORDER BY 1`, "before", "between", "redriven")
+	s.wantColumn(`SELECT id FROM public.seen WHERE NOT replaying ORDER BY 1`, live...)
+	s.wantColumn(`SELECT key FROM daybook.outbox WHERE topic = 'mails' ORDER BY 1`, live...)
+	s.wantColumn(`SELECT key FROM daybook.sagas ORDER BY 1`, live...)
+	s.wantColumn(`SELECT DISTINCT right(key, 4) FROM daybook.outbox WHERE topic = 'commands' ORDER BY 1`, "copy", "ive1", "ive2", "sked")
+}
+
+func TestImportRepeatsNoEffectInHooks(t *testing.T) {
+	t.Parallel()
+	ctx, source, s := t.Context(), newTransferStore(t), newTransferStore(t)
+	source.run(placed("old"), "import", "-", "--run-sagas")
+	livetest.Exec(t, s.pool, `CREATE TABLE public.seen (projection text, id text, replaying boolean)`)
+	inline := mailer("inline", true, new(atomic.Bool))
+	livetest.Check(t, projection.Install(ctx, s.pool, inline))
+	hook := func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "hook", Key: events[0].Stream.ID, Type: "mail"})
+	}
+	store := livetest.Store(t, s.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline), hook}})
+	old := livetest.Store(t, source.pool, postgres.Config{})
+	_, err := store.Import(ctx, old.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
+	livetest.Check(t, err)
+
+	// A client that repeats its append after the import still gets a duplicate.
+	for e, err := range old.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
+		livetest.Check(t, err)
+		_, err = store.Append(ctx, eventstore.To(e.Stream, eventstore.NoStream, e.EventData))
+		livetest.Check(t, err)
+		_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", "live"), eventstore.NoStream, e.EventData))
+		livetest.Check(t, err)
+	}
+	s.wantColumn(`SELECT id || ' ' || replaying FROM public.seen ORDER BY 1`, "live false", "old true")
+	s.wantColumn(`SELECT topic || ' ' || key FROM daybook.outbox ORDER BY 1`, "hook live", "inline live")
+}
