@@ -91,6 +91,7 @@ func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
 	if r.Keys > 0 {
 		printLine(w, "The export and the keyset together reveal personal data, also after a later `daybook forget`: protect it like a backup.")
 	}
+	printLine(w, "An export leaves behind idempotency keys, sagas, timers, queued commands, unpublished messages and dead letters.")
 	_, err := printf(w, "Exported %s up to position %d, %s and %s.\n",
 		pluralize(r.Events, "event"), r.Position, pluralize(r.Keys, "wrapped key"), pluralize(r.Erasures, "erasure"))
 	return err
@@ -114,8 +115,9 @@ and handlers emit nothing. With --run-sagas, they have the effects of new events
 A line needs stream, type and data:
   {"stream":"account-42","type":"account.opened","data":{"Owner":"c-7"}}
 It may have version, id, recorded_at, schema_version, partition_key, tenant,
-correlation_id, causation_id, actor and headers. A payload that is not JSON
-needs data_base64 and content_type instead of data. A line has at most 96 MiB.`,
+correlation_id, causation_id, actor, headers, closes and starts_period. A payload
+that is not JSON needs data_base64 and content_type instead of data. A line has
+at most 96 MiB.`,
 		Example: examples(`import events.jsonl --dry-run`, `import events.jsonl`),
 		Args:    namedArgs("FILE"),
 	}
@@ -165,6 +167,9 @@ func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
 	}
 	if len(r.Rebuild) > 0 {
 		printf(w, "These projections read a subscription and miss the events, so rebuild them: %s.\n", strings.Join(r.Rebuild, ", "))
+	}
+	if r.LacksLifecycle {
+		printLine(w, "The file is from an earlier release, and does not say which streams are closed: export again with this release, and import that file too.")
 	}
 	if r.Unencrypted > 0 {
 		printf(w, "Personal fields are not encrypted in %s, so `daybook forget` cannot erase them.\n", pluralize(r.Unencrypted, "event"))

@@ -77,7 +77,7 @@ func (s transferStore) content() [3]string {
 	return [3]string{
 		digest(`stream_id, version, id, recorded_at, partition, partition_key, type, schema_version, flags | (1 << 25), content_type, tenant, correlation_id,
 			causation_id, actor, headers, data`, "daybook.events ORDER BY position"),
-		digest("stream_id, version, partition, partition_key", "daybook.streams ORDER BY stream_id"),
+		digest("stream_id, version, partition, partition_key, closed, truncated_before", "daybook.streams ORDER BY stream_id"),
 		digest("subject, wrapped, root", "daybook.subject_keys, daybook.keyring ORDER BY subject"),
 	}
 }

@@ -29,6 +29,9 @@ type ImportConfig struct {
 	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones, except those that
 	// already have [eventstore.FlagMoved]. Default false: Import gives every event that flag.
 	RunEffects bool
+	// Lifecycle reports whether an event closes its stream, and whether it starts a period; see [eventstore.Write]. It
+	// also applies to skipped events. Default nil: the streams stay open, and have no periods.
+	Lifecycle func(eventstore.RecordedEvent) (closes, startsPeriod bool)
 }
 
 // ImportResult counts the events of an import. The first Imported + Skipped events are stored, even after an error.
@@ -61,7 +64,10 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	case replay.Active(ctx):
 		return result, nil
 	}
-	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects}
+	w := importer.Writer{
+		SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring,
+		KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects, Lifecycle: cfg.Lifecycle,
+	}
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes
 	}
@@ -136,8 +142,14 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	}
 	w.Now = s.now()
 	written, err := w.Write(ctx, tx, batch)
-	if err != nil || len(written) == 0 {
+	if err != nil || len(written) == 0 && !batch.ChangesLifecycle() {
 		return nil, mapError(err)
+	}
+	if len(written) == 0 {
+		if err := tx.Commit(ctx); err != nil {
+			return nil, appendError(err)
+		}
+		return nil, nil
 	}
 	hookCtx := ctx
 	if allMoved(written) {

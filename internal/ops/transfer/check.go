@@ -15,7 +15,8 @@ import (
 
 // planSQL compares the staged lines with the store. The view planned gives each event its number in its stream, the
 // stream's partition key, and the version at which the stored stream ends. The table needed lists the subjects whose
-// keys the new events need, each with its first line.
+// keys the new events need, each with its first line. resent marks the stored events of a stream that the file closes or
+// gives a period, if the store has not. They are imported again for that purpose.
 //
 // The events of a stream that the file deletes are skipped. An export has them if it ran during the deletion.
 var planSQL = `
@@ -23,7 +24,9 @@ DELETE FROM lines WHERE kind = 'event' AND stream_id IN (SELECT stream_id FROM l
 ANALYZE lines (position, kind, subject, stream_id, version, id);
 CREATE TEMP TABLE numbered AS
 SELECT l.position AS line, coalesce(first_value(l.version) OVER w, 1) + row_number() OVER w - 1 AS number, row_number() OVER w = 1 AS is_first,
-       coalesce(s.version, 0) AS stored,
+       coalesce(s.version, 0) AS stored, coalesce(s.closed, false) AS closed, lead(true, 1, false) OVER w AS is_followed,
+       coalesce(bool_or(l.closes AND NOT s.closed OR l.starts_period AND coalesce(l.version > s.truncated_before, true))
+                  OVER (PARTITION BY l.stream_id) AND s.version > 0, false) AS resent,
        coalesce(nullif(CASE WHEN s.version > 0 THEN s.partition_key ELSE first_value(l.partition_key) OVER w END, ''), l.stream_id) AS key
   FROM lines l LEFT JOIN {schema}.streams s USING (stream_id) WHERE l.kind = 'event' WINDOW w AS (PARTITION BY l.stream_id ORDER BY l.position);
 CREATE UNIQUE INDEX ON numbered (line);
@@ -62,6 +65,12 @@ func (im *importer) lineChecks() []lineCheck {
 		     WHEN (e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.flags | (1 << 25)) <> (p.tenant, p.correlation_id, p.causation_id, p.actor, p.headers, p.flags | (1 << 25))
 		       THEN 'set of metadata' END AS field) differs
 		  WHERE number <= stored AND field IS NOT NULL`,
+	}, {
+		"stream %[1]q is closed in this store, at version %[2]s: remove its later events from the file, or import into another store",
+		`SELECT line, stream_id, stored::text, '' FROM planned WHERE closed AND number > stored`,
+	}, {
+		"closes is set at version %[1]s of stream %[2]q, which has later events in the file or the store: remove the field, or import into another store",
+		`SELECT line, number::text, stream_id, '' FROM planned WHERE closes AND (is_followed OR number < stored)`,
 	}, {
 		"partition_key %q differs from that of stream %q, which is %q: give all events of a stream the same key",
 		`SELECT line, partition_key, stream_id, key FROM planned WHERE partition_key NOT IN ('', key)`,
@@ -103,15 +112,17 @@ func (im *importer) check(ctx context.Context) error {
 	var encrypted, needsKeys, keyringUsed bool
 	// Blank values of a forgotten subject are encrypted for the keyring too, although the subject never had a key.
 	err := im.conn.QueryRow(ctx, im.sql(`
-SELECT count(*), count(cleartext), count(encrypted) > 0, coalesce(min(line), 0), EXISTS (TABLE needed),
+SELECT count(*), count(cleartext), count(encrypted) > 0, EXISTS (TABLE needed),
+       (SELECT coalesce(min(line), 0) FROM numbered WHERE number > stored OR resent), (SELECT count(*) FROM numbered WHERE number <= stored AND resent),
        (SELECT id FROM {schema}.keyring), (SELECT root FROM {schema}.keyring),
        EXISTS (SELECT FROM {schema}.subject_keys WHERE had_key OR EXISTS (SELECT FROM {schema}.events, {schema}.keyring WHERE root IS NOT NULL))
-  FROM planned WHERE number > stored`)).Scan(&im.pending, &im.result.Unencrypted, &encrypted, &im.firstNew, &needsKeys,
+  FROM planned WHERE number > stored`)).Scan(&im.pending, &im.result.Unencrypted, &encrypted, &needsKeys, &im.first, &im.resent,
 		&im.storeKeyring.ID, &im.storeKeyring.Wrapped, &keyringUsed)
 	if err != nil {
 		return err
 	}
 	im.result.Events, im.result.Skipped = im.Events, im.Events-im.pending
+	im.result.LacksLifecycle = im.lacksLifecycle
 	im.adopt = encrypted && im.storeKeyring.ID != im.keyring.ID || needsKeys && !slices.Equal(im.storeKeyring.Wrapped, im.keyring.Wrapped)
 	if im.adopt && keyringUsed {
 		return errOtherKeyring

@@ -74,7 +74,7 @@ func requireAbsent(path string) error {
 // resume truncates a partial file after its last whole event, and returns the progress up to there. It always drops the
 // keys, because a subject may have been forgotten since they were written.
 func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, _ error) {
-	errForeign := errors.New("it is not from this store's history: remove it, or choose another name")
+	errForeign := errors.New("it is not from this store's history, or another release wrote it: remove it, or choose another name")
 	head, err := d.header(ctx)
 	if err != nil {
 		return result, err
@@ -113,7 +113,7 @@ func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, 
 
 func (d Database) header(ctx context.Context) (record, error) {
 	hasTenants, _, err := d.tenants().Mode(ctx)
-	return record{Header: &header{formatVersion, d.Store.Epoch(), hasTenants, d.Tenant}}, err
+	return record{Header: &header{Format: formatVersion, Epoch: d.Store.Epoch(), Lifecycle: true, Tenants: hasTenants, Tenant: d.Tenant}}, err
 }
 
 // events yields the events to export that follow a position.
@@ -137,13 +137,13 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 	if result.Events == 0 {
 		_ = records.Encode(head)
 	}
-	for e, err := range d.events(ctx, result.Position, end) {
+	for e, err := range d.withStreams(ctx, d.events(ctx, result.Position, end)) {
 		if err != nil {
 			return result, err
 		} else if !d.includes(tenants, tenancy.Of(&e.EventData)) {
 			continue
 		}
-		line, err := encodeEvent(e)
+		line, err := encodeEvent(e.RecordedEvent, e.state)
 		if err != nil {
 			return result, fmt.Errorf("stream %q version %d: %w", e.Stream, e.Version, err)
 		}

@@ -59,6 +59,8 @@ type event struct {
 	Actor         string            `json:"actor,omitempty"`
 	Headers       map[string]string `json:"headers,omitempty"`
 	Flags         int32             `json:"flags,omitempty"`
+	Closes        bool              `json:"closes,omitempty"`
+	StartsPeriod  bool              `json:"starts_period,omitempty"`
 	ContentType   string            `json:"content_type"`
 	Base64        []byte            `json:"data_base64,omitzero"`
 	Data          json.RawMessage   `json:"-"` // encoding/json would reformat it
@@ -77,6 +79,8 @@ type record struct {
 type header struct {
 	Format int       `json:"format"`
 	Epoch  uuid.UUID `json:"epoch"`
+	// Lifecycle means that the events say whether they close their stream or start a period. Earlier releases omit it.
+	Lifecycle bool `json:"lifecycle,omitempty"`
 	// Tenants means that the store has tenants. Tenant is set if the file has only that one.
 	Tenants bool   `json:"tenants,omitempty"`
 	Tenant  string `json:"tenant,omitempty"`
@@ -113,13 +117,13 @@ func isJSON(contentType string) bool {
 }
 
 // encodeEvent returns the line of e. A JSON payload is embedded byte for byte if a line can hold it that way.
-func encodeEvent(e eventstore.RecordedEvent) ([]byte, error) {
+func encodeEvent(e eventstore.RecordedEvent, stream streamState) ([]byte, error) {
 	m := e.Metadata
 	line := event{
 		Stream: e.Stream.String(), Version: int64(e.Version), ID: e.ID, Type: e.Type, SchemaVersion: e.SchemaVersion,
 		RecordedAt: e.RecordedAt, Position: e.Position.Ordinal(), Tenant: m.Tenant, CorrelationID: m.CorrelationID,
 		CausationID: m.CausationID, Actor: m.Actor, Headers: m.Headers, Flags: int32(e.Flags), ContentType: e.ContentType,
-		Base64: pgsql.NotNull(e.Data),
+		Base64: pgsql.NotNull(e.Data), Closes: stream.closedAt == e.Version, StartsPeriod: stream.periodAt == e.Version,
 	}
 	if e.PartitionKey != line.Stream {
 		line.PartitionKey = e.PartitionKey

@@ -33,6 +33,8 @@ type ImportResult struct {
 	Erasures int64 `json:"erasures"` // new to the store
 	// Unencrypted counts the new events that have values in clear text in fields that the store knows as personal.
 	Unencrypted int64 `json:"unencrypted"`
+	// LacksLifecycle means that an earlier release wrote the file, so its streams are open and have no periods.
+	LacksLifecycle bool `json:"lacks_lifecycle,omitempty"`
 	// KeyringReplaced means that the file's keyring replaces an unused one. Running applications must restart.
 	KeyringReplaced bool     `json:"keyring_replaced"`
 	Effects         bool     `json:"effects"`           // consumers treat the events as new ones
@@ -49,10 +51,11 @@ type importer struct {
 	result ImportResult
 
 	// Set by check.
-	pending, firstNew int64 // the number of new events, and the line of the first
-	storeKeyring      wrappedRoot
-	adopt             bool // the store must take over the file's keyring
-	inlineViews       []string
+	pending, resent int64 // the number of new events, and of stored ones that are imported again
+	first           int64 // the first line of either kind, or 0
+	storeKeyring    wrappedRoot
+	adopt           bool // the store must take over the file's keyring
+	inlineViews     []string
 }
 
 // Import checks all of r, and then stores the events that the store lacks. It publishes nothing. After an interruption,
@@ -152,11 +155,11 @@ SELECT array_agg(subject ORDER BY subject), array_agg(data ORDER BY subject)
 	}
 }
 
-// pageSQL selects the new events of the lines ($1, $2] in the form of the events table.
+// pageSQL selects the new and resent events of the lines ($1, $2] in the form of the events table.
 const pageSQL = `
 SELECT position, number AS version, coalesce(recorded_at, now()) AS recorded_at, coalesce(id, '00000000-0000-0000-0000-000000000000') AS id,
        0 AS partition, schema_version, flags, stream_id, key AS partition_key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data
-  FROM planned WHERE position > $1 AND position <= $2 AND line > $1 AND line <= $2 AND number > stored ORDER BY position`
+  FROM planned WHERE position > $1 AND position <= $2 AND line > $1 AND line <= $2 AND (number > stored OR resent) ORDER BY position`
 
 func (im *importer) storeEvents(ctx context.Context) error {
 	for _, name := range im.inlineViews {
@@ -164,8 +167,13 @@ func (im *importer) storeEvents(ctx context.Context) error {
 			return fmt.Errorf("queue events for inline view %q: %w", name, err)
 		}
 	}
-	for after := im.firstNew - 1; im.pending > 0 && after < im.line; {
+	im.result.Skipped -= im.resent // the store counts them again
+	for after := im.first - 1; im.first > 0 && after < im.line; {
 		page, err := eventlog.ReadPage(ctx, im.conn, im.Schema, "position", pageSQL, pgx.QueryExecModeDescribeExec, after, after+pageSize)
+		if err != nil {
+			return err
+		}
+		lifecycle, err := im.lifecycle(ctx, after, after+pageSize)
 		if err != nil {
 			return err
 		}
@@ -181,7 +189,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas})
+		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: lifecycle})
 		im.result.Imported += stored.Imported
 		im.result.Skipped += stored.Skipped
 		if err != nil {

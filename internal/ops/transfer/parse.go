@@ -113,6 +113,10 @@ func (l *line) field(name string) (target any, want string) {
 		return &l.Headers, "an object whose values are strings"
 	case "flags":
 		return &l.Flags, number
+	case "closes":
+		return &l.Closes, "true or false, without quotes"
+	case "starts_period":
+		return &l.StartsPeriod, "true or false, without quotes"
 	case "content_type":
 		return &l.ContentType, text
 	case "data":

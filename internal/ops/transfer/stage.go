@@ -36,10 +36,11 @@ CREATE TEMP TABLE lines (
   position bigint PRIMARY KEY, kind text, subject text COLLATE "C", data bytea,
   stream_id text COLLATE "C", version bigint, id uuid, recorded_at timestamptz, type text COLLATE "C", schema_version int, flags int,
   partition_key text COLLATE "C", content_type text COLLATE "C", tenant text COLLATE "C", correlation_id text COLLATE "C",
-  causation_id text COLLATE "C", actor text COLLATE "C", headers bytea, encrypted text[] COLLATE "C", cleartext text[] COLLATE "C")`
+  causation_id text COLLATE "C", actor text COLLATE "C", headers bytea, encrypted text[] COLLATE "C", cleartext text[] COLLATE "C",
+  closes boolean, starts_period boolean)`
 
 const stageColumns = `position kind subject data stream_id tenant type actor version id recorded_at schema_version flags partition_key
-content_type correlation_id causation_id headers encrypted cleartext`
+content_type correlation_id causation_id headers encrypted cleartext closes starts_period`
 
 // input is the state of reading a file.
 type input struct {
@@ -47,9 +48,11 @@ type input struct {
 	line     int64
 	isExport bool // the file has a header
 	ended    bool
-	keyring  wrappedRoot
-	sealedBy uuid.UUID                   // the keyring that the encrypted payloads name
-	tagged   map[string][]personal.Field // the target's personal fields, by event type
+	// lacksLifecycle means that the file is the export of an earlier release.
+	lacksLifecycle bool
+	keyring        wrappedRoot
+	sealedBy       uuid.UUID                   // the keyring that the encrypted payloads name
+	tagged         map[string][]personal.Field // the target's personal fields, by event type
 
 	into     string // the tenant for lines without one
 	runSagas bool
@@ -135,6 +138,7 @@ func (in *input) add(text []byte) (row []any, _ error) {
 	case l.Header != nil:
 		in.isExport, in.enable = true, l.Header.Tenants && in.unused && !in.hasTenants
 		in.hasTenants = in.hasTenants || in.enable
+		in.lacksLifecycle = !l.Header.Lifecycle
 	case l.State != nil && !in.hasTenants:
 		return nil, tenantsql.ErrDisabled
 	case l.State != nil && !l.State.isSettled():
@@ -212,6 +216,6 @@ func (in *input) addEvent(e event) (row []any, _ error) {
 	return []any{
 		in.line, "event", nil, data, e.Stream, e.Tenant, e.Type, e.Actor, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
 		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,
-		e.CorrelationID, e.CausationID, pgsql.NotNull(headers), personal.Subjects(data), cleartext,
+		e.CorrelationID, e.CausationID, pgsql.NotNull(headers), personal.Subjects(data), cleartext, e.Closes, e.StartsPeriod,
 	}, err
 }

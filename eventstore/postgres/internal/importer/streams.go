@@ -14,6 +14,7 @@ import (
 // stream holds the events that a chunk has for one stream, and the stored state of that stream.
 type stream struct {
 	head
+	lifecycle
 	id    eventstore.StreamID
 	name  string
 	first eventstore.Version
@@ -29,18 +30,42 @@ type head struct {
 	floor     int64
 }
 
+// lifecycle has the versions at which a chunk closes a stream and starts its latest period, or 0.
+type lifecycle struct{ closesAt, periodAt eventstore.Version }
+
+func (w Writer) lifecyclesOf(chunk []eventstore.RecordedEvent) map[eventstore.StreamID]lifecycle {
+	if w.Lifecycle == nil {
+		return nil
+	}
+	found := map[eventstore.StreamID]lifecycle{}
+	for _, e := range chunk {
+		closes, startsPeriod := w.Lifecycle(e)
+		l := found[e.Stream]
+		if closes && l.closesAt == 0 {
+			l.closesAt = e.Version
+		}
+		if startsPeriod {
+			l.periodAt = e.Version
+		}
+		if closes || startsPeriod {
+			found[e.Stream] = l
+		}
+	}
+	return found
+}
+
 func (s *stream) last() eventstore.Version { return s.first + eventstore.Version(len(s.ids)) - 1 }
 
 type streams map[eventstore.StreamID]*stream
 
 // groupByStream splits a chunk by stream. The first event of a new stream sets its partition key.
-func (w Writer) groupByStream(chunk []eventstore.RecordedEvent) (list []*stream, byID streams, _ error) {
+func (w Writer) groupByStream(batch Batch) (list []*stream, byID streams, _ error) {
 	byID = streams{}
-	for i := range chunk {
-		e := &chunk[i]
+	for i := range batch.events {
+		e := &batch.events[i]
 		s := byID[e.Stream]
 		if s == nil {
-			s = &stream{id: e.Stream, name: e.Stream.String(), first: e.Version}
+			s = &stream{id: e.Stream, name: e.Stream.String(), first: e.Version, lifecycle: batch.lifecycles[e.Stream]}
 			if e.PartitionKey != s.name {
 				s.key = e.PartitionKey
 			}
@@ -95,6 +120,9 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 			return s.versionError(s.first, s.version+1)
 		case s.closed && s.last() > s.version:
 			return &eventstore.ClosedError{Stream: s.id}
+		case s.closesAt > 0 && s.closesAt < max(s.last(), s.version):
+			return invalid("Lifecycle", s.closesAt, fmt.Sprintf("is the version that closes stream %q, which has later events", s.name),
+				"close a stream only at its last event")
 		case s.first <= s.version:
 			resumed, names, floors = append(resumed, s), append(names, s.name), append(floors, s.floor)
 			from, to = append(from, int64(s.first)), append(to, int64(min(s.last(), s.version)))
@@ -121,19 +149,23 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	return err
 }
 
-// advance writes the new versions to the streams table, and restores the session's settings.
+// advance writes the new versions and lifecycles to the streams table, and restores the session's settings.
 func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var names, keys []string
-	var versions, floors []int64
+	var versions, floors, periods []int64
 	var partitions []int32
+	var closed []bool
 	for _, s := range list {
-		if s.last() > s.version {
+		if s.last() > s.version || s.lifecycle != (lifecycle{}) {
 			names, keys, partitions = append(names, s.name), append(keys, s.key), append(partitions, int32(s.partition))
-			versions, floors = append(versions, int64(s.last())), append(floors, s.floor)
+			versions = append(versions, int64(max(s.last(), s.version)))
+			floors = append(floors, s.floor)
+			closed = append(closed, s.closesAt > 0)
+			periods = append(periods, int64(s.periodAt))
 		}
 	}
 	b := &pgx.Batch{}
-	b.Queue(w.SQL.advance, names, versions, partitions, keys, floors)
+	b.Queue(w.SQL.advance, names, versions, partitions, keys, floors, closed, periods)
 	b.Queue(w.SQL.restoreSettings)
 	return tx.SendBatch(ctx, b).Close()
 }

@@ -32,6 +32,8 @@ type Writer struct {
 	KeepEncrypted bool
 	// RunEffects leaves the flags unchanged. Otherwise every event and message gets [eventstore.FlagMoved].
 	RunEffects bool
+	// Lifecycle, if set, reports whether an event closes its stream, and whether it starts a period.
+	Lifecycle func(eventstore.RecordedEvent) (closes, startsPeriod bool)
 }
 
 // Batch is a chunk that is ready to be written: its personal values are encrypted, and its outbox rows are known.
@@ -41,8 +43,12 @@ type Batch struct {
 	mapped   []*message
 	appended []bool // by event; see [eventlog.WasAppended]
 	// marked has the tenants of the events that the import has given [eventstore.FlagMoved].
-	marked []string
+	marked     []string
+	lifecycles map[eventstore.StreamID]lifecycle
 }
+
+// ChangesLifecycle reports whether b closes a stream or starts a period, which it does even if its events are stored.
+func (b Batch) ChangesLifecycle() bool { return len(b.lifecycles) > 0 }
 
 // markMoved keeps consumers from having effects for the events and messages of b.
 func (b *Batch) markMoved() {
@@ -66,6 +72,7 @@ func (b Batch) Positions() int { return len(b.events) + len(b.mapped) }
 // Prepare encrypts the personal values of chunk and applies the routes. It takes ownership of chunk. Call it before the
 // transaction begins, because fetching keys and running routes can be slow.
 func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.RecordedEvent) (Batch, error) {
+	lifecycles := w.lifecyclesOf(chunk)
 	var payloads []personal.Payload
 	for i := range chunk {
 		if e := &chunk[i]; personal.IsEnvelope(e.Data) {
@@ -90,7 +97,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	for i := range chunk {
 		appended[i] = eventlog.WasAppended(ctx, &chunk[i])
 	}
-	batch := Batch{events: chunk, selected: selected, mapped: mapped, appended: appended}
+	batch := Batch{events: chunk, selected: selected, mapped: mapped, appended: appended, lifecycles: lifecycles}
 	if !w.RunEffects { // after routing, because routes skip a tenant's events that arrive with the flag
 		batch.markMoved()
 	}
@@ -101,7 +108,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 // after a rollback. It uses the same order as an append: it locks the streams, registers the transaction as a writer of
 // the log, and only then takes positions.
 func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore.RecordedEvent, error) {
-	list, byID, err := w.groupByStream(batch.events)
+	list, byID, err := w.groupByStream(batch)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +123,7 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 		count += int(max(s.last()-s.version, 0))
 	}
 	if count == 0 {
-		return nil, nil
+		return nil, w.advance(ctx, tx, list)
 	}
 	stored := func(e *eventstore.RecordedEvent) bool { return e.Version <= byID[e.Stream].version }
 	selected := slices.DeleteFunc(slices.Clone(batch.selected), func(r run) bool { return stored(r.first) })
@@ -259,8 +266,9 @@ SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, cl
 	// advanceSQL updates the locked rows of the streams. It is an upsert because ON CONFLICT always finds rows by
 	// primary key, whereas the plan of an UPDATE might scan the table.
 	advanceSQL = `
-INSERT INTO {schema}.streams (stream_id, version, partition, partition_key, floor_position)
-SELECT u.s, u.v, u.p, u.k, u.f FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[]) AS u(s, v, p, k, f)
+INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, closed, truncated_before)
+SELECT * FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[], $6::boolean[], $7::bigint[])
     ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version, partition = excluded.partition,
-       partition_key = excluded.partition_key, floor_position = excluded.floor_position`
+       partition_key = excluded.partition_key, floor_position = excluded.floor_position,
+       closed = s.closed OR excluded.closed, truncated_before = greatest(s.truncated_before, excluded.truncated_before)`
 )
