@@ -21,6 +21,9 @@ const (
 	// protocol messages of 1 GiB.
 	maxData  = 64 << 20
 	maxTotal = 512 << 20
+	// maxHeaders limits the number of an event's headers, and maxHeaderBytes their names and values together.
+	maxHeaders     = 1000
+	maxHeaderBytes = 1 << 20
 )
 
 // Prepare validates an append, and completes its events with IDs, defaults and the context's metadata. It is for store
@@ -67,6 +70,9 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 			if e.Flags&FlagTenant == 0 { // a copy of an imported event is new; a store with tenants clears the flag itself
 				events[k].Flags &^= FlagMoved
 			}
+			if err == nil && e.Flags&FlagMoved == 0 { // earlier releases stored any number of headers
+				err = checkHeaders(events[k].Metadata.Headers)
+			}
 			if err == nil && personal.IsMarked(e.Data) {
 				err = checkPersonal(w, e, allowPersonal)
 			}
@@ -101,6 +107,21 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 		}
 	}
 	return prepared, total > 0 && len(ids) == total, nil
+}
+
+func checkHeaders(headers map[string]string) error {
+	const field, remedy = "event.Metadata.Headers", "put the values into the payload"
+	if len(headers) > maxHeaders {
+		return &InvalidError{Field: field, Value: strconv.Itoa(len(headers)) + " entries", Reason: fmt.Sprintf("are more than %d", maxHeaders), Remedy: remedy}
+	}
+	size := 0
+	for name, value := range headers {
+		size += len(name) + len(value)
+	}
+	if size > maxHeaderBytes {
+		return &InvalidError{Field: field, Value: strconv.Itoa(size) + " bytes", Reason: "are larger than 1 MiB", Remedy: remedy}
+	}
+	return nil
 }
 
 // checkPersonal rejects an event whose personal values could never be erased.

@@ -41,7 +41,8 @@ type ImportResult struct {
 }
 
 // Import copies the history of another store into the log, in the order given. Each event needs Stream, Version, ID, Type,
-// ContentType and RecordedAt. JSON payloads must be well-formed. Position, Partition and the metadata of ctx are ignored.
+// ContentType and RecordedAt. JSON payloads must be well-formed. Position, Partition and the metadata of ctx are not stored.
+// An event with a Position comes from a store, and may exceed the limits on the number and size of headers.
 // Streams may interleave. The versions of each must start at 1 or continue the stored stream, without gaps.
 //
 // Import commits every 5,000 events or 4 MiB, and can run concurrently with appends and readers. To resume after any

@@ -194,7 +194,8 @@ func parseLine(text []byte) (l line, _ error) {
 }
 
 // validate applies the checks of postgres.Store.Import and the defaults that need no other line. It returns the payload.
-func (e *event) validate() (data []byte, _ error) {
+// An exported event may exceed the limits on the number and size of headers.
+func (e *event) validate(exported bool) (data []byte, _ error) {
 	if data = e.Base64; data == nil {
 		data, e.ContentType = e.Data, cmp.Or(e.ContentType, jsonType)
 	}
@@ -229,6 +230,9 @@ func (e *event) validate() (data []byte, _ error) {
 			ID: e.ID, Type: e.Type, SchemaVersion: e.SchemaVersion, ContentType: e.ContentType, Data: data,
 			Metadata: eventstore.Metadata{Tenant: e.Tenant, CorrelationID: e.CorrelationID, CausationID: e.CausationID, Actor: e.Actor, Headers: e.Headers},
 		}}}
+		if exported {
+			write.Events[0].Flags = eventstore.FlagMoved
+		}
 		_, _, err = eventstore.Prepare(context.Background(), []eventstore.Write{write})
 	}
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {

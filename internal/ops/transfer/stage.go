@@ -188,12 +188,12 @@ func (in *input) addErasure(r erasure.Request) (row []any, _ error) {
 }
 
 func (in *input) addEvent(e event) (row []any, _ error) {
-	data, err := e.validate()
+	data, err := e.validate(in.isExport)
 	if err == nil {
 		err = in.assign(&e, data)
 	}
 	if err == nil && in.into != "" {
-		_, err = e.validate() // the tenant makes names longer
+		_, err = e.validate(in.isExport) // the tenant makes names longer
 	}
 	if in.Events++; err != nil || in.into != "" && e.Type == control.TombstoneType { // a tombstone names the streams of its own store
 		return nil, err

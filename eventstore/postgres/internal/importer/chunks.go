@@ -86,6 +86,10 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	case e.ContentType == jsonType && !moved && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
 		return invalid("Data", fmt.Sprint(len(e.Data), " bytes"), "is not valid JSON", "repair the payload, or correct its ContentType")
 	}
+	flags := e.Flags
+	if !e.Position.IsZero() { // a store has the event, so it is exempt from the limits of headers
+		e.Flags |= eventstore.FlagMoved
+	}
 	write := eventstore.Write{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}
 	// The background context keeps the metadata of the importing call out of the event.
 	writes, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{write}, personal.Protected{})
@@ -94,9 +98,8 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	} else if err != nil {
 		return err
 	}
-	flags := e.Flags
 	e.EventData = writes[0].Events[0]
-	e.Flags = flags // an append would clear FlagMoved
+	e.Flags = flags // the checks have changed FlagMoved
 	e.Data = append([]byte{}, e.Data...)
 	return nil
 }
