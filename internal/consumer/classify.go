@@ -45,7 +45,7 @@ func classify(err error, dead bool) errorClass {
 
 // IsOutage reports whether err means that a database is unreachable or not ready, as opposed to contended or busy.
 func IsOutage(err error) bool {
-	return !pgsql.IsContention(err) && classify(err, false) == classOutage && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
+	return service.Down(err) && classify(err, false) == classOutage
 }
 
 // tooLarge reports that pgx has refused to send a message of over a gigabyte. pgx marks that error as safe to retry,

@@ -4,18 +4,12 @@ package service
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"sync/atomic"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Lifecycle runs one component. The zero value is ready to use.
@@ -55,18 +49,4 @@ func (l *Lifecycle) DB(user *pgxpool.Pool) *pgxpool.Pool {
 		return pool.Background
 	}
 	return user
-}
-
-// Unavailable reports whether err means that the database is unreachable or busy, or that its schema is newer than this
-// program (DB006). Such an error is retried without counting an attempt.
-func Unavailable(err error) bool {
-	if pgsql.IsOutage(err) {
-		return true
-	}
-	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pgsql.IsContention(err) || pgsql.Is(err, "DB006")
-	}
-	_, network := errors.AsType[net.Error](err) // includes an expired context
-	return network || pgconn.SafeToRetry(err) ||
-		errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) || errors.Is(err, personal.ErrUnavailable)
 }

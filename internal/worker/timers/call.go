@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -193,11 +192,6 @@ func (e failedError) Unwrap() error { return e.error }
 // isOutage reports whether err means that the database is unreachable or busy. Such an error is not the timer's fault,
 // so it uses no attempt.
 func isOutage(err error) bool {
-	if _, failed := errors.AsType[failedError](err); failed {
-		return false
-	}
-	if errors.Is(err, eventstore.ErrBusy) || errors.Is(err, eventstore.ErrUnconfirmed) { // the handler has classified the error itself
-		return true
-	}
-	return pgsql.IsOutage(err) || pgsql.IsContention(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && service.Unavailable(err)
+	_, failed := errors.AsType[failedError](err)
+	return !failed && service.Postpones(err)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -168,7 +169,7 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 	switch {
 	case ctx.Err() != nil: // after a timeout, the item stays open for another attempt
 		return nil, ctx.Err()
-	case unavailable(refusal):
+	case service.Marked(refusal):
 		return nil, refusal
 	case refusal != nil && revived == 0:
 		return refusal, nil

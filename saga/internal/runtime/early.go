@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -85,7 +86,7 @@ func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen
 				break
 			}
 			for _, stored := range page {
-				if err := p.applyEarly(ctx, inst, stored, index, seen); unavailable(err) {
+				if err := p.applyEarly(ctx, inst, stored, index, seen); service.Marked(err) {
 					return inputError(index, err)
 				} else if err != nil {
 					return errEarlyFailed

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // reactionError marks a failure of a definition, as opposed to one of the database.
@@ -23,24 +23,12 @@ func inputError(index int, err error) error { return &consumer.EventError{Index:
 // causedByInput reports whether a definition or its commands caused err, or the database rejected their values
 // (SQLSTATE classes 22 and 23).
 func causedByInput(err error) bool {
-	if unavailable(err) {
+	if service.Marked(err) {
 		return false
 	}
 	_, reaction := errors.AsType[reactionError](err)
 	_, input := errors.AsType[*consumer.EventError](err)
 	return reaction || input || errors.Is(err, eventstore.ErrInvalid) || pgsql.Is(err, "22", "23")
-}
-
-// unavailable reports whether err is an outage of the store or of the encryption keys, even if a definition returned
-// it.
-func unavailable(err error) bool {
-	return errors.Is(err, eventstore.ErrUnavailable) || errors.Is(err, personal.ErrUnavailable)
-}
-
-// databaseBusy reports whether err is a transient server error, a rollback by the server (SQLSTATE class 40) or a
-// timeout (class 57).
-func databaseBusy(err error) bool {
-	return pgsql.IsTransient(err) || pgsql.Is(err, pgsql.IdleInTransaction, "40", "57")
 }
 
 // instanceError adds the operation and the instance to err, unless its message already names the instance. operation is

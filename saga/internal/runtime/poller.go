@@ -101,7 +101,7 @@ func (p *poller) poll(ctx context.Context) (more bool, err error) {
 	var rejected error // the database rejected one instance's writes; the other instances continue
 	for _, id := range status.Buffered {
 		drained, err := p.drain(ctx, id)
-		if _, server := errors.AsType[*pgconn.PgError](err); err != nil && (!server || databaseBusy(err)) {
+		if _, server := errors.AsType[*pgconn.PgError](err); err != nil && (!server || service.Aborted(err)) {
 			return false, err
 		}
 		more, rejected = more || drained, cmp.Or(rejected, err)

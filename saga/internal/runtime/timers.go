@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -122,7 +123,7 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 		return timers.MarkFailed(err)
 	case err == nil, timers.IsLost(err):
 		return err
-	case databaseBusy(err), unavailable(err), alone && errors.Is(err, context.DeadlineExceeded):
+	case service.Aborted(err), service.Marked(err), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	}
 	return err
