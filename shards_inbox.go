@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -23,11 +23,12 @@ func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
 		return handler
 	}
 	return func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-		tenant, watched := tenancy.Of(&m.EventData), &watchedTx{Tx: tx}
+		tenant := tenancy.Of(&m.EventData)
 		if _, listed := a.deletedTenants.Load(tenant); listed && a.isDeleted(ctx, tenant) { // a restore can undo a deletion
 			return nil
 		}
-		err := handler(ctx, watched, m)
+		var watched txWatcher
+		err := handler(ctx, &pgsql.Intercepted{Tx: tx, By: &watched}, m)
 		if err != nil && tenant != "" && !watched.used.Load() && a.isDeleted(ctx, tenant) {
 			return nil
 		}
@@ -77,34 +78,9 @@ func (a *App) purgeInboxes(ctx context.Context) error {
 	return nil
 }
 
-// watchedTx records whether a transaction was used.
-type watchedTx struct {
-	pgx.Tx
-	used atomic.Bool
-}
+// txWatcher records whether a transaction was used.
+type txWatcher struct{ used atomic.Bool }
 
-func (t *watchedTx) use() pgx.Tx { t.used.Store(true); return t.Tx }
+func (w *txWatcher) Use() { w.used.Store(true) }
 
-func (t *watchedTx) Begin(ctx context.Context) (pgx.Tx, error) { return t.use().Begin(ctx) }
-func (t *watchedTx) Conn() *pgx.Conn                           { return t.use().Conn() }
-func (t *watchedTx) LargeObjects() pgx.LargeObjects            { return t.use().LargeObjects() }
-
-func (t *watchedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	return t.use().Exec(ctx, sql, args...)
-}
-
-func (t *watchedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	return t.use().Query(ctx, sql, args...)
-}
-
-func (t *watchedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	return t.use().QueryRow(ctx, sql, args...)
-}
-
-func (t *watchedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	return t.use().SendBatch(ctx, b)
-}
-
-func (t *watchedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
-	return t.use().CopyFrom(ctx, table, columns, rows)
-}
+func (*txWatcher) Statement(sql string, args []any) (string, []any) { return sql, args }

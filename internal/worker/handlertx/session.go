@@ -40,7 +40,7 @@ func Open(ctx context.Context, tx pgx.Tx, tag string) (*Session, context.Context
 	if tag != "" {
 		s.tag = "\n/* " + tag + " */"
 	}
-	return s, context.WithValue(ctx, sessionKey{}, s), &sessionTx{tx: consumer.Guard(tx), s: s}
+	return s, context.WithValue(ctx, sessionKey{}, s), s.wrap(consumer.Guard(tx), false)
 }
 
 // From returns the session of a handler's context, or nil.

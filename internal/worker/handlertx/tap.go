@@ -5,13 +5,14 @@ import (
 	"sync"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Tap is a transaction that records the statements of handlers before they are sent, and may rewrite them. [Reads] and
 // [Tap.Distinguish] use it.
 type Tap struct {
-	pgx.Tx
+	pgsql.Intercepted
 	*tapState // shared with its savepoints
 }
 
@@ -24,9 +25,16 @@ type tapState struct {
 }
 
 // NewTap wraps the transaction of one batch.
-func NewTap(tx pgx.Tx) *Tap { return &Tap{tx, &tapState{statements: map[string]struct{}{}}} }
+func NewTap(tx pgx.Tx) *Tap {
+	state := &tapState{statements: map[string]struct{}{}}
+	return state.wrap(tx)
+}
 
-func (t *Tap) intercept(sql string, args []any) (string, []any) {
+func (t *tapState) wrap(tx pgx.Tx) *Tap { return &Tap{pgsql.Intercepted{Tx: tx, By: t}, t} }
+
+func (*tapState) Use() {}
+
+func (t *tapState) Statement(sql string, args []any) (string, []any) {
 	t.statements[sql] = struct{}{}
 	if t.variant == nil {
 		return sql, args
@@ -40,33 +48,7 @@ func (t *Tap) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Tap{savepoint, t.tapState}, nil
-}
-
-// Exec implements [pgx.Tx].
-func (t *Tap) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	sql, args = t.intercept(sql, args)
-	return t.Tx.Exec(ctx, sql, args...)
-}
-
-// Query implements [pgx.Tx].
-func (t *Tap) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	sql, args = t.intercept(sql, args)
-	return t.Tx.Query(ctx, sql, args...)
-}
-
-// QueryRow implements [pgx.Tx].
-func (t *Tap) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	sql, args = t.intercept(sql, args)
-	return t.Tx.QueryRow(ctx, sql, args...)
-}
-
-// SendBatch implements [pgx.Tx].
-func (t *Tap) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	for _, q := range b.QueuedQueries {
-		q.SQL, q.Arguments = t.intercept(q.SQL, q.Arguments)
-	}
-	return t.Tx.SendBatch(ctx, b)
+	return t.wrap(savepoint), nil
 }
 
 // CopyFrom implements [pgx.Tx].
@@ -82,6 +64,6 @@ type tappedRows struct {
 
 func (r tappedRows) Values() ([]any, error) {
 	values, err := r.CopyFromSource.Values()
-	_, values = r.tap.intercept(r.sql, values)
+	_, values = r.tap.Statement(r.sql, values)
 	return values, err
 }

@@ -8,14 +8,25 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // sessionTx sends the queued statements before every other use, which keeps all statements in the handler's order.
 type sessionTx struct {
-	tx        pgx.Tx
+	pgsql.Intercepted
 	s         *Session
 	savepoint bool // tx is a savepoint that is still open
 }
+
+func (s *Session) wrap(tx pgx.Tx, savepoint bool) pgx.Tx {
+	return &sessionTx{pgsql.Intercepted{Tx: tx, By: s}, s, savepoint}
+}
+
+// Use implements [pgsql.Interceptor].
+func (s *Session) Use() { s.Flush() }
+
+// Statement implements [pgsql.Interceptor].
+func (s *Session) Statement(sql string, args []any) (string, []any) { return s.tagged(sql), args }
 
 // tagged appends the session's tag to sql. It leaves a single word unchanged, because that is the name of a prepared
 // statement.
@@ -28,7 +39,7 @@ func (s *Session) tagged(sql string) string {
 
 func (t *sessionTx) flushed() pgx.Tx {
 	t.s.Flush()
-	return t.tx
+	return t.Tx
 }
 
 // ReplaysEvents reports whether the session replays old events; see [replay.ActiveIn].
@@ -39,7 +50,7 @@ func (t *sessionTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &sessionTx{sp, t.s, true}, nil
+	return t.s.wrap(sp, true), nil
 }
 
 func (t *sessionTx) Commit(ctx context.Context) error {
@@ -52,26 +63,7 @@ func (t *sessionTx) Rollback(ctx context.Context) error {
 		t.s.discard()
 	}
 	t.savepoint = false
-	return t.tx.Rollback(ctx)
-}
-
-func (t *sessionTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	return t.flushed().Exec(ctx, t.s.tagged(sql), args...)
-}
-
-func (t *sessionTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	return t.flushed().Query(ctx, t.s.tagged(sql), args...)
-}
-
-func (t *sessionTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	return t.flushed().QueryRow(ctx, t.s.tagged(sql), args...)
-}
-
-func (t *sessionTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	for _, q := range b.QueuedQueries {
-		q.SQL = t.s.tagged(q.SQL)
-	}
-	return t.flushed().SendBatch(ctx, b)
+	return t.Tx.Rollback(ctx)
 }
 
 func (t *sessionTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
@@ -89,7 +81,3 @@ func (t *sessionTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 func (t *sessionTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	return t.flushed().Prepare(ctx, name, sql)
 }
-
-func (t *sessionTx) LargeObjects() pgx.LargeObjects { return t.flushed().LargeObjects() }
-
-func (t *sessionTx) Conn() *pgx.Conn { return t.flushed().Conn() }
