@@ -227,7 +227,7 @@ func (c *comparer) diffStructs(a, b reflect.Value) *loss {
 	}
 	for i := range t.NumField() {
 		found := c.diff(field(a, i), field(b, i))
-		if found == nil || !c.strict && t.Field(i).Tag.Get("json") == "-" {
+		if found == nil || !c.strict && JSONFieldOf(t.Field(i)).Skipped {
 			continue
 		}
 		if Promoted(t, c.trusted) && !t.Field(i).Anonymous {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"unicode/utf8"
 
 	shapes "github.com/daybook-go/daybook/internal/evolution/shape"
@@ -89,9 +88,7 @@ func isLibraryType(t reflect.Type) bool {
 // scalar.
 func (d describer) fieldNode(owner *plan, f fieldPlan) *shapes.Node {
 	n := d.nodeOf(f.plan)
-	options := strings.Split(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",")[1:]
-	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
-	if !d.json || !scalar || !slices.Contains(options, "string") {
+	if !d.json || !owner.quotes(f) {
 		return n
 	}
 	return &shapes.Node{Kind: shapes.Text + n.Kind, Reads: func(data []byte) bool {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -186,8 +185,7 @@ func (pp *personalPlan) canBeUnique(p *plan, f personalField) bool {
 
 // applyStringOption quotes the encoded value of f if the field has the json option "string".
 func (pp *personalPlan) applyStringOption(owner *plan, f fieldPlan, data []byte) []byte {
-	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
-	if pp.json && scalar && strings.Contains(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",string") {
+	if pp.json && owner.quotes(f) {
 		return pp.encodeString(string(data))
 	}
 	return data

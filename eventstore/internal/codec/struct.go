@@ -122,24 +122,21 @@ func (b *planBuilder) tagName() string {
 
 // parseTag parses the codec's tag on f. It records an error and returns false if the tag is invalid.
 func (b *planBuilder) parseTag(f reflect.StructField, path string) (fieldTag, bool) {
-	text := f.Tag.Get(b.tagName())
+	if b.dialect == dialectJSON {
+		j := roundtrip.JSONFieldOf(f)
+		if !validJSONName(j.TagName) {
+			b.refuse(path, fmt.Sprintf("has the tag name %q, which encoding/json ignores", j.TagName), "use letters, digits and plain punctuation")
+			return fieldTag{}, false
+		}
+		// encoding/json does not inline an embedded struct whose tag has a name.
+		return fieldTag{name: j.TagName, skip: j.Skipped, noInline: j.TagName != "", omitEmpty: j.Has("omitempty") || j.Has("omitzero")}, true
+	}
+	text := f.Tag.Get("msgpack")
 	if text == "-" {
 		return fieldTag{skip: true}, true
 	}
 	name, rest, _ := strings.Cut(text, ",")
 	tag := fieldTag{name: name}
-	if b.dialect == dialectJSON {
-		// encoding/json does not inline an embedded struct whose tag has a name.
-		tag.noInline = name != ""
-		if !validJSONName(name) {
-			b.refuse(path, fmt.Sprintf("has the tag name %q, which encoding/json ignores", name), "use letters, digits and plain punctuation")
-			return tag, false
-		}
-		for option := range strings.SplitSeq(rest, ",") {
-			tag.omitEmpty = tag.omitEmpty || option == "omitempty" || option == "omitzero"
-		}
-		return tag, true
-	}
 	if strings.ContainsAny(name, ":'\\()") {
 		b.refuse(path, fmt.Sprintf("has the tag %q", text), "write a plain name first, then options, as in `msgpack:\"name,omitempty\"`")
 		return tag, false
@@ -167,6 +164,12 @@ func (b *planBuilder) parseTag(f reflect.StructField, path string) (fieldTag, bo
 	return tag, true
 }
 
+// quotes reports whether the tag option "string" makes encoding/json quote the value of f, which is a field of p.
+func (p *plan) quotes(f fieldPlan) bool {
+	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
+	return scalar && roundtrip.JSONFieldOf(p.typ.FieldByIndex(f.index)).Has("string")
+}
+
 // validJSONName reports whether encoding/json accepts name in a tag. It silently uses the Go name instead of an invalid
 // one.
 func validJSONName(name string) bool {
@@ -190,8 +193,8 @@ func NewMsgpackJSONTags(invalid InvalidArgFunc) *Msgpack {
 // applyJSONTag combines the json tag of f, a field of owner, with its parsed msgpack tag. The json name takes
 // precedence, so the msgpack name can still describe payloads that were written before the type switched codecs.
 func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.StructField, path string) fieldTag {
-	text := f.Tag.Get("json")
-	if text == "-" {
+	j := roundtrip.JSONFieldOf(f)
+	if j.Skipped {
 		tag.skip = tag.name == ""
 		if tag.skip && roundtrip.Has(owner, roundtrip.MarshalJSON) {
 			b.refuse(path, "is tagged `json:\"-\"`, but may be written by MarshalJSON, which this codec does not call",
@@ -199,18 +202,16 @@ func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.S
 		}
 		return tag
 	}
-	name, options, _ := strings.Cut(text, ",")
-	if name != "" && validJSONName(name) {
-		tag.name, tag.noInline = name, true
+	if j.TagName != "" && validJSONName(j.TagName) {
+		tag.name = j.TagName
+		tag.noInline = true
 	}
-	for option := range strings.SplitSeq(options, ",") {
-		switch f.Type.Kind() {
-		case reflect.Struct, reflect.Array:
-		case reflect.Slice, reflect.Map:
-			tag.omitEmpty = tag.omitEmpty || option == "omitempty" // omitzero does not apply: empty must stay distinct from nil
-		default:
-			tag.omitEmpty = tag.omitEmpty || option == "omitempty" || option == "omitzero"
-		}
+	switch f.Type.Kind() {
+	case reflect.Struct, reflect.Array:
+	case reflect.Slice, reflect.Map:
+		tag.omitEmpty = tag.omitEmpty || j.Has("omitempty") // omitzero does not apply: empty must stay distinct from nil
+	default:
+		tag.omitEmpty = tag.omitEmpty || j.Has("omitempty") || j.Has("omitzero")
 	}
 	return tag
 }
@@ -232,14 +233,15 @@ func (c *Msgpack) IgnoredJSONTags(t reflect.Type) (hidden, renamed []string) {
 		seen[p] = true
 		visit(p.elem, prefix)
 		for _, f := range p.fields {
-			path, tags := prefix+f.goName, p.typ.FieldByIndex(f.index).Tag
-			chosen, _, _ := strings.Cut(tags.Get("msgpack"), ",")
-			switch name, _, _ := strings.Cut(tags.Get("json"), ","); {
+			path := prefix + f.goName
+			j := roundtrip.JSONFieldOf(p.typ.FieldByIndex(f.index))
+			chosen, _, _ := strings.Cut(j.Tag.Get("msgpack"), ",")
+			switch {
 			case chosen != "":
 			case hiddenFromJSON(p.typ, f.index):
 				hidden = append(hidden, path)
 				continue
-			case name != "" && name != f.name:
+			case j.TagName != "" && j.TagName != f.name:
 				renamed = append(renamed, path)
 			}
 			visit(f.plan, path+".")
@@ -254,7 +256,7 @@ func (c *Msgpack) IgnoredJSONTags(t reflect.Type) (hidden, renamed []string) {
 // hiddenFromJSON reports whether the field at index, or an embedded struct that contains it, is tagged json:"-".
 func hiddenFromJSON(t reflect.Type, index []int) bool {
 	for i := range index {
-		if t.FieldByIndex(index[:i+1]).Tag.Get("json") == "-" {
+		if roundtrip.JSONFieldOf(t.FieldByIndex(index[:i+1])).Skipped {
 			return true
 		}
 	}

@@ -159,16 +159,16 @@ type field struct {
 
 // fieldsOf returns the rendered fields of struct t. Their names do not depend on the codec.
 func fieldsOf(t reflect.Type) (fields []field) {
-	for f := range t.Fields() {
-		tag, _ := personal.ParseTag(f) // an App refuses invalid tags
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	for f := range roundtrip.JSONFields(t) {
+		tag, _ := personal.ParseTag(f.StructField) // an App refuses invalid tags
+		name := f.TagName
 		if _, option, ok := strings.Cut(f.Tag.Get("protobuf"), ",name="); ok {
 			name, _, _ = strings.Cut(option, ",")
 		}
 		embedded := f.Anonymous && f.Type.Kind() == reflect.Struct
 		switch {
 		case tag.Role == personal.RolePersonal, tag.Role == personal.RoleErased:
-		case !f.IsExported() && !embedded, f.Tag.Get("json") == "-", f.Tag.Get("msgpack") == "-":
+		case !f.IsExported() && !embedded, f.Skipped, f.Tag.Get("msgpack") == "-":
 		case embedded && name == "" && !marshalsItself(f.Type), f.Tag.Get("protobuf_oneof") != "":
 			fields = append(fields, field{index: f.Index[0]})
 		default:

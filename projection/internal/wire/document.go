@@ -69,12 +69,11 @@ func (all docPlans) of(key docKey) *docPlan {
 		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
 		p.split = t.Elem().Kind() == reflect.Struct && p.parts[0].split
 	case reflect.Struct:
-		for f := range t.Fields() {
+		for f := range roundtrip.JSONFields(t) {
 			if check.lossy != nil || !f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
 				return p // the fields cannot be encoded separately, so the struct is not split
 			}
-			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-			p.parts = append(p.parts, all.of(docKey{f.Type, options, key.addressable}))
+			p.parts = append(p.parts, all.of(docKey{f.Type, f.Options, key.addressable}))
 		}
 		p.split = slices.ContainsFunc(p.parts, func(f *docPlan) bool { return f.split })
 	}

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"cmp"
 	"reflect"
 	"slices"
 	"strings"
@@ -42,14 +41,11 @@ func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
 		return []string{path + ": number"}
 	}
 	fields := []string{path + ": object"}
-	for f := range t.Fields() {
-		tag := f.Tag.Get("json")
-		name, _, _ := strings.Cut(tag, ",")
-		isStruct := f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct
-		if f.Anonymous && name == "" && isStruct {
+	for f := range roundtrip.JSONFields(t) {
+		if f.Inlined() != nil {
 			fields = append(fields, fieldsAt(path, f.Type, outer)[1:]...)
-		} else if f.IsExported() && tag != "-" {
-			fields = append(fields, fieldsAt(path+"."+strings.ToLower(cmp.Or(name, f.Name)), f.Type, outer)...)
+		} else if f.IsExported() && !f.Skipped {
+			fields = append(fields, fieldsAt(path+"."+strings.ToLower(f.Key()), f.Type, outer)...)
 		}
 	}
 	return fields

@@ -227,21 +227,19 @@ func isPlainKey(t reflect.Type) bool {
 
 // fields checks a struct. names maps the keys of its JSON object to the fields that use them.
 func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault *error, names map[string]string) {
-	for f := range t.Fields() {
-		here, tag := path+"."+f.Name, f.Tag.Get("json")
-		name, _, _ := strings.Cut(tag, ",")
-		inner, pointer := f.Type, f.Type.Kind() == reflect.Pointer
-		if pointer {
-			inner = inner.Elem()
-		}
-		inline := f.Anonymous && name == "" && inner.Kind() == reflect.Struct
-		if name = cmp.Or(name, f.Name); inline {
+	for f := range roundtrip.JSONFields(t) {
+		here := path + "." + f.Name
+		name := f.Key()
+		inner := f.Inlined()
+		inline := inner != nil
+		pointer := f.Type.Kind() == reflect.Pointer
+		if inline {
 			name = "," + inner.String() // cannot collide with a JSON key; the duplicate check then stops a type that embeds itself
 		}
 		switch {
 		case !f.IsExported() && (!inline || pointer):
 			keepFirstError(fault, "%s: the field is unexported and would be lost: export it, or give %s MarshalJSON and UnmarshalJSON", here, t)
-		case tag == "-":
+		case f.Skipped:
 			keepFirstError(&c.lossy, "%s: json:\"-\" would lose the field: remove the tag, or use a type without the field", here)
 		case names[name] != "":
 			keepFirstError(&c.lossy, "%s and %s have the same name in JSON, so data would be lost: give one another json tag", names[name], here)
