@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -55,8 +56,7 @@ const AggregateSource = "(aggregates)"
 // RecordSources records projections that the handlers of a version read, and whether the handlers write outside their
 // own tables. It reports whether the stored record changed. It does nothing if the role may not update the record.
 func RecordSources(ctx context.Context, db pgsql.DB, ref registry.Ref, sources []string, writesOutside bool) (recorded bool, err error) {
-	var allowed bool // checked first, because a permission error would abort the transaction of an append
-	if err := db.QueryRow(ctx, "SELECT has_table_privilege($1, 'UPDATE')", pgsql.Quote(ref.Store, "projection_versions")).Scan(&allowed); err != nil || !allowed {
+	if allowed, err := inventory.RecordSources.Held(ctx, db, ref.Store); !allowed {
 		return false, err
 	}
 	tag, err := db.Exec(ctx, pgsql.Expand(`
@@ -294,9 +294,7 @@ DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
 
 // inheritMarks replaces the erasure marks of the active version with those of its shadow, whose rows it has received.
 func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
-	var usable bool // false on an older schema, or with grants that were written for an older schema
-	err := tx.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(active.Store, "projection_erasures")).Scan(&usable)
-	if err != nil || !usable {
+	if allowed, err := inventory.MoveErasureMarks.Held(ctx, tx, active.Store); !allowed {
 		return err
 	}
 	if err := exec(ctx, tx, active.Ref, unmarkSQL); err != nil {

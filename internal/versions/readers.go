@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 // In this file, a reader is a projection whose handlers read other projections, its sources. An erasure cleans a reader
@@ -48,10 +49,7 @@ SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasur
 // cleaning projections that this one reads, because the rebuild would have to be repeated afterwards. It reports false
 // if another erasure is already waiting for the rebuild.
 func AwaitsSources(ctx context.Context, db pgsql.DB, store, name string) (waits bool, err error) {
-	var usable bool // false on an older schema, or with grants that were written for an older schema
-	if err := db.QueryRow(ctx, `
-SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'readers' AND has_column_privilege(attrelid, attnum, 'UPDATE'))`,
-		pgsql.Quote(store, "erasures")).Scan(&usable); err != nil || !usable {
+	if allowed, err := inventory.TrackReaders.Held(ctx, db, store); !allowed {
 		return false, err
 	}
 	pending, err := ListReaders(ctx, db, store, nil)

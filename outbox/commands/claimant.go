@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -102,7 +103,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		return nil
 	}
 	if !c.canClaim {
-		if c.canClaim, err = c.offersUsable(ctx, c.conns.Background); !c.canClaim {
+		if c.canClaim, err = inventory.OfferCommands.Held(ctx, c.conns.Background, c.schema); !c.canClaim {
 			return err
 		}
 	}

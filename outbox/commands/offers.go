@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 const (
@@ -31,16 +31,9 @@ type offer struct {
 	handover *handover // why the command cannot run here
 }
 
-// offersUsable reports whether the offers table can be used. It cannot if it is missing, or if the role lacks
-// privileges on it.
-func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable bool, err error) {
-	err = db.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(d.schema, "command_offers")).Scan(&usable)
-	return usable, err
-}
-
 // adoptOffers deletes the unclaimed offers of earlier leaders and records the claimed ones.
 func (l *leader) adoptOffers() (err error) {
-	if l.canOffer, err = l.offersUsable(l.held, l.db); err == nil {
+	if l.canOffer, err = inventory.OfferCommands.Held(l.held, l.db, l.schema); err == nil {
 		err = l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
 			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {

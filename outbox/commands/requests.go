@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -40,7 +41,7 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 		return nil
 	}
 	admin := commandadmin.Admin{DB: tx, Schema: p.schema}
-	usable, err := admin.Usable(ctx)
+	usable, err := inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema)
 	if usable {
 		return admin.Keep(ctx, failures)
 	} else if err == nil {
@@ -52,7 +53,7 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 // cleanFailed enforces the limits of the failed commands, and reports whether this role keeps any.
 func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 	admin := commandadmin.Admin{DB: d.db, Schema: d.schema}
-	if usable, err := admin.Usable(ctx); !usable {
+	if usable, err := inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema); !usable {
 		return false, err
 	}
 	dismissed, err := admin.Clean(ctx)
@@ -87,7 +88,7 @@ func (l *leader) serveRequests() (err error) {
 	defer cancel()
 	admin := commandadmin.Admin{DB: l.db, Schema: l.schema}
 	if !l.servesRequests {
-		if l.servesRequests, err = admin.Usable(ctx); !l.servesRequests {
+		if l.servesRequests, err = inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema); !l.servesRequests {
 			return err
 		}
 	}

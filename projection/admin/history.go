@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -112,8 +113,7 @@ func (r recorder) insert(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	var writable bool
-	err = tx.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'INSERT') IS TRUE", pgsql.Quote(r.schema, "projection_actions")).Scan(&writable)
+	writable, err := inventory.RecordActions.Held(ctx, tx, r.schema)
 	switch {
 	case err != nil:
 	case writable:

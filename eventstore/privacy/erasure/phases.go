@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -217,7 +218,7 @@ func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string
 
 // eraseAndSet removes snapshots, error texts and deleted streams, then applies the SQL assignments to the subjects' erasures.
 func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string, assignments string) error {
-	granted, err := e.hasCurrentGrants(ctx, tx)
+	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
 	if err != nil {
 		return err
 	}
@@ -233,14 +234,6 @@ func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string
 	}
 	b.Queue(e.sql("UPDATE {schema}.erasures e SET "+assignments+" WHERE subject = ANY ($1)"), subjects)
 	return tx.SendBatch(ctx, b).Close()
-}
-
-// hasCurrentGrants reports whether the role has this release's privileges. It does not if the grants of an earlier
-// release were applied after the last migration.
-func (e *Erasures) hasCurrentGrants(ctx context.Context, tx pgx.Tx) (granted bool, err error) {
-	err = tx.QueryRow(ctx, "SELECT has_column_privilege($1::text, 'readers', 'UPDATE') AND has_function_privilege($2::text, 'EXECUTE')",
-		pgsql.Quote(e.schema, "erasures"), pgsql.Quote(e.schema, "erase_all_copies")+"(text[])").Scan(&granted)
-	return granted, err
 }
 
 // startRebuilds rebuilds or empties the marked projections. If awaited is not empty, it ignores the errors of other
@@ -332,7 +325,7 @@ func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) e
 	if err := versions.MarkUnchecked(ctx, tx, e.schema, subjects); err != nil {
 		return err
 	}
-	granted, err := e.hasCurrentGrants(ctx, tx)
+	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
 	if err == nil && granted {
 		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
 UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+`)

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -51,8 +52,8 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if s.tags, err = e.readTags(ctx, tx); err != nil {
 		return err
 	}
-	var readsFailed bool // a role that may not read failed commands does not keep any
-	if err := tx.QueryRow(ctx, `SELECT has_table_privilege(to_regclass($1), 'SELECT') IS TRUE`, e.sql("{schema}.failed_commands")).Scan(&readsFailed); err != nil {
+	readsFailed, err := inventory.ReadFailedCommands.Held(ctx, tx, e.schema)
+	if err != nil {
 		return err
 	}
 	sql := payloadsSQL
@@ -255,7 +256,7 @@ func (e *Erasures) saveScan(ctx context.Context, tx pgx.Tx, found map[string]*oc
 	if err := versions.MarkErasure(ctx, tx, e.schema, types, unencrypted); err != nil {
 		return err
 	}
-	granted, err := e.hasCurrentGrants(ctx, tx)
+	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
 	if err != nil {
 		return err
 	}

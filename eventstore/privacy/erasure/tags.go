@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -70,7 +71,7 @@ const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL
 
 // reopen makes an outdated erasure pending again.
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
-	if granted, err := e.hasCurrentGrants(ctx, tx); err != nil || !granted { // with old grants, it would complete as outdated again
+	if granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema); err != nil || !granted { // with old grants, it would complete as outdated again
 		return err
 	}
 	tag, err := tx.Exec(ctx, e.sql(`

@@ -25,13 +25,7 @@ const (
 // KeptSQL is true for the operation o of a failed command that is kept.
 const KeptSQL = `(o.state = 'failed' AND (SELECT true FROM {schema}.failed_commands f WHERE f.id = o.id) IS NOT NULL)`
 
-// Usable reports whether the tables of this package exist, and the role may write them. A dispatcher calls the other
-// methods in this file only then.
-func (a Admin) Usable(ctx context.Context) (bool, error) {
-	return pgx.CollectOneRow(a.query(ctx, `
-SELECT (has_table_privilege(to_regclass($1), 'INSERT') AND has_table_privilege(to_regclass($2), 'UPDATE')) IS TRUE`,
-		pgsql.Expand("{schema}.failed_commands", a.Schema), pgsql.Expand("{schema}.command_actions", a.Schema)), pgx.RowTo[bool])
-}
+// A dispatcher calls the methods in this file only if its role has the right schema.KeepFailedCommands.
 
 // Failure identifies a command that has failed for good.
 type Failure struct {

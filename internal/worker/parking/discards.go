@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 // The table discards lists the events that a build of a projection leaves out. The trigger note_discard adds a row when a
@@ -67,17 +68,12 @@ func TenantDiscards(ctx context.Context, db pgsql.DB, schema, tenant string) ([]
 }
 
 func listDiscards(ctx context.Context, db pgsql.DB, schema, condition string, args ...any) ([]Discard, error) {
-	usable, err := discardsUsable(ctx, db, schema)
+	usable, err := inventory.ReadDiscards.Held(ctx, db, schema)
 	if err != nil || !usable {
 		return nil, err
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand("SELECT consumer, version, id, stream_id, stream_version FROM {schema}.discards WHERE "+condition, schema), args...)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Discard])
-}
-
-func discardsUsable(ctx context.Context, db pgsql.DB, schema string) (usable bool, err error) {
-	err = db.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'SELECT') IS TRUE", pgsql.Quote(schema, "discards")).Scan(&usable)
-	return usable, err
 }
 
 // AddDiscard makes o leave out an event of a tenant. The caller fences o.
@@ -88,7 +84,7 @@ func (o Owner) AddDiscard(b *pgx.Batch, tenant string, d Discard) {
 // InheritDiscards makes o leave out the same events as from, which is another build of its projection. o has no workers
 // yet, or the caller fences it.
 func (o Owner) InheritDiscards(ctx context.Context, tx pgx.Tx, from Owner) error {
-	usable, err := discardsUsable(ctx, tx, o.Schema)
+	usable, err := inventory.ReadDiscards.Held(ctx, tx, o.Schema)
 	if err != nil || !usable {
 		return err
 	}
@@ -112,7 +108,7 @@ func (o Owner) LeavesOut(ctx context.Context, db pgsql.DB, letter uuid.UUID) (bo
 
 // DiscardedIn returns up to 100 open dead letters of o whose messages another build of its projection leaves out.
 func (o Owner) DiscardedIn(ctx context.Context, db pgsql.DB, other Owner) ([]DeadLetter, error) {
-	usable, err := discardsUsable(ctx, db, o.Schema)
+	usable, err := inventory.ReadDiscards.Held(ctx, db, o.Schema)
 	if err != nil || !usable {
 		return nil, err
 	}

@@ -1,0 +1,46 @@
+package schema
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Right is a privilege that a role can lack and still do its other work. Its grants may be those of an earlier release,
+// or written by hand. A Right is an SQL condition, which is false if the schema lacks the object.
+type Right string
+
+const (
+	// OfferCommands lets dispatchers share commands.
+	OfferCommands Right = `has_table_privilege(to_regclass('{schema}.command_offers'), 'DELETE')`
+	// KeepFailedCommands lets a dispatcher keep failed commands, and serve the requests of operators.
+	KeepFailedCommands Right = `has_table_privilege(to_regclass('{schema}.failed_commands'), 'INSERT')
+   AND has_table_privilege(to_regclass('{schema}.command_actions'), 'UPDATE')`
+	// ReadFailedCommands lets an erasure search failed commands. A role without it does not keep any.
+	ReadFailedCommands Right = `has_table_privilege(to_regclass('{schema}.failed_commands'), 'SELECT')`
+
+	// RecordActions lets an operator record an action on a projection.
+	RecordActions Right = `has_table_privilege(to_regclass('{schema}.projection_actions'), 'INSERT')`
+	// RecordSources lets a worker record what the handlers of a projection read.
+	RecordSources Right = `has_table_privilege(to_regclass('{schema}.projection_versions'), 'UPDATE')`
+	// MoveErasureMarks lets a switch pass the erasure marks of a shadow to the active version.
+	MoveErasureMarks Right = `has_table_privilege(to_regclass('{schema}.projection_erasures'), 'DELETE')`
+	// ReadDiscards lets a rebuild leave out the events whose dead letters were discarded.
+	ReadDiscards Right = `has_table_privilege(to_regclass('{schema}.discards'), 'SELECT')`
+
+	// TrackReaders lets an erasure record the projections that read other projections.
+	TrackReaders Right = `(SELECT has_column_privilege(attrelid, attnum, 'UPDATE') FROM pg_attribute
+  WHERE attrelid = to_regclass('{schema}.erasures') AND attname = 'readers')`
+	// EraseAllCopies lets an erasure do all that this release does. Without it, erasures complete as outdated.
+	// An older schema makes this question fail, because an erasure must not complete there.
+	EraseAllCopies Right = `has_column_privilege('{schema}.erasures'::text, 'readers', 'UPDATE')
+   AND has_function_privilege('{schema}.erase_all_copies(text[])'::text, 'EXECUTE')`
+)
+
+// Held reports whether the role of db has the right in the schema store. It reads the catalog in one statement, so it
+// sees a new grant at once, and does not abort a transaction as a denied statement would. A caller that asks often keeps
+// the answer until its next lease.
+func (r Right) Held(ctx context.Context, db pgsql.DB, store string) (held bool, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand("SELECT ("+string(r)+") IS TRUE", store)).Scan(&held)
+	return held, err
+}
