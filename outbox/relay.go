@@ -195,7 +195,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 			if err := tx.QueryRow(ctx, r.sql(`SELECT outbox_cleaned FROM {schema}.store`)).Scan(&cleaned); err != nil {
 				return err
 			}
-			return registry.Register(ctx, tx, r.ref, registry.Spec{Kind: "relay", Segments: segmentCount, Start: eventstore.PositionAt(cleaned)})
+			return registry.Register(ctx, tx, r.ref, registry.Spec{Kind: registry.Relay, Segments: segmentCount, Start: eventstore.PositionAt(cleaned)})
 		})
 	}
 	if err != nil {

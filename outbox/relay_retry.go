@@ -265,7 +265,6 @@ func (l *publishLoop) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore
 	return last, nil
 }
 
-const discardedSQL = `
-SELECT position FROM {schema}.letters
- WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state = 'discarded' AND position > $5 AND position < $6
- ORDER BY position`
+var discardedSQL = `
+SELECT position FROM (` + parking.DiscardedSQL("$1", "$2") + `) l
+ WHERE topic = $3 AND sequence = $4 AND position > $5 AND position < $6 ORDER BY position`

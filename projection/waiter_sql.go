@@ -4,6 +4,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
@@ -71,7 +72,4 @@ SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` T
  ORDER BY p.first_position`
 
 // openLetterSQL returns the dead letter that blocks a key.
-const openLetterSQL = `
-SELECT letter FROM {schema}.letters
- WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state IN ('retrying', 'parked')
- ORDER BY position LIMIT 1`
+var openLetterSQL = `SELECT letter FROM (` + parking.OpenOfKeySQL("$1", "$2", "$3", "$4") + `) l ORDER BY position LIMIT 1`

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // cleanBatch is the number of rows that Clean deletes per transaction. It is small because concurrent commits must wait
@@ -70,16 +71,16 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 	return report, nil
 }
 
-const (
+var (
 	declareLostSQL = `
 SELECT d.topic, d.group_name, d.consumer, d.version, d.floor, d.oldest
   FROM {schema}.declare_lost($1::interval, coalesce($2::timestamptz, clock_timestamp())) d`
-	// 'any' is consumer.AnySource. The worker replaces it just before it subscribes.
+	// The worker replaces AnySource just before it subscribes.
 	raiseCleanedSQL = `
 SELECT CASE WHEN EXISTS (
          SELECT FROM {schema}.consumers c
-          WHERE c.kind = 'saga' AND (c.source = 'any' OR c.source LIKE 'topic %') AND c.since > coalesce($2::timestamptz, now()) - $1::interval
-            AND NOT EXISTS (SELECT FROM {schema}.subscribers s WHERE s.consumer = c.consumer AND s.version = c.version))
+          WHERE c.kind = 'saga' AND (c.source = '` + registry.AnySource + `' OR ` + registry.ReadsTopicSQL("c.source") + `) AND c.since > coalesce($2::timestamptz, now()) - $1::interval
+            AND NOT EXISTS (` + registry.SubscriptionsSQL("c.consumer", "c.version") + `))
        THEN (` + outboxCleanedSQL + `)
        ELSE {schema}.raise_cleaned($1::interval, coalesce($2::timestamptz, clock_timestamp())) END`
 	dropCleanedSQL = `SELECT d.removed, d.emptied, d.more FROM {schema}.drop_cleaned($1::int) d`

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // ImportConfig configures [Store.Import]. The zero value works.
@@ -126,9 +127,9 @@ func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
 	}
 }
 
-const importConsumersSQL = `
+var importConsumersSQL = `
 SELECT ` + tenantsql.HasTenantsSQL + `, array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'),
-       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any'))
+       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND NOT ` + registry.ReadsLogSQL("source") + `)
   FROM {schema}.consumers`
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.

@@ -157,9 +157,6 @@ func (t *term) readDiscards() (err error) {
 	return err
 }
 
-// AnySource is the stored source of a consumer that has a start position but has not run yet.
-const AnySource = "any"
-
 // recordSource stores the name of the consumer's source. It refuses a change once events have been applied, because the
 // new source would not deliver the events that the old one left out.
 func (t *term) recordSource() error {
@@ -168,7 +165,7 @@ func (t *term) recordSource() error {
 	switch {
 	case name == t.Source, ok && resumable.CanResume(t.Source):
 		return nil
-	case !t.Applied().IsZero() && t.Source != AnySource:
+	case !t.Applied().IsZero() && t.Source != registry.AnySource:
 		return Stop(fmt.Errorf("consumer: %s has followed %s up to position %s and cannot switch to %s: "+
 			"restore its old source, or install a new version, which starts from the beginning",
 			t.Ref(), cmp.Or(t.Source, "the log"), t.Applied().Floor(), cmp.Or(name, "the log")))

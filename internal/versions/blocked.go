@@ -3,7 +3,6 @@ package versions
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -12,9 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
-
-// blockedPrefix starts the stored problem of a build that has failed on an event.
-const blockedPrefix = "blocked: "
 
 // gap is a partition key that a build has blocked at an event that the active version has already processed. After a
 // switch, readers would no longer see the effect of that event.
@@ -30,13 +26,13 @@ func findGaps(ctx context.Context, db pgsql.DB, active, next Build) ([]gap, erro
 		return nil, err
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT p.sequence, coalesce(l.type, ''), coalesce(l.errors[1], ''), p.first_position, p.state = 'parked', coalesce($5::text = ANY (l.errors), false)
+SELECT p.sequence, coalesce(l.type, ''), coalesce(l.error, ''), p.first_position, p.state = 'parked', coalesce(l.deferred, false)
   FROM {schema}.parked p
-  LEFT JOIN {schema}.letters l ON l.consumer = $1 AND l.version = $2 AND l.topic = p.topic AND l.position = p.first_position
+  LEFT JOIN LATERAL (`+parking.BlockerSQL("p")+`) l ON true
  WHERE p.consumer = $1 AND p.version = $2 AND p.first_position <= coalesce(($4::bigint[])[p.partition + 1], p.first_position)
    AND NOT EXISTS (SELECT FROM {schema}.parked a
                     WHERE a.consumer = $1 AND a.version = $3 AND a.topic = p.topic AND a.sequence = p.sequence AND a.first_position <= p.first_position)
- ORDER BY p.first_position LIMIT 1000`, next.Store), next.Name, next.Version, active.Version, applied, parking.ErrDeferred.Error())
+ ORDER BY p.first_position LIMIT 1000`, next.Store), next.Name, next.Version, active.Version, applied)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[gap])
 }
 
@@ -62,10 +58,10 @@ func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bo
 			deferred = append(deferred, g.Key)
 		} else if g.Parked && problem == "" {
 			problem = fmt.Sprintf("%sevent %q of %q at position %d failed: %s: fix the cause and rebuild again, or discard its dead letter",
-				blockedPrefix, g.Type, g.Key, g.Position, g.Failure)
+				registry.EventFailed, g.Type, g.Key, g.Position, g.Failure)
 		}
 	}
-	if problem != next.Problem && (problem != "" || strings.HasPrefix(next.Problem, blockedPrefix)) {
+	if problem != next.Problem && (problem != "" || registry.NoteOf(next.Problem) == registry.EventFailed) {
 		if err := SetProblem(ctx, pool, next, problem); err != nil {
 			return false, err
 		}
@@ -85,9 +81,8 @@ func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bo
 // operator. The key's first event must be deferred rather than failed. In addition, either the key's build is about to
 // become active, or the active version has not parked the same key.
 var ResumesSQL = `EXISTS (
-SELECT FROM {schema}.letters l JOIN {schema}.projection_versions v USING (consumer, version)
+SELECT FROM (` + parking.DeferredSQL + `) l JOIN {schema}.projection_versions v USING (consumer, version)
  WHERE l.consumer = p.consumer AND l.version = p.version AND l.topic = p.topic AND l.position = p.first_position
-   AND '` + parking.ErrDeferred.Error() + `' = ANY (l.errors)
    AND (v.problem = '' AND (v.intent = 'requested' OR v.intent = 'auto' AND v.role = 'building')
         OR NOT EXISTS (SELECT FROM {schema}.parked a JOIN {schema}.projection_versions w USING (consumer, version)
                         WHERE w.role = 'active' AND a.consumer = p.consumer AND a.topic = p.topic AND a.sequence = p.sequence
@@ -99,9 +94,8 @@ func NeedsOperator(ctx context.Context, db pgsql.DB, ref registry.Ref, key strin
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT EXISTS (SELECT FROM {schema}.parked p
                 WHERE p.consumer = $1 AND p.version = $2 AND p.sequence = $3 AND p.state = 'parked' AND NOT `+ResumesSQL+`
-                  AND NOT EXISTS (SELECT FROM {schema}.redrives r JOIN {schema}.redrive_items i USING (redrive)
-                                   WHERE r.consumer = $1 AND r.version = $2 AND r.state = 'running'
-                                     AND i.topic = p.topic AND i.sequence = $3 AND i.state IN ('waiting', 'running')))`, ref.Store),
+                  AND NOT EXISTS (SELECT FROM (`+parking.PlannedSQL+`) r
+                                   WHERE r.consumer = $1 AND r.version = $2 AND r.topic = p.topic AND r.sequence = $3))`, ref.Store),
 		ref.Name, ref.Version, key).Scan(&needs)
 	return needs, err
 }

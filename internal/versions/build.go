@@ -181,17 +181,17 @@ func collect(rows pgx.Rows, store string) ([]Build, error) {
 	})
 }
 
-const heartbeatSQL = `
+var heartbeatSQL = `
 WITH due AS MATERIALIZED (
   SELECT v.consumer, v.version FROM {schema}.projection_versions v
-   WHERE (v.consumer, abs(v.version)) IN (SELECT * FROM unnest($1::text[], $2::int[]))
+   WHERE (v.consumer, ` + registry.NumberSQL("v.version") + `) IN (SELECT * FROM unnest($1::text[], $2::int[]))
      AND v.seen_until < clock_timestamp() + make_interval(secs => $3::float8 * 2 / 3)
      FOR NO KEY UPDATE SKIP LOCKED),
 renewed AS (
   UPDATE {schema}.projection_versions v SET seen_until = clock_timestamp() + make_interval(secs => $3::float8)
     FROM due WHERE v.consumer = due.consumer AND v.version = due.version)`
 
-const listSQL = `
+var listSQL = `
 SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added, v.fields,
        v.prepared, v.adopted, v.overwritten, v.tracked, v.key_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
        c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners, s.outdated IS TRUE,
@@ -202,7 +202,7 @@ SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, 
                 WHERE k.consumer = v.consumer AND k.version = v.version AND k.ended_at IS NULL AND k.expires_at < clock_timestamp())
   FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version),
        LATERAL (SELECT count(*) AS n, min(g.floor) AS floor, bool_or(g.owner = '` + registry.NeedsNewerCode + `') AS outdated,
-                       array_agg(DISTINCT g.owner) FILTER (WHERE g.owner NOT IN ('', 'hold', 'operator') AND g.expires_at > clock_timestamp()) AS owners
+                       array_agg(DISTINCT g.owner) FILTER (WHERE ` + registry.HasWorkerSQL("g") + `) AS owners
                   FROM {schema}.segments g WHERE g.consumer = v.consumer AND g.version = v.version) s
  WHERE v.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0
  ORDER BY v.consumer, v.version`

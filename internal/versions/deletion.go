@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // The deletion of a stream is an erasure whose subject starts with [control.DeletionPrefix]. Only a rebuild cleans a
@@ -18,8 +19,8 @@ func StreamSource(category string) string { return "(" + category + " streams)" 
 
 // SawDeletedSQL is true if build v, whose row in consumers is c, may have applied an event that deletion e has removed.
 // A route may have changed the type of the messages that a build reads from a topic.
-const SawDeletedSQL = `EXISTS (SELECT FROM {schema}.deleted_events x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
-   AND (coalesce(v.types, '{}') = '{}' OR x.types && v.types OR c.source LIKE 'topic %'))`
+var SawDeletedSQL = `EXISTS (SELECT FROM {schema}.deleted_events x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
+   AND (coalesce(v.types, '{}') = '{}' OR x.types && v.types OR ` + registry.ReadsTopicSQL("c.source") + `))`
 
 // purgedSQL is true if e removes a tenant, and [PurgeTenant] finds all its rows in the tables of a build.
 const purgedSQL = `(` + control.IsRemovalSQL + ` AND (starts_with(c.fingerprint, '` + control.PerTenantView + `') OR d.tables <> '{}' AND NOT EXISTS (
@@ -28,7 +29,7 @@ const purgedSQL = `(` + control.IsRemovalSQL + ` AND (starts_with(c.fingerprint,
 
 // rebuildableSQL is true if deletion e needs a rebuild of a build, and the rebuild replaces all its rows. A topic may no
 // longer have the other streams' messages. It uses the aliases of buildsWithDefinitionSQL.
-const rebuildableSQL = `(NOT ` + purgedSQL + ` AND c.source NOT LIKE 'topic %' AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
+var rebuildableSQL = `(NOT ` + purgedSQL + ` AND NOT ` + registry.ReadsTopicSQL("c.source") + ` AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
    OR v.tables <> '{}' AND c.kind <> 'inline' AND NOT d.writes_outside)) IS TRUE`
 
 // MarkDeletion marks the builds that may have applied the events of deleted streams, and that can be rebuilt.
@@ -39,9 +40,9 @@ SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+buildsWithDe
 }
 
 // uncheckedByDeletionSQL is the part of [MarkUnchecked] for deletions.
-const uncheckedByDeletionSQL = `
+var uncheckedByDeletionSQL = `
 SELECT c.consumer, c.version, e.subject FROM {schema}.erasures e JOIN {schema}.consumers c ON c.consumer = ANY (e.projections || e.readers)
   LEFT JOIN {schema}.projection_versions v USING (consumer, version)
-  LEFT JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)
+  LEFT JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = ` + registry.NumberSQL("v.version") + `
  WHERE e.subject = ANY ($1::text[]) AND ` + control.IsDeletionSQL + ` AND c.version > 0
    AND (v.consumer IS NULL OR NOT (` + purgedSQL + ` OR ` + rebuildableSQL + `) OR d.writes_outside OR d.on_erasure = '` + EraseExceptEffects + `')`

@@ -132,8 +132,8 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
 
 // buildsWithDefinitionSQL is a FROM clause with three aliases: v is a build, c is its row in consumers, and d is the version that
 // defines it. d differs from v only if v is a shadow.
-const buildsWithDefinitionSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
-  JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)`
+var buildsWithDefinitionSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
+  JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = ` + registry.NumberSQL("v.version")
 
 // insertMarks inserts the marks that query selects. It locks all projections, so that no build starts or ends
 // meanwhile. The locks are taken in a savepoint, so that a lock timeout during a switch can be retried without rolling
@@ -180,7 +180,7 @@ func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...st
 SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources),
        `+tenantsql.HasTenantsSQL+`
   FROM {schema}.projection_erasures e
-  JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = abs(e.version)
+  JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = `+registry.NumberSQL("e.version")+`
  WHERE e.subject = ANY ($1::text[]) GROUP BY 1, 2 ORDER BY 1, 2`, store), subjects)
 	marked, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (u Unerased, err error) {
 		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources, &u.tenants)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -163,12 +162,9 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 	return next.ddl(ctx, tx, active.Version, "grants", "publish")
 }
 
-// replacedPrefix starts the stored reason of a version that [stopSharing] has paused.
-const replacedPrefix = "replaced by "
-
 // redeployed reports whether b was deployed again after [stopSharing] paused it, and still has its tables.
 func (b Build) redeployed() bool {
-	return b.Live && b.Intent == Auto && !b.Overwritten && b.State == "paused" && strings.HasPrefix(b.Reason, replacedPrefix)
+	return b.Live && b.Intent == Auto && !b.Overwritten && b.State == "paused" && registry.NoteOf(b.Reason) == registry.Replaced
 }
 
 // stopSharing pauses the formerly active version if it could write to the tables of next. That is possible only if it
@@ -178,7 +174,7 @@ func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 		if former.hasStorage() || former.Overwritten || next.Claimed == nil || len(next.Claimed) > 0 {
 			return nil
 		}
-		return registry.SetPaused(ctx, tx, former.Ref, true, replacedPrefix+next.String()+", which may use the same tables")
+		return registry.SetPaused(ctx, tx, former.Ref, true, registry.Replaced.With(next.String()+", which may use the same tables"))
 	}
 	names := next.Tables
 	if next.IsView() {

@@ -200,7 +200,7 @@ func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 		case b.Live:
 			return refuse("version %d is still deployed: stop its processes, then wait for their lease to expire (10 s by default)", b.Version)
 		}
-		if shadow, found := Find(builds, -b.Version); found {
+		if shadow, found := Find(builds, b.Shadow().Version); found {
 			if err := Discard(ctx, tx, shadow); err != nil {
 				return err
 			}

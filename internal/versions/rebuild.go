@@ -63,7 +63,7 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 		return refuse("replaying would apply events twice to the same tables: declare Tables and raise Version")
 	}
 	shadow := active
-	shadow.Version, shadow.Role, shadow.Intent, shadow.Prepared = -active.Version, Building, Auto, active.IsView() || active.IsWindow()
+	shadow.Version, shadow.Role, shadow.Intent, shadow.Prepared = active.Shadow().Version, Building, Auto, active.IsView() || active.IsWindow()
 	if err := insert(ctx, tx, shadow); err != nil || !shadow.Prepared {
 		return err
 	}

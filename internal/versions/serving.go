@@ -73,7 +73,7 @@ func hasColumns(have, want string) bool {
 // ServingSQL selects version $2 of projection $1, and the projection's active version. Every read during a rebuild runs
 // this query, so it selects only the columns that [Serving] needs. A version that an earlier release installed may have
 // no row in projection_versions, and then counts as active.
-const ServingSQL = `
+var ServingSQL = `
 SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables, v.fields,
        coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, s.owners,
        (v.seen_until > clock_timestamp()) IS TRUE OR s.owners IS NOT NULL,
@@ -82,7 +82,7 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
        v.generation::text
   FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor,
-                       array_agg(g.owner) FILTER (WHERE g.owner NOT IN ('', 'hold', 'operator') AND g.expires_at > clock_timestamp()) AS owners
+                       array_agg(g.owner) FILTER (WHERE ` + registry.HasWorkerSQL("g") + `) AS owners
                   FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) s
  WHERE c.consumer = $1 AND (c.version = $2 OR v.role = 'active')`
 
@@ -135,7 +135,7 @@ func (b Build) Automatic() bool { return b.Role == Active || b.Intent == Auto ||
 // Unfinished returns the shadow of a version if there is one, and otherwise the version's own build. It reports whether
 // the returned build still has to catch up or become active.
 func Unfinished(builds []Build, version int) (Build, bool) {
-	if shadow, found := Find(builds, -version); found {
+	if shadow, found := Find(builds, registry.Ref{Version: version}.Shadow().Version); found {
 		return shadow, true
 	}
 	own, found := Find(builds, version)

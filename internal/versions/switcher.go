@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -112,20 +111,18 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 		return true, nil
 	}
 	if _, refused := errors.AsType[*pgconn.PgError](err); refused && !pgsql.IsTransient(err) && ctx.Err() == nil {
-		err = errors.Join(err, SetProblem(ctx, pool, next, switchPrefix+err.Error()))
+		err = errors.Join(err, SetProblem(ctx, pool, next, registry.SwitchFailed.With(err.Error())))
 	}
 	return false, err
 }
-
-// switchPrefix starts the stored problem of a build whose switch the database has refused.
-const switchPrefix = "the switch failed: "
 
 // RetrySwitches clears the switch failures that [Switcher.Step] has stored for the deployed versions and their shadows,
 // because a deployment may have fixed their cause. If it has not, the next attempt stores the failure again.
 // RetrySwitches does nothing on a connection without write access.
 func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ...registry.Ref) error {
 	for _, b := range builds {
-		retried := strings.HasPrefix(b.Problem, switchPrefix) || strings.HasPrefix(b.Problem, blockedPrefix) && b.Parked == 0
+		note := registry.NoteOf(b.Problem)
+		retried := note == registry.SwitchFailed || note == registry.EventFailed && b.Parked == 0
 		if !retried || !slices.ContainsFunc(deployed, func(r registry.Ref) bool {
 			return r.Name == b.Name && (r.Version == b.Version || r.Version == b.Number())
 		}) {

@@ -133,7 +133,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	switch {
 	case source == nil:
 		f.Addf("source is nil: pass commands.Local(store.Outbox()) or an outbox.Subscription")
-	case source.Carries() != "topic "+Topic:
+	case source.Carries() != registry.TopicSource(Topic):
 		f.Addf("the source carries %q: subscribe to topic %q, without CatchUp", source.Carries(), Topic)
 	case source.StartsAt() != outbox.AtBeginning:
 		f.Addf("the source starts at the head, and would skip earlier commands: leave StartAt unset")
@@ -207,11 +207,11 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 	if missing != "" {
 		return &NotInstalledError{Schema: d.schema, Missing: "table " + missing}
 	}
-	stored, err := registry.Ensure(ctx, db, d.ref(), registry.Spec{Kind: "dispatcher", Segments: 1})
+	stored, err := registry.Ensure(ctx, db, d.ref(), registry.Spec{Kind: registry.Dispatcher, Segments: 1})
 	if err != nil {
 		return fmt.Errorf("commands: run: register the dispatcher: %w", err)
 	}
-	if stored.Kind != "dispatcher" {
+	if stored.Kind != registry.Dispatcher {
 		return fmt.Errorf("commands: run: consumer %q version %d of the store is a %s: rename that consumer", dispatcherName, dispatcherVersion, stored.Kind)
 	}
 	return nil

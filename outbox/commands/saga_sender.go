@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -113,7 +114,7 @@ func sagaScope(saga string) string { return "saga:" + saga }
 
 // sagaReplies returns the topic of a saga's replies. The topic's consumer has the same name, which is how the outbox
 // cleaner recognizes that the topic needs no relay.
-func sagaReplies(saga string) string { return "saga-" + saga + "-replies" }
+func sagaReplies(saga string) string { return registry.SagaReplies(saga) }
 
 // Enqueue stores commands of one saga in the caller's transaction, with one round trip per 10,000 commands. meta[i] is
 // the metadata of commands[i]. Enqueuing a command ID again never has a second effect. Results are sent to the saga's
@@ -157,7 +158,7 @@ const maxEnqueued = 10_000
 // Replies returns a source that reads a saga's replies from the beginning, and a function that decodes its messages.
 // The source needs no relay or broker, although a running relay publishes the topic too.
 func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
-	source, err := outbox.NewDirect(s.rows, outbox.SubscriptionConfig{Topic: sagaReplies(saga), Group: "saga-" + saga})
+	source, err := outbox.NewDirect(s.rows, outbox.SubscriptionConfig{Topic: sagaReplies(saga), Group: registry.SagaConsumer(saga)})
 	if err != nil {
 		return nil, nil, fmt.Errorf("commands: replies of saga %q: %w", saga, err)
 	}

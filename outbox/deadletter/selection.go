@@ -145,9 +145,7 @@ func (s Selection) matchSQL(o parking.Owner, keep string) (string, []any) {
 	q.Seek(s.filter == nil, "l.letter = %s::uuid", s.letter)
 	owner := q.Bind("r.consumer = %s AND r.version = %s::int", o.Consumer, o.Version)
 	return fmt.Sprintf(`
-WITH planned AS MATERIALIZED (
-  SELECT i.topic, i.sequence FROM {schema}.redrives r JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running')
-   WHERE %s AND r.state = 'running'),
+WITH planned AS MATERIALIZED (SELECT r.topic, r.sequence FROM (`+parking.PlannedSQL+`) r WHERE %s),
 m AS MATERIALIZED (
   SELECT l.letter, row_number() OVER (ORDER BY l.position, l.topic) AS nth, (l.topic, l.sequence) IN (SELECT topic, sequence FROM planned) AS planned,
          coalesce(p.first_position = l.position, true) AS first, p.queued

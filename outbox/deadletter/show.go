@@ -65,9 +65,7 @@ var blockedKeySQL = parking.BlockedKeySQL("$1", "$2", "$3", "$4")
 
 // plannedSQL finds the running plan that includes a partition key. There is at most one.
 const plannedSQL = `
-SELECT r.redrive FROM {schema}.redrives r
-  JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running')
- WHERE r.consumer = $1 AND r.version = $2 AND r.state = 'running' AND i.topic = $3 AND i.sequence = $4 LIMIT 1`
+SELECT redrive FROM (` + parking.PlannedSQL + `) r WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 LIMIT 1`
 
 const actionsSQL = `
 SELECT at, actor, what, redrive, reason FROM {schema}.letter_actions WHERE letter = $1 ORDER BY action LIMIT 1000`

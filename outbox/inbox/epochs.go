@@ -26,26 +26,14 @@ func (e epochs) record(sourceName string) string {
 	if e.current == uuid.Nil {
 		return sourceName
 	}
-	record, separator := sourceName+recordEpoch+e.current.String(), recordEarlier
+	record, separator := sourceName+registry.EpochMark+e.current.String(), recordEarlier
 	for _, id := range e.earlier {
 		record, separator = record+separator+id.String(), " "
 	}
 	return record
 }
 
-// sourceNameOf returns a source record without its epochs. It searches from the end, because a topic may contain the
-// separator.
-func sourceNameOf(record string) (sourceName string) {
-	if at := strings.LastIndex(record, recordEpoch); at >= 0 {
-		return record[:at]
-	}
-	return record
-}
-
-const (
-	recordEpoch   = ", epoch "
-	recordEarlier = ", before "
-)
+const recordEarlier = ", before "
 
 // parseRecord returns the epochs of a source record. It reports false if the record is malformed or has another source
 // name.
@@ -55,7 +43,7 @@ func parseRecord(sourceName, record string) (epochs, bool) {
 	if !ok || rest == "" {
 		return e, ok
 	}
-	rest, ok = strings.CutPrefix(rest, recordEpoch)
+	rest, ok = strings.CutPrefix(rest, registry.EpochMark)
 	if !ok {
 		return e, false
 	}

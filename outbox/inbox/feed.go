@@ -92,9 +92,11 @@ func (in *Inbox) openFeed(ctx context.Context, follower consumer.Follower) (*fee
 // readAwaited loads the partition keys that have placeholders. A placeholder is a held row without a payload, for a
 // message that is blocked at the publisher's relay.
 func (f *feed) readAwaited(ctx context.Context) error {
-	rows, _ := f.db.Query(ctx, f.in.sql(awaitedSQL), f.in.ref.Name, f.in.ref.Version)
-	var key string
-	if _, err := pgx.ForEachRow(rows, []any{&key}, func() error { f.awaited[key] = true; return nil }); err != nil {
+	keys, err := f.in.owner.ReadAwaited(ctx, f.db)
+	for _, key := range keys {
+		f.awaited[key] = true
+	}
+	if err != nil {
 		return fmt.Errorf("inbox: read the placeholders of %s: %w", f.in.ref, err)
 	}
 	return nil

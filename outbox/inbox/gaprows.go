@@ -27,7 +27,7 @@ type storedGap struct {
 // readGaps loads the gap rows of earlier lease terms. It also returns the partitions that have stale rows. Those remain
 // when only part of a batch was committed, and the next batch deletes them.
 func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(int) eventstore.Position) (map[int]*storedGap, map[int]bool, error) {
-	rows, _ := db.Query(ctx, in.sql(gapsSQL), in.ref.Name, in.ref.Version)
+	rows, _ := db.Query(ctx, in.sql(parking.GapsSQL), in.ref.Name, in.ref.Version)
 	gaps, stale := map[int]*storedGap{}, map[int]bool{}
 	var partition int
 	var position, previous int64
@@ -102,7 +102,3 @@ func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 func ownerOf(ref registry.Ref) parking.Owner {
 	return parking.Owner{Schema: ref.Store, Consumer: ref.Name, Version: ref.Version}
 }
-
-const gapsSQL = `
-SELECT partition, position, previous, held_at FROM {schema}.held
- WHERE consumer = $1 AND version = $2 AND topic = '` + parking.GapTopic + `' ORDER BY partition, position`

@@ -122,7 +122,7 @@ func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
 	if err != nil {
 		return err
 	}
-	sourceName := sourceNameOf(record)
+	sourceName := registry.WithoutEpochs(record)
 	known, ok := parseRecord(sourceName, record)
 	if !ok {
 		return fmt.Errorf("malformed source record %q", record)

@@ -97,14 +97,11 @@ func (f *feed) route(ctx context.Context, s *step, it *item) (outcome, error) {
 
 // readKnown reads the held rows of a message's partition key.
 func (f *feed) readKnown(ctx context.Context, it *item) (Known, error) {
-	k := Known{Applied: f.read[it.Partition]}
-	var lowest int64
-	err := f.db.QueryRow(ctx, f.in.sql(knownSQL), f.in.ref.Name, f.in.ref.Version, it.PartitionKey, it.Position.Ordinal()).Scan(&k.Own, &lowest)
+	own, lowest, err := f.in.owner.FindHeld(ctx, f.db, it.PartitionKey, it.Position)
 	if err != nil {
-		return k, fmt.Errorf("inbox: read the placeholders of %s: %w", f.in.ref, err)
+		return Known{}, fmt.Errorf("inbox: read the placeholders of %s: %w", f.in.ref, err)
 	}
-	k.Lowest = eventstore.PositionAt(lowest)
-	return k, nil
+	return Known{Applied: f.read[it.Partition], Own: own, Lowest: lowest}, nil
 }
 
 // advance moves the partition's checkpoint to the message, unless it is already further.
@@ -145,11 +142,3 @@ func (f *feed) changePlaceholder(s *step, it *item, verdict Verdict) {
 	s.batch.Held = append(s.batch.Held, h)
 	s.bytes += it.size()
 }
-
-const (
-	awaitedSQL = `SELECT DISTINCT sequence FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = '' AND NOT present`
-
-	knownSQL = `
-SELECT EXISTS (SELECT FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = '' AND sequence = $3 AND position = $4),
-       coalesce((SELECT min(position) FROM {schema}.held WHERE consumer = $1 AND version = $2 AND topic = '' AND sequence = $3), 0)`
-)

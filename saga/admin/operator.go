@@ -15,7 +15,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -132,12 +131,11 @@ func (o Operator) Withdraw(ctx context.Context, saga string, newest int) error {
 		if lowered, err := store.Withdraw(ctx, tx, o.Schema, saga, newest, o.Actor, o.Reason); err != nil || lowered {
 			return err
 		}
-		var stored int
-		err := tx.QueryRow(ctx, pgsql.Expand(`SELECT newest FROM {schema}.saga_names WHERE saga = $1`, o.Schema), saga).Scan(&stored)
+		stored, err := store.Store{Schema: o.Schema, Saga: saga}.ReadNewest(ctx, tx, 0)
 		if errors.Is(err, pgx.ErrNoRows) {
 			return refusedError("withdraw", "no saga %q is installed", saga)
 		}
-		return cmp.Or(err, refusedError("withdraw", "the newest version of %q is %d", saga, stored))
+		return cmp.Or(err, refusedError("withdraw", "the newest version of %q is %d", saga, stored.Version))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -90,10 +91,10 @@ func Plans(ctx context.Context, db DB, saga string, onlyRunning bool, options ..
 	})
 }
 
-const planSelectSQL = `
+var planSelectSQL = `
 SELECT p.plan, p.saga, p.action, p.step, p.actor, p.reason, p.selection, p.state, p.items, p.done, p.refused, p.rate, p.created_at, p.ended_at,
        p.ended_by, p.ended_why,
-       EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = 'saga-' || p.saga AND g.expires_at > clock_timestamp())
+       EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = ` + registry.SagaConsumerSQL("p.saga") + ` AND g.expires_at > clock_timestamp())
   FROM {schema}.saga_plans p`
 
 const refusalsSQL = `

@@ -67,7 +67,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	}
 	var subject, kind, deletion string
 	var ref registry.Ref
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version), k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, "+registry.NumberSQL("version")+", k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion))
 		return nil
@@ -124,7 +124,7 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	}
 	var kind, deletion string
 	var ref registry.Ref
-	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version)), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
+	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT k.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		found = append(found, uncheckedFinding(kind, ref, deletion))
 		return nil

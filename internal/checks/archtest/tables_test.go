@@ -24,7 +24,7 @@ type tableRule struct {
 var tableRules = map[string]tableRule{
 	".": {reads: "erasures operations outbox projection_versions segments"},
 	"eventstore/postgres": {
-		reads: "consumers projection_versions subscribers",
+		reads: "consumers projection_versions",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
@@ -59,18 +59,18 @@ var tableRules = map[string]tableRule{
 	"internal/ops/tagadmin":         {reads: "events"},
 	"internal/worker/handlertx":     {reads: "consumers"},
 	"internal/evolution/names":      {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":         {reads: "erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
-	"internal/worker/registry":      {reads: "parked redrives store suspects"},
+	"internal/worker/registry":      {reads: "parked redrives store subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "events letters operations outbox saga_commands saga_inputs sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers deleted_events erasures events letters outbox parked projection_checks redrive_items redrives segments store subject_keys subscribers"},
+	"internal/versions":             {reads: "consumers deleted_events erasures events outbox parked projection_checks segments store subject_keys subscribers"},
 	"internal/ops/transfer":         {reads: "consumers erasures events keyring streams subject_keys"},
 	"internal/ops/viewcheck":        {reads: "erasures events letters projection_pending streams subscribers"},
 	"outbox": {
-		reads:   "letters outbox_topics store",
+		reads:   "outbox_topics store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
@@ -78,13 +78,12 @@ var tableRules = map[string]tableRule{
 		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas store",
 	},
 	"outbox/deadletter":           {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
-	"outbox/inbox":                {reads: "held"},
-	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
+	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers letters parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs events outbox store"},
-	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
-	"saga/internal/store":         {reads: "consumers events letters operations outbox parked segments"},
+	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments store timers"},
+	"saga/internal/store":         {reads: "consumers events operations outbox parked segments"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -75,7 +76,7 @@ func (c Command) refusal(action string) string {
 	case c.SagaKey != "":
 		return "a saga sent it: use `" + safetext.Command("daybook saga "+action+" %s %s --reason WHY", c.Saga, c.SagaKey) + "`"
 	case c.Saga != "":
-		return "a reactor sent it: if it fails, see `" + safetext.Command("daybook deadletter list --consumer %s", "saga-"+c.Saga+"-replies") + "`"
+		return "a reactor sent it: if it fails, see `" + safetext.Command("daybook deadletter list --consumer %s", registry.SagaReplies(c.Saga)) + "`"
 	case c.State == Failed && !c.kept:
 		return "it failed, and its payload was not kept: send it again under a new key"
 	case !c.kept && c.State != Queued && c.State != Running:

@@ -78,7 +78,8 @@ func (r *Reading) checkCrashes() {
 // findConsumer returns nil for an unknown consumer. The version of a shadow is negative.
 func (r *Reading) findConsumer(name string, version int) *Consumer {
 	i := slices.IndexFunc(r.Consumers, func(c Consumer) bool {
-		return c.Name == name && c.Version == max(version, -version) && c.Shadow == (version < 0)
+		stored := registry.Ref{Version: version}
+		return c.Name == name && c.Version == stored.Number() && c.Shadow == stored.IsShadow()
 	})
 	if i < 0 {
 		return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // planSQL compares the staged lines with the store. The view planned gives each event its number in its stream, the
@@ -152,10 +153,10 @@ var errOtherKeyring = errors.New("the file's personal data is encrypted with oth
 func (im *importer) checkConsumers(ctx context.Context) error {
 	var inline []string
 	err := im.conn.QueryRow(ctx, im.sql(`
-SELECT array_agg(DISTINCT substr(consumer, 6)) FILTER (WHERE kind = 'saga' AND consumer NOT LIKE '%-replies'),
-       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any')),
+SELECT array_agg(DISTINCT `+registry.SagaOfSQL("consumer")+`) FILTER (WHERE `+registry.IsSagaEventsSQL("c")+`),
+       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND NOT `+registry.ReadsLogSQL("source")+`),
        array_agg(DISTINCT consumer) FILTER (WHERE kind = 'inline')
-  FROM {schema}.consumers`)).Scan(&im.result.Sagas, &im.result.Rebuild, &inline)
+  FROM {schema}.consumers c`)).Scan(&im.result.Sagas, &im.result.Rebuild, &inline)
 	if err != nil {
 		return err
 	}

@@ -108,8 +108,8 @@ type Worker struct {
 // NewWorker returns a worker that does nothing until it is passed to [Run]. cfg must be valid.
 func NewWorker(spec Spec, cfg Config) *Worker {
 	cfg = cfg.WithDefaults()
-	log := cfg.Logger.With("consumer", spec.Name, "version", max(spec.Version, -spec.Version))
-	if spec.Version < 0 { // the rebuild of an active version is registered under the negated number
+	log := cfg.Logger.With("consumer", spec.Name, "version", spec.Number())
+	if spec.IsShadow() {
 		log = log.With("shadow", true)
 	}
 	return &Worker{

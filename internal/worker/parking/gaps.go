@@ -45,6 +45,9 @@ func (o Owner) ReadGap(ctx context.Context, db pgsql.DB, partition int, after ev
 	return pgx.CollectRows(rows, scanHeld)
 }
 
+// GapsSQL selects the place and age of every gap row of version $2 of consumer $1, in order.
+const GapsSQL = `SELECT partition, position, previous, held_at FROM ` + gapRows + ` ORDER BY partition, position`
+
 const gapRows = `{schema}.held WHERE consumer = $1 AND version = $2 AND topic = '` + GapTopic + `'`
 
 var readGapSQL = heldPage(gapRows + ` AND partition = $3 AND position > $4`)

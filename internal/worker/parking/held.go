@@ -132,3 +132,22 @@ func heldPage(from string) string {
        schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at`,
 		`SELECT * FROM `+from+` ORDER BY position LIMIT $5`, "position", pagesize.EventSize, pagesize.Bytes)
 }
+
+// ReadAwaited returns the partition keys that have placeholders.
+func (o Owner) ReadAwaited(ctx context.Context, db pgsql.DB) ([]string, error) {
+	rows, _ := db.Query(ctx, o.sql(`SELECT DISTINCT sequence FROM `+queuedRows+` AND NOT present`), o.Consumer, o.Version)
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+// FindHeld reports whether a partition key has a held message or placeholder at a position. It also returns the lowest
+// position that the key holds, or zero.
+func (o Owner) FindHeld(ctx context.Context, db pgsql.DB, key string, at eventstore.Position) (found bool, lowest eventstore.Position, err error) {
+	var ordinal int64
+	err = db.QueryRow(ctx, o.sql(`
+SELECT EXISTS (SELECT FROM `+queuedRows+` AND sequence = $3 AND position = $4),
+       coalesce((SELECT min(position) FROM `+queuedRows+` AND sequence = $3), 0)`), o.Consumer, o.Version, key, at.Ordinal()).Scan(&found, &ordinal)
+	return found, eventstore.PositionAt(ordinal), err
+}
+
+// queuedRows are the held rows of an inbox's blocked keys.
+const queuedRows = `{schema}.held WHERE consumer = $1 AND version = $2 AND topic = ''`

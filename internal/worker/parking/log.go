@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
@@ -126,8 +127,7 @@ type stoppedRedrive struct {
 // LogChanges logs the keys that c has parked or released and the redrives that it has stopped. Call it after
 // [Changes.Committed].
 func (l *LogLimiter) LogChanges(log *slog.Logger, c *Changes) {
-	consumer := c.set.owner.Consumer
-	replies := strings.HasPrefix(consumer, "saga-") && strings.HasSuffix(consumer, "-replies")
+	_, replies := registry.SagaOf(c.set.owner.Consumer)
 	for _, p := range c.transitions.parked {
 		m := p.Message
 		reason := personal.Loggable(m.Data, ReasonOf(p.Err))

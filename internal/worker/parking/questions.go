@@ -30,3 +30,47 @@ SELECT consumer, version, count(*) FILTER (WHERE state = 'retrying') AS retrying
        count(*) FILTER (WHERE state = 'draining') AS draining, sum(queued) AS queued,
        min(since) AS oldest, min(since) FILTER (WHERE state = 'parked') AS oldest_parked
   FROM {schema}.parked GROUP BY consumer, version`
+
+// OpenSQL selects the dead letters that block a key, without their payloads. The planner merges it into the surrounding
+// statement, which can therefore use the index of open dead letters.
+const OpenSQL = `
+SELECT letter, consumer, version, topic, sequence, position, state, id, stream_id, type, tenant, correlation_id, causation_id,
+       recorded_at, errors, last_failed_at
+  FROM {schema}.letters WHERE state IN ('retrying', 'parked')`
+
+// OpenOfKeySQL is [OpenSQL] for one key, and with only columns that the role of a reader may read.
+func OpenOfKeySQL(consumer, version, topic, key string) string {
+	return "SELECT own.letter, own.position, own.state" + lettersOf(consumer, version) +
+		" AND own.topic = " + topic + " AND own.sequence = " + key + " AND own.state IN ('retrying', 'parked')"
+}
+
+func lettersOf(consumer, version string) string {
+	return " FROM {schema}.letters own WHERE own.consumer = " + consumer + " AND own.version = " + version
+}
+
+// HasFailedSQL is true if a consumer has a dead letter in any state.
+func HasFailedSQL(consumer, version string) string {
+	return "EXISTS (SELECT" + lettersOf(consumer, version) + ")"
+}
+
+// DiscardedSQL selects the discarded dead letters of a consumer.
+func DiscardedSQL(consumer, version string) string {
+	return "SELECT own.topic, own.sequence, own.position" + lettersOf(consumer, version) + " AND own.state = 'discarded'"
+}
+
+// isDeferred is true for the dead letter own if its message did not fail, but was put off with [ErrDeferred].
+var isDeferred = "'" + ErrDeferred.Error() + "' = ANY (own.errors)"
+
+// DeferredSQL selects the dead letters of messages that were put off with [ErrDeferred].
+var DeferredSQL = "SELECT own.consumer, own.version, own.topic, own.position FROM {schema}.letters own WHERE " + isDeferred
+
+// BlockerSQL selects the message at which the row p of the table parked is blocked.
+func BlockerSQL(p string) string {
+	return "SELECT own.type, own.errors[1] AS error, " + isDeferred + " AS deferred" + lettersOf(p+".consumer", p+".version") +
+		" AND own.topic = " + p + ".topic AND own.position = " + p + ".first_position"
+}
+
+// PlannedSQL selects the keys that a running redrive has yet to finish, with the ID of that redrive.
+const PlannedSQL = `
+SELECT r.redrive, r.consumer, r.version, i.topic, i.sequence FROM {schema}.redrives r
+  JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running') WHERE r.state = 'running'`

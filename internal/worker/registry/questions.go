@@ -75,3 +75,19 @@ SELECT s.consumer, s.version, s.segment, CASE WHEN s.expires_at > clock_timestam
        ` + RestartsSQL + ` AS restarts, CASE WHEN isfinite(s.committed_at) THEN s.committed_at END AS committed
   FROM {schema}.segments s`
 )
+
+// SubscriptionsSQL selects the topics that a consumer subscribes to, each with its state and start_position. Package
+// outbox writes them, but lower layers ask too.
+func SubscriptionsSQL(name, version string) string {
+	return "SELECT own.topic, own.state, own.start_position FROM {schema}.subscribers own WHERE " + ownRows(name, version)
+}
+
+// AwaitsMessageSQL is true if the row c of consumers must see the row o of the outbox: it reads every topic, or it
+// follows the topic of o from an earlier position.
+func AwaitsMessageSQL(c, o string) string {
+	return "(" + KindSQL(c+".kind", func(k Kind) bool { return k.Reads() == FromOutbox }) + " OR EXISTS (SELECT FROM (" +
+		SubscriptionsSQL(c+".consumer", c+".version") + ") b WHERE b.topic = " + o + ".topic AND b.state = 'following' AND b.start_position < " + o + ".last_position))"
+}
+
+// SagasSQL selects the name of each installed saga and reactor, as saga.
+var SagasSQL = "SELECT " + SagaOfSQL("own.consumer") + " AS saga FROM {schema}.consumers own WHERE " + IsSagaEventsSQL("own")

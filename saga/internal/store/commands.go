@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -99,7 +100,7 @@ func (s Store) RepliesRunning(b *pgx.Batch, running *bool) {
 
 // ReplyParked reports whether a reply is a parked dead letter. Only a redrive delivers such a reply again.
 func (s Store) ReplyParked(ctx context.Context, tx pgx.Tx, reply uuid.UUID) (parked bool, err error) {
-	const sql = `SELECT EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)`
+	const sql = `SELECT EXISTS (SELECT FROM (` + parking.OpenSQL + `) l WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)`
 	err = tx.QueryRow(ctx, s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion, reply.String()).Scan(&parked)
 	return parked, s.wrap("read the dead letter of a reply", err)
 }

@@ -9,13 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
-
-const consumerKind = "saga"
 
 // Registered reports whether the saga and its consumers exist.
 func (s Store) Registered(ctx context.Context, db pgsql.DB) (ok bool, err error) {
@@ -24,7 +21,7 @@ func (s Store) Registered(ctx context.Context, db pgsql.DB) (ok bool, err error)
 	}
 	consumers, err := registry.LookupAll(ctx, db, s.Events(), s.Replies())
 	for _, c := range consumers {
-		if c.Kind != "" && c.Kind != consumerKind {
+		if c.Kind != "" && c.Kind != registry.Saga {
 			return false, fmt.Errorf("its consumer name is already used by a consumer of kind %s: give the saga another name", c.Kind)
 		}
 		ok = ok && c.Segments > 0
@@ -43,13 +40,13 @@ func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Positio
 		start = eventstore.Position{}
 	}
 	if err == nil {
-		err = registry.Register(ctx, tx, s.Events(), registry.Spec{Kind: consumerKind, Segments: 1, Start: start})
+		err = registry.Register(ctx, tx, s.Events(), registry.Spec{Kind: registry.Saga, Segments: 1, Start: start})
 	}
 	if err == nil && !start.IsZero() {
-		_, err = registry.SwapSource(ctx, tx, s.Events(), "", consumer.AnySource)
+		_, err = registry.SwapSource(ctx, tx, s.Events(), "", registry.AnySource)
 	}
 	if err == nil {
-		err = registry.Register(ctx, tx, s.Replies(), registry.Spec{Kind: consumerKind, Segments: 1})
+		err = registry.Register(ctx, tx, s.Replies(), registry.Spec{Kind: registry.Saga, Segments: 1})
 	}
 	return s.wrap("register the consumers", err)
 }
@@ -131,12 +128,9 @@ SELECT n.newest, n.types, n.newest_by, n.newest_why,
   FROM {schema}.saga_names n LEFT JOIN {schema}.segments g ON g.consumer = $2 AND g.version = $3
  WHERE n.saga = $1`
 
-// retiredPrefix starts the pause reason of a retired saga's consumers. It is stored and matched, so it must not change.
-const retiredPrefix = "retired by "
-
 // Retire pauses the saga's consumers. Later statements in tx see everything that the consumers have committed.
 func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) error {
-	reason = retiredPrefix + actor + ": " + reason
+	reason = registry.Retirement(actor, reason)
 	if err := registry.Pause(ctx, tx, s.Events(), reason); err != nil {
 		return err
 	}
@@ -154,10 +148,10 @@ type Installed struct {
 // ListInstalled returns all sagas and reactors, ordered by name.
 func ListInstalled(ctx context.Context, db pgsql.DB, schema string) ([]Installed, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.state = 'paused' AND starts_with(c.reason, $2),
+SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.state = 'paused' AND `+registry.Retired.SQL("c.reason")+`,
        EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = n.saga AND s.ended_at IS NULL)
-       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer IN (c.consumer, c.consumer || '-replies') AND p.version = $1)
-  FROM {schema}.saga_names n JOIN {schema}.consumers c ON c.consumer = 'saga-' || n.saga AND c.version = $1
- ORDER BY n.saga`, schema), ConsumerVersion, retiredPrefix)
+       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer IN (c.consumer, `+registry.SagaRepliesSQL("n.saga")+`) AND p.version = $1)
+  FROM {schema}.saga_names n JOIN {schema}.consumers c ON c.consumer = `+registry.SagaConsumerSQL("n.saga")+` AND c.version = $1
+ ORDER BY n.saga`, schema), ConsumerVersion)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Installed])
 }

@@ -111,10 +111,10 @@ const (
 const ConsumerVersion = 1
 
 // EventsConsumer returns the name of the consumer of a saga's events.
-func EventsConsumer(saga string) string { return "saga-" + saga }
+func EventsConsumer(saga string) string { return registry.SagaConsumer(saga) }
 
 // RepliesConsumer returns the name of the consumer of a saga's replies, which is also the name of their topic.
-func RepliesConsumer(saga string) string { return "saga-" + saga + "-replies" }
+func RepliesConsumer(saga string) string { return registry.SagaReplies(saga) }
 
 // Kinds of buffered inputs.
 const (

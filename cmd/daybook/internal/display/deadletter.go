@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -42,8 +43,8 @@ func PrintDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error 
 
 // VersionLabel formats a consumer's version. That of a shadow is stored negated.
 func VersionLabel(version int) string {
-	if version < 0 {
-		return fmt.Sprintf("v%d (shadow)", -version)
+	if ref := (registry.Ref{Version: version}); ref.IsShadow() {
+		return fmt.Sprintf("v%d (shadow)", ref.Number())
 	}
 	return fmt.Sprintf("v%d", version)
 }
