@@ -43,6 +43,7 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 	livetest.Exec(t, s.pool, `CREATE TABLE public.seen (projection text, id text, replaying boolean)`)
 	source.run(placed("before"), "import", "-", "--run-sagas")
 	s.run(source.run("", "export"), "import", "-")
+	source.run(placed("asked"), "import", "-") // its export has the flag of an imported event
 
 	var broken atomic.Bool
 	app := daybook.New(s.pool, daybook.Config{MaxConns: apptest.FewConns, Projections: projection.Config{Attempts: 1}})
@@ -57,7 +58,7 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 	apptest.PlaceOrder(t, app, "live1")
 	wantContains(t, s.run(placed("between"), "import", "-"), "no effects")
 	apptest.PlaceOrder(t, app, "live2")
-	wantContains(t, s.run(placed("asked"), "import", "-", "--run-sagas"), "react to the events: checkout, pay.")
+	wantContains(t, s.run(source.run("", "export"), "import", "-", "--run-sagas"), "react to the events: checkout, pay.")
 	store, err := app.Open(ctx)
 	livetest.Check(t, err)
 	for e, err := range store.ReadStream(ctx, eventstore.NewStreamID("order", "between"), eventstore.Range{}) {

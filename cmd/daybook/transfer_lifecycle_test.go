@@ -61,6 +61,22 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 		target.run(next, "import", "-")
 		wantContains(t, target.fail(file, "import", "-"), "line 5: closes is set")
 	})
+	t.Run("Store.Import", func(t *testing.T) {
+		target := newTransferStore(t)
+		into := livetest.Store(t, target.pool, postgres.Config{})
+		closeAt := func(version eventstore.Version) error {
+			lifecycle := func(e eventstore.RecordedEvent) (closes, startsPeriod bool) {
+				return e.Version == version, e.Version == 2
+			}
+			_, err := into.Import(ctx, store.ReadStream(ctx, card("both"), eventstore.Range{}), postgres.ImportConfig{Lifecycle: lifecycle})
+			return err
+		}
+		if err := closeAt(2); !errors.Is(err, eventstore.ErrInvalid) {
+			t.Errorf("closing before the last event: got %v, want ErrInvalid", err)
+		}
+		livetest.Check(t, closeAt(3))
+		target.wantColumn(states, want[0])
+	})
 	t.Run("a resumed export", func(t *testing.T) {
 		source, path := transferStore{t, source.pool}, filepath.Join(t.TempDir(), "events.jsonl")
 		livetest.Check(t, os.WriteFile(path+".partial", []byte(earlier), 0o600))

@@ -49,3 +49,19 @@ func TestImportFiresOnlyWindowsWithLiveEvents(t *testing.T) {
 		expect(t, "rows", describeAll(t, view.Range(w.ctx, w.pool, "old", time.Time{}, time.Time{})), "old0=2/corrected old10=1 old20=2 old30=1")
 	}
 }
+
+func TestImportFiresASessionWithLiveEvents(t *testing.T) {
+	t.Parallel()
+	at := func(key string, second int64) click { return click{Key: key, Second: second} }
+	cfg := publishing("clicks", nil)
+	cfg.Windows = window.Sessions(10 * time.Second)
+	cfg.MaxDelay = 30 * time.Second
+	view := window.New(cfg)
+	w := newFixture(t, view)
+	w.importClicks(at("mixed", 1), at("old", 2))
+	w.append("a", at("mixed", 15))
+	w.importClicks(at("mixed", 8), at("old", 9), at("old", 100)) // the first joins the two sessions
+	token := w.append("a", at("live", 101))
+	livetest.Check(t, w.runner(projection.Config{BatchSize: 1}, view).CatchUp(w.ctx, token))
+	expect(t, "messages", w.messages("clicks"), "mixed1=3")
+}
