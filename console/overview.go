@@ -8,7 +8,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -80,7 +79,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "stuck")}
 	case p.Kind == overview.WorkPaused && s.Saga != "":
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "paused")}
-	case d.IsProjection(s.ConsumerKind):
+	case s.ConsumerKind.IsProjection():
 		return &button{Label: "View projection", URL: link("projection", "name", s.Consumer)}
 	case s.Consumer != "", p.Kind == overview.WorkerMissing:
 		return &button{Label: "View consumers", URL: "#consumers"}
@@ -93,8 +92,6 @@ func (overviewData) NeedsRemedy(p overview.Problem) bool {
 	return p.Kind == overview.Unreadable || p.Subject.Tenant != "" ||
 		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
-
-func (overviewData) IsProjection(kind string) bool { return registry.Kind(kind).IsProjection() }
 
 // capped formats a number of saga instances, with a plus sign if more is set or counting stopped at its limit.
 func capped(n int, more bool) string {

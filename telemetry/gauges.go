@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -182,7 +181,7 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	var ahead float64
 	for _, c := range r.Consumers {
 		ahead += oneIf(c.Ahead && c.InService())
-		if registry.Kind(c.Kind).IsProjection() {
+		if c.Kind.IsProjection() {
 			g.reportProjection(set, c)
 		} else {
 			g.reportConsumer(set, c)
@@ -228,7 +227,7 @@ func (g *stateGauges) reportProjection(set setGauge, c overview.Consumer) {
 
 func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
 	consumer := []attribute.KeyValue{
-		attribute.String("daybook.consumer.name", c.Name), attribute.Int("daybook.consumer.version", c.Version), attribute.String("daybook.consumer.kind", c.Kind),
+		attribute.String("daybook.consumer.name", c.Name), attribute.Int("daybook.consumer.version", c.Version), attribute.String("daybook.consumer.kind", string(c.Kind)),
 	}
 	for _, state := range consumerStates {
 		set(g.consumerState, oneIf(state == c.State), append(consumer, stateLabel("daybook.consumer.state", state))...)

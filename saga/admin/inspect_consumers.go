@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -171,6 +172,6 @@ const deadLettersSQL = `
 SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail, k.tenant FROM (
   SELECT l.letter, l.consumer, l.version, l.state, l.type, left(coalesce(l.errors[1], ''), 2000) AS error, l.last_failed_at, l.causation_id,
          l.correlation_id, l.sequence, substr(l.stream_id, strpos(l.stream_id, '-') + 1) AS tail, l.position, l.tenant
-    FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.state IN ('retrying', 'parked')
+    FROM (` + parking.OpenSQL + `) l WHERE l.consumer = $1 AND l.version = $2
    ORDER BY l.topic, l.sequence, l.position LIMIT $3) k
  ORDER BY k.position`

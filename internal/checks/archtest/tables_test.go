@@ -59,7 +59,7 @@ var tableRules = map[string]tableRule{
 	"internal/ops/tagadmin":         {reads: "events"},
 	"internal/worker/handlertx":     {reads: "consumers"},
 	"internal/evolution/names":      {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":         {reads: "erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "erasures events operations outbox outbox_topics placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives store subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},

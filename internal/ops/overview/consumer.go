@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -33,9 +34,8 @@ type Consumer struct {
 	Name    string `json:"name"`
 	Version int    `json:"version"`
 	// Shadow marks the rebuild of a version that stays active meanwhile.
-	Shadow bool `json:"shadow,omitempty"`
-	// Kind is "projection", "inline", "saga", "dispatcher", "relay" or "inbox".
-	Kind string `json:"kind"`
+	Shadow bool          `json:"shadow,omitempty"`
+	Kind   registry.Kind `json:"kind"`
 	// Role is "active", "building" or "retired" for a projection, and empty for other kinds.
 	Role  string `json:"role,omitempty"`
 	State State  `json:"state"`
@@ -130,21 +130,15 @@ func (c Consumer) expectsWorker() bool {
 // serving reports whether users depend on the consumer now, unlike on a build.
 func (c Consumer) serving() bool { return c.Role == "" || c.Role == versions.Active }
 
-func (c Consumer) isProjection() bool { return c.Kind == "projection" || c.Kind == "inline" }
-
 // title names the consumer at the start of a sentence.
 func (c Consumer) title() string {
 	switch {
 	case c.Shadow:
 		return fmt.Sprintf("The rebuild of projection %s v%d", c.Name, c.Version)
-	case c.isProjection():
+	case c.Kind.IsProjection():
 		return fmt.Sprintf("Projection %s v%d", c.Name, c.Version)
-	case c.Kind == "relay":
-		return "The outbox relay"
-	case c.Kind == "dispatcher":
-		return "The command dispatcher"
 	}
-	return "Consumer " + c.Name
+	return cmp.Or(c.Kind.Title(), "Consumer "+c.Name)
 }
 
 // keepingUp is the lag of a healthy consumer under load. It counts as caught up.

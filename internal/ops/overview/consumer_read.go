@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -37,7 +38,7 @@ func (r *reader) readConsumers(ctx context.Context) error {
 		if c.InService() {
 			r.DeadLetters.add(c.DeadLetters)
 		}
-		if c.Kind == "relay" {
+		if c.Kind == registry.Relay {
 			r.Outbox.add(c.Lag)
 			r.noRelay = false
 		}
@@ -55,7 +56,7 @@ func (r *reader) markDeployments() {
 			}
 			c.otherVersion, c.otherOutdated = o.Version, o.needsNewerCode()
 			// An inline version with an empty queue needs no worker, unless the deployed code has a version that is behind.
-			if c.Kind == "inline" && c.State == Running && !c.deployed && o.Role == versions.Retired && (c.otherOutdated || o.queuedFor() > 0) {
+			if c.Kind == registry.Inline && c.State == Running && !c.deployed && o.Role == versions.Retired && (c.otherOutdated || o.queuedFor() > 0) {
 				c.State, c.NoWorkerFor, c.CatchUp = NoWorker, c.absentFor, nil
 			}
 		}
@@ -63,7 +64,7 @@ func (r *reader) markDeployments() {
 			continue
 		}
 		replaces := func(o Consumer) bool { return o.Name == c.Name && (o.Version > c.Version || o.Working()) }
-		if c.Kind == "inbox" && slices.ContainsFunc(r.Consumers, replaces) { // its versions have no roles
+		if c.Kind == registry.Inbox && slices.ContainsFunc(r.Consumers, replaces) { // its versions have no roles
 			c.State = Retired
 		}
 		// An inline version records no progress, so only the age of its queue shows that it is not catching up.
@@ -78,7 +79,7 @@ func (r *reader) markDeployments() {
 
 // queuedFor returns the age of the oldest event that waits for a built inline view, or 0.
 func (c Consumer) queuedFor() time.Duration {
-	if c.Kind != "inline" || c.replaying {
+	if c.Kind != registry.Inline || c.replaying {
 		return 0
 	}
 	return c.Lag.Age
@@ -88,7 +89,7 @@ func (c Consumer) queuedFor() time.Duration {
 func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Consumer, error) {
 	segments := p.Listed(r.Log.SafeHead)
 	c := Consumer{
-		Name: p.Name, Version: p.Number(), Shadow: p.IsShadow(), Kind: string(p.Kind), Role: p.Build.Role,
+		Name: p.Name, Version: p.Number(), Shadow: p.IsShadow(), Kind: p.Kind, Role: p.Build.Role,
 		State: State(p.State), Reason: p.ReasonOf(segments[0]), LagUnknown: p.Kind.IsForeign(), Owners: pgsql.NotNull(p.Workers()),
 		deployed: p.Build.Deployed,
 	}
@@ -118,7 +119,7 @@ func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Cons
 	if c.Lag.Estimated { // the errors of the segments can add up
 		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
-	if c.Kind == "inline" { // it has no lease, so its next event or its heartbeat gives the time
+	if !c.Kind.HoldsLeases() { // its next event or its heartbeat gives the time
 		if c.absentFor = r.age(latest(p.Build.SeenUntil, p.Since)); c.needsNewerCode() {
 			c.NoWorkerFor = c.Lag.Age
 		} else if c.State == NoWorker {
@@ -149,12 +150,12 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 
 const failureSQL = `
 SELECT coalesce(min(type), ''), coalesce(min(left(errors[1], 1000)), '') FROM (
-  SELECT type, errors FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state IN ('retrying', 'parked') AND (state = 'parked') = $3
+  SELECT type, errors FROM (` + parking.OpenSQL + `) l WHERE consumer = $1 AND version = $2 AND (state = 'parked') = $3
    ORDER BY topic, sequence, position LIMIT 1) l`
 
 // retire applies an operator's retirement, unless messages wait that only this relay or dispatcher can deliver.
 func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err error) {
-	if c.Kind == "relay" { // commands and replies need no relay
+	if c.Kind == registry.Relay { // commands and replies need no relay
 		c.Lag, err = r.backlog(r.counter().SampleOutbox(ctx, false, c.Name))
 	}
 	if c.Lag.Count > 0 {
@@ -172,13 +173,13 @@ func (r *reader) describeBuild(c *Consumer, first *progress.Segment) {
 			continue
 		}
 		state := State(p.State)
-		if c.State == Running && state != Running && (state != NoWorker || c.Kind == "inline") { // otherwise the leases decide
+		if c.State == Running && state != Running && (state != NoWorker || !c.Kind.HoldsLeases()) { // otherwise the leases decide
 			c.State, c.Reason = state, cmp.Or(c.Reason, p.Reason)
 		}
 		if p.ETA > 0 {
 			c.CatchUp = &CatchUp{ETA: p.ETA}
 		}
-		if c.Kind == "inline" && p.Applied < p.Head {
+		if c.Kind == registry.Inline && p.Applied < p.Head {
 			first.Checkpoint = p.Applied
 			c.replaying = state == Rebuilding
 		}
@@ -195,7 +196,7 @@ func (r *reader) finishConsumer(c *Consumer, intent string) {
 		c.State = Rebuilding
 	case inactive && intent == versions.Rejected,
 		c.Role == versions.Retired && intent != versions.Requested,
-		c.Kind == "saga" && c.State == Paused && registry.NoteOf(c.Reason) == registry.Retired:
+		c.Kind == registry.Saga && c.State == Paused && registry.NoteOf(c.Reason) == registry.Retired:
 		c.State = Retired
 	case inactive && c.State == NoWorker:
 		c.State = Waiting
@@ -206,7 +207,7 @@ func (r *reader) finishConsumer(c *Consumer, intent string) {
 	case c.CatchUp == nil && c.Lag.Age < keepingUp:
 		c.CatchUp = &CatchUp{}
 	}
-	if c.isProjection() {
+	if c.Kind.IsProjection() {
 		c.Progress = 1 - float64(r.Log.distance(c.Checkpoint, r.Log.SafeHead))/float64(max(r.Log.distance(0, r.Log.SafeHead), 1))
 	}
 }

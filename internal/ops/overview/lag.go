@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // maxCounted is the number of rows at which a count stops.
@@ -31,13 +32,13 @@ func (r *reader) readUnconsumed(ctx context.Context) (err error) {
 	if r.noRelay {
 		r.Outbox, err = r.backlog(r.counter().SampleOutbox(ctx, false, ""))
 	}
-	if err != nil || slices.ContainsFunc(r.Consumers, func(c Consumer) bool { return c.Kind == "dispatcher" }) {
+	if err != nil || slices.ContainsFunc(r.Consumers, func(c Consumer) bool { return c.Kind == registry.Dispatcher }) {
 		return err
 	}
 	lag, err := r.backlog(r.counter().SampleOutbox(ctx, true, ""))
 	if lag.Count > 0 {
 		r.Consumers = append(r.Consumers, Consumer{
-			Name: "commands", Version: 1, Kind: "dispatcher", State: NoWorker, NoWorkerFor: lag.Age, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}},
+			Name: "commands", Version: 1, Kind: registry.Dispatcher, State: NoWorker, NoWorkerFor: lag.Age, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}},
 		})
 		slices.SortStableFunc(r.Consumers, func(a, b Consumer) int { return cmp.Compare(a.Name, b.Name) })
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Severity says how urgent a problem is.
@@ -42,14 +43,14 @@ type Problem struct {
 
 // Subject identifies the consumer, saga, job or tenant that has a problem. It is zero for the store as a whole.
 type Subject struct {
-	Consumer     string `json:"consumer,omitempty"`
-	ConsumerKind string `json:"consumer_kind,omitempty"`
-	Version      int    `json:"version,omitempty"`
-	Saga         string `json:"saga,omitempty"`
-	Key          string `json:"key,omitempty"` // set if exactly one instance is affected
-	Job          string `json:"job,omitempty"`
-	Tenant       string `json:"tenant,omitempty"`
-	Shard        string `json:"shard,omitempty"` // set by [Merge]
+	Consumer     string        `json:"consumer,omitempty"`
+	ConsumerKind registry.Kind `json:"consumer_kind,omitempty"`
+	Version      int           `json:"version,omitempty"`
+	Saga         string        `json:"saga,omitempty"`
+	Key          string        `json:"key,omitempty"` // set if exactly one instance is affected
+	Job          string        `json:"job,omitempty"`
+	Tenant       string        `json:"tenant,omitempty"`
+	Shard        string        `json:"shard,omitempty"` // set by [Merge]
 }
 
 // Attention returns the problems that need an operator: all but those of severity Info.

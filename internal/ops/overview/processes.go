@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -196,7 +197,7 @@ func (r *Reading) examine(w report.Worker) (in incident, ok bool) {
 }
 
 func (r *Reading) reportHeldUpSwitch(name string, pid int, about Problem) {
-	about.Subject, about.Age = Subject{Consumer: name, ConsumerKind: "projection"}, about.Age+versions.HeldUpAfter
+	about.Subject, about.Age = Subject{Consumer: name, ConsumerKind: registry.Projection}, about.Age+versions.HeldUpAfter
 	if about.Age < stallLimit || slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Subject == about.Subject }) {
 		return
 	}

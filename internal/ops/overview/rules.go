@@ -112,7 +112,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 	switch c.State {
 	case Stopped:
 		remedy := "Fix the cause, then restart its workers."
-		if c.isProjection() {
+		if c.Kind.IsProjection() {
 			remedy = "Fix the cause, then run " + c.command("resume") + "."
 		}
 		summary := title + " has stopped after an error."
@@ -122,13 +122,13 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(about, escalate(c.serving(), Warning, Critical), ConsumerStopped, summary, remedy)
 	case Paused:
 		remedy := "Resume it when the reason for the pause has passed."
-		if c.isProjection() {
+		if c.Kind.IsProjection() {
 			remedy = "Resume it with " + c.command("resume") + "."
 		}
-		if c.Kind == "projection" && !c.deployed && !c.Shadow {
+		if c.Kind == registry.Projection && !c.deployed && !c.Shadow {
 			remedy += c.ifRemoved()
 		}
-		missed := c.serving() && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
+		missed := c.serving() && c.Lag.Age >= lagLimit && (c.deployed || !c.Kind.IsProjection())
 		r.report(about, escalate(missed, Info, Warning), WorkPaused, title+" is paused.", remedy)
 	case NoWorker:
 		if c.needsNewerCode() { // checkWorkers reports the others
@@ -201,20 +201,20 @@ func (r *Reading) checkProgress(c Consumer) {
 		if c.stalledFor >= longLimit {
 			r.report(c.problem(c.stalledFor), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), c.lagRemedy())
 		}
-	case c.State == Running, c.State == Ready, c.State == NoWorker && c.Kind != "inline": // an inline view has a queue, not a checkpoint
+	case c.State == Running, c.State == Ready, c.State == NoWorker && c.Kind.HoldsLeases(): // an inline view has a queue, not a checkpoint
 		r.checkLag(c)
 	}
 }
 
 func (r *Reading) checkLag(c Consumer) {
 	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
-	if c.Kind == "dispatcher" && c.State == Running && c.Lag.Count > 0 && r.checkRetrying(c) {
+	if c.Kind == registry.Dispatcher && c.State == Running && c.Lag.Count > 0 && r.checkRetrying(c) {
 		return
 	}
 	remedy := c.lagRemedy()
 	switch {
 	case c.Lag.Age < lagLimit:
-	case c.Kind == "relay":
+	case c.Kind == registry.Relay:
 		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.describe("unpublished message"), Span(c.Lag.Age)), remedy)
 	default:
 		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.describe("event")), remedy)
@@ -231,7 +231,7 @@ func (c Consumer) lagRemedy() string {
 		return fmt.Sprintf("Deploy the release that has v%d again. The older code cannot read the events that it wrote.", c.Version)
 	case c.NoWorkerFor >= workerGrace:
 		return startWorkers
-	case c.Kind == "inline":
+	case c.Kind == registry.Inline:
 		return "Its queued events are not folded, or too slowly. See the log of a process that has this version and the Projections role."
 	case c.reported:
 		return "Its workers report no lasting error. See whether it is catching up with `daybook status --over 10s`."
@@ -274,13 +274,14 @@ func (c Consumer) ifRemoved() string {
 	switch {
 	case c.otherVersion != 0: // dropping c could delete the only complete version
 		return fmt.Sprintf(" Version %d is deployed, but is not active: see %s.", c.otherVersion, c.command("show"))
-	case c.Kind == "projection" && c.State == Paused:
+	case c.Kind == registry.Projection && c.State == Paused:
 		return run + drop
-	case c.Kind == "projection":
+	case c.Kind == registry.Projection:
 		return run + c.command("pause") + ", then " + drop
-	case c.Kind == "saga":
+	case c.Kind == registry.Saga:
 		return run + "`daybook saga retire SAGA --reason WHY`."
-	case c.Kind == "inbox", c.Kind == "relay" && c.Reason == "", c.Kind == "dispatcher" && c.Lag.Count == 0:
+	case c.Kind == registry.Relay && c.Reason != "", c.Kind == registry.Dispatcher && c.Lag.Count > 0: // it is still needed
+	case c.Kind.IsRetirable():
 		return run + suggest("daybook retire %s --reason WHY", c.Name) + "."
 	}
 	return ""

@@ -35,6 +35,7 @@ const (
 // traits is a row of the table of kinds. A kind that only a newer release knows has the zero value.
 type traits struct {
 	reads        Input
+	title        string
 	projection   bool
 	retirable    bool
 	leavesCopies bool
@@ -44,8 +45,8 @@ var kinds = map[Kind]traits{
 	Projection: {reads: FromSource, projection: true},
 	Inline:     {reads: FromQueue, projection: true},
 	Saga:       {reads: FromSource},
-	Dispatcher: {reads: FromCommands, retirable: true},
-	Relay:      {reads: FromOutbox, retirable: true, leavesCopies: true},
+	Dispatcher: {reads: FromCommands, title: "The command dispatcher", retirable: true},
+	Relay:      {reads: FromOutbox, title: "The outbox relay", retirable: true, leavesCopies: true},
 	Inbox:      {reads: FromBroker, retirable: true, leavesCopies: true},
 }
 
@@ -54,6 +55,9 @@ func Kinds() []Kind { return slices.Sorted(maps.Keys(kinds)) }
 
 // Reads returns the input of k.
 func (k Kind) Reads() Input { return kinds[k].reads }
+
+// Title names the consumer at the start of a sentence, if a store has only one of kind k. Otherwise it is empty.
+func (k Kind) Title() string { return kinds[k].title }
 
 // HoldsLeases reports whether k has segments, which workers lease. Otherwise the appending process runs it.
 func (k Kind) HoldsLeases() bool { return k.Reads() != FromQueue }

@@ -1,7 +1,10 @@
 package registry_test
 
 import (
+	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -30,6 +33,24 @@ func TestStoredTexts(t *testing.T) {
 	shadow := registry.Ref{Version: 3}.Shadow()
 	if shadow.Version != -3 || !shadow.IsShadow() || shadow.Number() != 3 || shadow.Shadow() != shadow {
 		t.Errorf("the shadow of version 3 is %#v", shadow)
+	}
+}
+
+func TestEveryKindHasRowAndIsDocumented(t *testing.T) {
+	t.Parallel()
+	source, err := os.ReadFile("kind.go")
+	must(t, err)
+	format, err := os.ReadFile("../../../docs/format.md")
+	must(t, err)
+	declared := regexp.MustCompile(`Kind = "(.+?)"`).FindAllStringSubmatch(string(source), -1)
+	if len(declared) != len(registry.Kinds()) {
+		t.Errorf("kind.go declares %d kinds, but the table has %v", len(declared), registry.Kinds())
+	}
+	listed := regexp.MustCompile("(?m)^\\| `consumers` .*").FindString(string(format))
+	for _, kind := range registry.Kinds() {
+		if !strings.Contains(listed, "`"+string(kind)+"`") {
+			t.Errorf("the row of consumers in format.md does not name the kind %s", kind)
+		}
 	}
 }
 
@@ -100,7 +121,7 @@ func TestGoAndSQLDecodeAlike(t *testing.T) {
 		}
 	})
 	t.Run("kinds", func(t *testing.T) {
-		for _, k := range append(registry.Kinds(), "newer") {
+		for _, k := range []registry.Kind{"projection", "inline", "saga", "dispatcher", "relay", "inbox", "newer"} {
 			holds(t, string(k), registry.KindSQL("consumer", registry.Kind.IsRetirable), slices.Contains([]registry.Kind{"dispatcher", "inbox", "relay"}, k))
 			holds(t, string(k), registry.KindSQL("consumer", registry.Kind.IsProjection), k == "projection" || k == "inline")
 			holds(t, string(k), registry.KindSQL("consumer", registry.Kind.IsFedByAppends), k == "relay" || k == "inline")
