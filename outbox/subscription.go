@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -280,7 +281,7 @@ func (s *Subscription) headStart(ctx context.Context, db *pgxpool.Pool, ref cons
 SELECT CASE WHEN $3::int < 0 OR (SELECT g.furthest FROM (`+registry.SummarySQL("$2", "$3")+`) g) > 0
             THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = abs($3)), 0)
             WHEN $5::bigint = 0 THEN $6::bigint
-            WHEN $4 OR $5::bigint >= coalesce((SELECT cleaned FROM {schema}.outbox_topics WHERE topic = $1), 0) THEN $5
+            WHEN $4 OR $5::bigint >= `+eventlog.TopicCleanedSQL("$1")+` THEN $5
             ELSE $6::bigint END`, ref.Store), s.cfg.Topic, ref.Name, ref.Version, s.cfg.CatchUp != nil, consumer.StartOf(ctx).Ceiling, head.Ordinal()).Scan(&start)
 	return eventstore.PositionAt(start), err
 }
@@ -313,10 +314,10 @@ var registerSQL = `
 INSERT INTO {schema}.subscribers AS s (topic, group_name, consumer, version, start_position, state)
 SELECT $1, $2, $3::text, $4::int, $5::bigint, CASE WHEN $6::boolean OR greatest(f.floor, $5::bigint) >= f.cleaned THEN 'following' ELSE 'lost' END
   FROM (SELECT coalesce(` + registry.CheckpointSQL("$3::text", "$4::int") + `, 0) AS floor,
-               coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0) AS cleaned) f
+               ` + eventlog.TopicCleanedSQL("$1") + ` AS cleaned) f
 ON CONFLICT (topic, group_name, consumer, version) DO UPDATE
    SET state = CASE WHEN $6::boolean OR greatest(coalesce(` + registry.CheckpointSQL("$3::text", "$4::int") + `, 0), s.start_position)
-                         >= coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0)
+                         >= ` + eventlog.TopicCleanedSQL("$1") + `
                     THEN 'following' ELSE 'lost' END,
        since = CASE WHEN s.state = excluded.state THEN s.since ELSE clock_timestamp() END
 RETURNING start_position`

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
@@ -177,11 +178,11 @@ func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 // createHandlers runs the Setup of a handler projection and registers the version.
 func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []versions.Build) error {
 	if d.inline {
-		var hasEarlierEvents bool
-		if err := tx.QueryRow(ctx, pgsql.Expand(earlierEventsSQL, d.ref.Store), d.types).Scan(&hasEarlierEvents); err != nil {
+		earlier, err := eventlog.Reader{DB: tx, Schema: d.ref.Store}.FindType(ctx, d.types, 0)
+		if err != nil {
 			return fmt.Errorf("look for earlier events: %w", err)
 		}
-		if hasEarlierEvents {
+		if earlier != "" {
 			return errors.New("the log has events of its types, which an inline projection would miss: use a Runner")
 		}
 	}
@@ -205,8 +206,6 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 	}
 	return versions.Overwrite(ctx, tx, b.Ref)
 }
-
-const earlierEventsSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`
 
 // ensureSchema creates a schema if it is missing. It checks first, because a role that may create tables in a schema may
 // lack the privilege to create schemas.

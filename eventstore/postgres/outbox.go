@@ -108,7 +108,7 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 // queue adds the query for the messages and then the query for the cleaned position. That order ensures that a message
 // missing from the page is at or below Cleaned.
 func (r *outboxRead) queue(p *pipeline, s *Store) {
-	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), max(r.openFrom, r.after>>12<<12)}
+	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), max(r.openFrom, eventlog.BlockStart(r.after))}
 	sql := s.sql.outbox
 	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
 	case r.query.PartitionKey != "":

@@ -49,7 +49,7 @@ func (s *Store) readWithRows(ctx context.Context, after int64, f eventstore.Filt
 func (s *Store) queueRows(p *pipeline, after, upTo int64, q logtail.RowQuery, got *logtail.Rows) {
 	from := after + 1
 	if q.Spanning {
-		from = after >> 12 << 12
+		from = eventlog.BlockStart(after)
 	}
 	plans := "force_generic_plan"
 	if s.ranges.many() || s.cfg.TransactionPooler {

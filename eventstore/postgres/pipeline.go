@@ -112,9 +112,3 @@ func (p *pipeline) addRead(check string, after, upTo int64, sql string, read fun
 	p.add(sql, read, args...)
 	p.add(check, nil, after, upTo)
 }
-
-// requireMessagesSQL is the check for a read of the outbox, whose rows may refer to events.
-const requireMessagesSQL = `
-SELECT {schema}.require_history(greatest($1::bigint, outbox_cleaned), $2::bigint),
-       {schema}.require_history(greatest($1::bigint, outbox_cleaned), $2::bigint, 'outbox')
-  FROM {schema}.store WHERE singleton`

@@ -265,7 +265,7 @@ func newStatements(schema string) statements {
 		safeHead: x(eventlog.SafeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(eventlog.LastDrawnSQL),
 		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
-		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
+		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(eventlog.RequireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -70,4 +71,4 @@ SELECT DISTINCT l.virtualtransaction, coalesce(l.pid, 0)
   FROM pg_locks l JOIN pg_class c ON c.oid = l.relation JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE l.granted AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
    AND (n.nspname = $1 AND c.relname = ANY ($2::text[] || $3::text[]) OR n.nspname = ANY ($3::text[])
-        OR $4 AND c.oid = '{schema}.events'::regclass AND l.mode = 'RowExclusiveLock')`
+        OR $4 AND ` + eventlog.AppendingSQL + `)`

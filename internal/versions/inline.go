@@ -11,9 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -137,9 +135,8 @@ func inlineCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) 
 	var end int64
 	var queued *int64
 	err := db.QueryRow(ctx, pgsql.Expand(`
-SELECT partitions, (SELECT coalesce(max(position), 0) FROM {schema}.events),
-       (SELECT min(position) FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2)
-  FROM {schema}.store WHERE singleton`, b.Store), b.Name, b.Version).Scan(&partitions, &end, &queued)
+SELECT `+eventlog.PartitionsSQL+`, `+eventlog.EndSQL+`,
+       (SELECT min(position) FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2)`, b.Store), b.Name, b.Version).Scan(&partitions, &end, &queued)
 	switch {
 	case !b.Complete:
 		end = b.Backfilled
@@ -244,7 +241,7 @@ const clearQueueSQL = "DELETE FROM {schema}.projection_pending WHERE consumer = 
 // ReadQueued returns the events at the given positions, up to the byte limit of a page. It stops before a missing
 // event, so that no later event overtakes it.
 func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
-	events, err := readEvents(ctx, tx, store, "e.position = ANY ($1) ORDER BY e.position", positions)
+	events, err := logOf(tx, store).At(ctx, positions)
 	n := 0
 	for n < len(events) && events[n].Position.Ordinal() == positions[n] {
 		n++
@@ -266,25 +263,16 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 		}
 	}
 	const maxScanned = 20_000 // keeps the transaction short when few events match
-	through := min(b.Backfilled+maxScanned, b.Target)
-	events, err := readEvents(ctx, tx, b.Store, "e.position > $1 AND e.position <= $2 AND "+upcast.SelectsSQL("$3::text[]")+" ORDER BY e.position LIMIT $4",
-		b.Backfilled, through, b.Types, limit)
+	page, err := logOf(tx, b.Store).Scan(ctx, eventlog.Query{After: b.Backfilled, Through: b.Target, MaxSpan: maxScanned, Types: b.Types, Limit: limit})
 	if err != nil {
 		return nil, err
 	}
-	if err := eventlog.RequireHistory(ctx, tx, b.Store, b.Backfilled, b.Target); err != nil {
-		return nil, err
-	}
-	if pagesize.Full(events, limit) {
-		through = events[len(events)-1].Position.Ordinal()
-	}
-	const upToNextEvent = "backfilled = least(target, (SELECT min(position) - 1 FROM {schema}.events WHERE position > $3))"
-	return events, update(ctx, tx, b.Ref, upToNextEvent, through)
+	upToNextEvent := "backfilled = least(target, " + eventlog.NextSQL("e.position - 1", "$3", "", "1") + ")"
+	return page.Events, update(ctx, tx, b.Ref, upToNextEvent, page.Through.Ordinal())
 }
 
-func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any) ([]eventstore.RecordedEvent, error) {
-	args = append([]any{pgx.QueryExecModeDescribeExec}, args...) // a cached plan would lock every partition of the log
-	return eventlog.ReadPage(ctx, tx, store, "position", "SELECT e.* FROM {schema}.events e WHERE "+where, args...)
+func logOf(tx pgx.Tx, store string) eventlog.Reader {
+	return eventlog.Reader{DB: tx, Schema: store, Mode: pgx.QueryExecModeDescribeExec}
 }
 
 const (

@@ -2,7 +2,6 @@ package versions
 
 import (
 	"context"
-	"math"
 	"math/rand/v2"
 	"slices"
 
@@ -73,7 +72,7 @@ func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 	}
 	target := lastEventSQL
 	if b.IsInlineView() { // an inline view reads old events only up to its target, so include events stored under another type name
-		target = "(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE " + upcast.SelectsSQL("$3::text[]") + ")"
+		target = eventlog.EndWhereSQL(upcast.SelectsSQL("$3::text[]"))
 	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.projection_versions (consumer, version, types, target, role, intent, home, tables, claimed, added, prepared, key_rule, throttle, fields)
@@ -88,10 +87,10 @@ VALUES ($1, $2, $3, `+target+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.
 // RequireHistory fails if a table partition of the log is missing. Call it after a query for the events of some types.
 // Otherwise a build would count as complete without the events in the missing partition.
 func RequireHistory(ctx context.Context, db pgsql.DB, store string) error {
-	return eventlog.RequireHistory(ctx, db, store, 0, math.MaxInt64)
+	return eventlog.RequireHistory(ctx, db, store, 0, eventlog.Unbounded)
 }
 
-const lastEventSQL = `(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE e.type = ANY ($3::text[]))`
+var lastEventSQL = eventlog.EndWhereSQL("e.type = ANY ($3::text[])")
 
 // Restart makes a view replay the log from the beginning, after its table was emptied or created again. It also clears
 // the blocked keys, because every event is delivered again.
@@ -184,11 +183,11 @@ func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok
 	}
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT NOT EXISTS (
-  SELECT FROM (SELECT type, partition, position FROM {schema}.events
+  SELECT FROM (`+eventlog.OfTypesSQL("e.type, e.partition, e.position", "$3::text[]")+`
                UNION ALL
                SELECT o.type, o.partition, o.first_position FROM {schema}.outbox o
-                WHERE o.topic IN (SELECT s.topic FROM {schema}.subscribers s WHERE s.consumer = $1 AND s.version = $2)) e
-   WHERE e.type = ANY ($3::text[]) AND (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
+                WHERE o.type = ANY ($3::text[]) AND o.topic IN (SELECT s.topic FROM {schema}.subscribers s WHERE s.consumer = $1 AND s.version = $2)) e
+   WHERE (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
      AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)))`, b.Store),
 		b.Name, b.Version, changed, b.Types, applied).Scan(&ok)
 	if ok {

@@ -110,7 +110,7 @@ func TestQueriesUseIndexes(t *testing.T) {
 	_, _ = owner.Discard(t.Context(), indexedTx{fx: fx}, sample.stored(), operator.by())
 	_, _, _ = owner.Reopen(t.Context(), indexedTx{fx: fx}, discarded.stored(), operator.by())
 	fx.wantIndex("later dead letter", letterAtSQL, []any{"orders", 1, "", 5})
-	fx.wantIndex("later event", laterEventSQL, []any{5, 50, 5, "order-5"})
+	_, _ = fx.letters.findLater(t.Context(), indexedTx{fx: fx}, Letter{Partition: 5, Sequence: "order-5"}, source{}, 5, 50)
 	_, _, _ = parking.Prune(t.Context(), indexedTx{fx: fx}, owner.Schema, time.Second, pruneBatch)
 	timed("prune of one batch", func(ctx context.Context) error {
 		return fx.letters.write(ctx, "prune", func(tx pgx.Tx) error {
@@ -134,6 +134,11 @@ type indexedTx struct {
 func (tx indexedTx) Exec(_ context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	tx.fx.wantIndex(sql, sql, args)
 	return pgconn.CommandTag{}, pgx.ErrTxClosed
+}
+
+func (tx indexedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	tx.fx.wantIndex(sql, sql, args)
+	return tx.fx.pool.Query(ctx, "SELECT 1 / 0")
 }
 
 func (tx indexedTx) QueryRow(_ context.Context, sql string, args ...any) pgx.Row {

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -128,26 +129,11 @@ func (l *Letters) checkNoLaterMessage(ctx context.Context, tx pgx.Tx, dl Letter,
 	if src.external {
 		return refuse("undo", dl.ID, "its partition has advanced to position %s, so a later message of its key may have been processed", through)
 	}
-	var at int64
-	types, firstHandled := pgsql.NotNull(src.types), " AND "+upcast.SelectsSQL("$5::text[]")+" ORDER BY e.position LIMIT 1"
-	if src.topic == "" {
-		err = tx.QueryRow(ctx, l.sql(laterEventSQL+firstHandled), after.Ordinal(), through.Ordinal(), dl.Partition, dl.Sequence, types).Scan(&at)
-	} else {
-		var cleaned bool
-		if err = tx.QueryRow(ctx, l.sql(cleanedSQL), dl.Position.Ordinal()).Scan(&cleaned); err != nil {
-			return err
-		} else if cleaned {
-			return refuse("undo", dl.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
-		}
-		err = tx.QueryRow(ctx, l.sql(laterMessageSQL+firstHandled), after.Ordinal(), through.Ordinal(), dl.Partition, dl.Sequence, types, src.topic).Scan(&at)
-	}
-	switch {
-	case errors.Is(err, pgx.ErrNoRows): // none found, but a detached table partition could hide one
-		_, err = tx.Exec(ctx, l.sql(`SELECT {schema}.require_history($1::bigint, $2::bigint)`), after.Ordinal(), through.Ordinal())
-		return err
-	case err != nil:
+	later, err := l.findLater(ctx, tx, dl, src, after.Ordinal(), through.Ordinal())
+	if err != nil || len(later) == 0 {
 		return err
 	}
+	at := later[0]
 	var other uuid.UUID
 	err = tx.QueryRow(ctx, l.sql(letterAtSQL), dl.Consumer, dl.Version, dl.Topic, at).Scan(&other)
 	if err == nil {
@@ -158,22 +144,32 @@ func (l *Letters) checkNoLaterMessage(ctx context.Context, tx pgx.Tx, dl Letter,
 	return refuse("undo", dl.ID, "position %d, a later message of its key, has taken effect since: this one would be out of order", at)
 }
 
-const laterEventSQL = `
-SELECT e.position FROM {schema}.events e
- WHERE e.position > $1 AND e.position <= $2 AND e.partition = $3 AND (e.partition_key = $4 OR e.partition_key = '' AND e.stream_id = $4)`
+// findLater returns the position of the first message of the key in (after, through] that the consumer handles, if any.
+func (l *Letters) findLater(ctx context.Context, tx pgx.Tx, dl Letter, src source, after, through int64) ([]int64, error) {
+	if src.topic == "" {
+		return eventlog.Reader{DB: tx, Schema: l.cfg.Schema}.Positions(ctx, eventlog.Query{
+			After: after, Through: through, Types: src.types, Limit: 1,
+			Where: `e.partition = $1 AND (e.partition_key = $2 OR e.partition_key = '' AND e.stream_id = $2)`, Args: []any{dl.Partition, dl.Sequence},
+		})
+	}
+	var cleaned bool
+	if err := tx.QueryRow(ctx, l.sql(`SELECT `+eventlog.CleanedSQL+` > $1`), dl.Position.Ordinal()).Scan(&cleaned); err != nil {
+		return nil, err
+	} else if cleaned {
+		return nil, refuse("undo", dl.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
+	}
+	rows, _ := tx.Query(ctx, l.sql(laterMessageSQL), after, through, dl.Partition, dl.Sequence, pgsql.NotNull(src.types), src.topic)
+	later, err := pgx.CollectRows(rows, pgx.RowTo[int64])
+	if err != nil || len(later) > 0 {
+		return later, err
+	}
+	return nil, eventlog.RequireMessages(ctx, tx, l.cfg.Schema, after, through)
+}
 
-// laterMessageSQL finds a key's messages in the outbox. An outbox row holds one message or a range of events. A range
-// never crosses a multiple of 4,096 positions, which gives the index scan its lower bound.
-const laterMessageSQL = `
-SELECT e.position FROM {schema}.outbox o, LATERAL (
-  SELECT o.first_position AS position, o.type, o.headers WHERE o.data IS NOT NULL
-  UNION ALL
-  SELECT v.position, v.type, v.headers FROM {schema}.events v
-   WHERE v.stream_id = o.stream_id AND v.version BETWEEN o.from_version AND o.to_version AND v.position BETWEEN o.first_position AND o.last_position) e
- WHERE o.partition = $3 AND o.first_position >= ($1::bigint >> 12) << 12 AND o.first_position <= $2 AND o.last_position > $1
-   AND o.topic = $6 AND o.key = $4 AND e.position > $1 AND e.position <= $2`
-
-const cleanedSQL = `SELECT outbox_cleaned > $1 FROM {schema}.store`
+var laterMessageSQL = `
+SELECT e.position FROM ` + eventlog.MessagesSQL("o.*", "$1::bigint", "$2") + ` o, ` + eventlog.ContentsSQL + ` e
+ WHERE o.partition = $3 AND o.topic = $6 AND o.key = $4 AND e.position > $1 AND e.position <= $2 AND ` + upcast.SelectsSQL("$5::text[]") + `
+ ORDER BY e.position LIMIT 1`
 
 const letterAtSQL = `
 SELECT letter FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND topic = $3 AND position = $4 AND state = 'discarded'`

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -52,6 +54,20 @@ func TestUndoReopensBeforeQueuedMessages(t *testing.T) {
 	}
 	if err := fx.letters.Undo(t.Context(), uuid.New(), operator); !errors.Is(err, ErrNotFound) {
 		t.Errorf("unknown dead letter: got %v, want ErrNotFound", err)
+	}
+}
+
+func TestUndoSeesNoOrderInMissingHistory(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, Config{})
+	fx.append("a", "x")
+	for table, src := range map[string]source{"events": {}, "outbox": {topic: "orders"}} {
+		tx := must[pgx.Tx](t)(fx.pool.Begin(t.Context()))
+		must[pgconn.CommandTag](t)(tx.Exec(t.Context(), fx.letters.sql("ALTER TABLE {schema}."+table+" DETACH PARTITION {schema}."+table+"_1")))
+		if _, err := fx.letters.findLater(t.Context(), tx, Letter{}, src, 0, 1); !errors.Is(err, eventstore.ErrHistory) {
+			t.Errorf("without a table partition of %s: got %v, want ErrHistory", table, err)
+		}
+		_ = tx.Rollback(t.Context())
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -73,7 +74,7 @@ type instanceRow struct {
 func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspection, error) {
 	r := &inspection{settings: o, tx: tx, row: instanceRow{saga: saga}}
 	var partitions int
-	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), partitions, tenants FROM {schema}.store`)).Scan(&r.now, &partitions, &r.hasTenants)
+	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), `+eventlog.PartitionsSQL+`, `+tenantsql.HasTenantsSQL)).Scan(&r.now, &partitions, &r.hasTenants)
 	if err != nil {
 		return nil, err
 	}

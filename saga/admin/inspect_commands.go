@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 // Whereabouts is the delivery state of a command.
@@ -212,11 +213,9 @@ func (r *inspection) searchOutbox(ctx context.Context, c *CommandInfo, consumer 
 	return position, examined, err
 }
 
-const (
+var (
 	searchOutboxSQL = `
-WITH q AS MATERIALIZED (
-  SELECT o.first_position AS position, o.id, o.topic, o.type, o.recorded_at FROM {schema}.outbox o
-   WHERE o.partition = $1 AND o.first_position > $2 ORDER BY o.first_position LIMIT $3)
+WITH q AS MATERIALIZED ` + eventlog.PartitionRowsSQL("o.first_position AS position, o.id, o.topic, o.type, o.recorded_at", "$1", "$2", "$3") + `
 SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*)::int FROM q WHERE q.topic = 'commands' AND q.position < f.position),
        coalesce(h.position::text, ''), coalesce(h.type, ''), h.id, h.recorded_at
   FROM (SELECT (SELECT q.position FROM q WHERE q.topic = 'commands' AND q.id = $4 ORDER BY q.position LIMIT 1) AS position) f

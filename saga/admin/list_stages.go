@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -226,10 +227,9 @@ func (l *listing) searchBacklog(ctx context.Context, sql string, partition int, 
 }
 
 // listBacklogSQL also returns the rows of other topics, so that its limit bounds the scan.
-const listBacklogSQL = `
-SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0) FROM (
-  SELECT o.first_position AS position, o.id, o.topic, o.key, o.causation_id FROM {schema}.outbox o
-   WHERE o.partition = $1 AND o.first_position > $2 ORDER BY o.first_position LIMIT $3) q
+var listBacklogSQL = `
+SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0)
+  FROM ` + eventlog.PartitionRowsSQL("o.first_position AS position, o.id, o.topic, o.key, o.causation_id", "$1", "$2", "$3") + ` q
   LEFT JOIN LATERAL (SELECT x.command, x.key, x.run FROM {schema}.saga_commands x
                       WHERE q.topic = $4 AND ($6::text IS NULL OR q.key = $6) AND x.command = %s AND x.saga = $5 AND x.run > 0 OFFSET 0) c ON true
  ORDER BY q.position`
@@ -277,7 +277,7 @@ func findBlockedCommands(ctx context.Context, l *listing, from listCursor, limit
 const (
 	// nextBlockedKeySQL steps through the index of open dead letters, one key at a time.
 	nextBlockedKeySQL = `
-SELECT l.sequence, {schema}.partition_of(l.sequence, s.partitions), l.position FROM {schema}.store s, LATERAL (
+SELECT l.sequence, {schema}.partition_of(l.sequence, ` + eventlog.PartitionsSQL + `), l.position FROM (
   SELECT l.sequence, l.position FROM {schema}.letters l
    WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.state IN ('retrying', 'parked')
      AND l.sequence >= $2 AND (l.sequence > $2 OR $3) ORDER BY l.sequence, l.position LIMIT 1) l`

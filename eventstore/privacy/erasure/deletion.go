@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -43,7 +44,7 @@ func splitDeletions(subjects []string) (people, deletions, streams []string) {
 func (e *Erasures) recordDeletion(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
 	var exists, isFirst bool
 	if err := tx.QueryRow(ctx, e.sql(`
-SELECT EXISTS (SELECT FROM {schema}.streams WHERE stream_id = $1 AND version > 0),
+SELECT EXISTS (SELECT FROM `+eventlog.StreamSQL("$1")+` s WHERE s.last_version > 0),
        NOT EXISTS (SELECT FROM {schema}.migrations WHERE version = 26 AND serves >= 26) FROM {schema}.is_deleted($1)`), r.Stream).Scan(&exists, &isFirst); err != nil {
 		return false, err
 	}
@@ -72,7 +73,7 @@ func (e *Erasures) refuseLiveSagas(ctx context.Context, tx pgx.Tx, stream string
 	var total int
 	var named []string
 	rows, _ := tx.Query(ctx, e.sql(`
-WITH own AS MATERIALIZED (SELECT id, causation_id FROM {schema}.events WHERE stream_id = $1)
+WITH own AS MATERIALIZED `+eventlog.OfStreamSQL("e.id, e.causation_id", "$1")+`
 SELECT saga, key, count(*) OVER () FROM (
   SELECT saga, key FROM {schema}.sagas WHERE ended_at IS NULL AND started_by IN (SELECT id FROM own)
   UNION SELECT saga, key FROM {schema}.sagas s JOIN {schema}.saga_commands c USING (saga, key, run)
@@ -113,7 +114,7 @@ SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+
 // awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
 var awaitedConsumersSQL = `
 SELECT c.consumer, c.version, c.kind, c.state, p.parked
-  FROM (SELECT stream_id, coalesce(nullif(partition_key, ''), stream_id) AS key FROM {schema}.streams WHERE stream_id = ` + control.DeletedStreamSQL + `) s
+  FROM ` + eventlog.StreamSQL(control.DeletedStreamSQL) + ` s
  CROSS JOIN {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g,
        LATERAL (SELECT bool_or(p.state = 'parked') IS TRUE AS parked, count(*) AS n FROM {schema}.parked p
@@ -121,7 +122,8 @@ SELECT c.consumer, c.version, c.kind, c.state, p.parked
                    AND p.sequence IN (s.key, format('` + control.TenantKey("%s") + `', {schema}.tenant_of(s.stream_id)))) p
  WHERE p.n > 0 OR g.floor < e.number AND (
        (v.role = 'active' OR c.kind = 'saga' AND c.consumer NOT LIKE '%-replies') AND EXISTS (
-         SELECT FROM {schema}.events e WHERE e.stream_id = s.stream_id AND e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)
+         SELECT FROM ` + eventlog.OfStreamSQL("e.position, e.type, e.headers", "s.stream_id") + ` e
+          WHERE e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)
     OR EXISTS (
          SELECT FROM {schema}.outbox o WHERE o.last_position > g.floor AND o.first_position <= e.number AND o.topic <> 'commands'
             AND (o.key = s.key OR c.kind = 'saga' AND o.type = 'daybook.command.reply')
@@ -210,16 +212,17 @@ const targetsSQL = `ARRAY[` + control.DeletedStreamSQL + `, {schema}.target_key(
 
 // noteRemaining records the messages that may concern a deleted stream, but that a deletion must not remove.
 func (e *Erasures) noteRemaining(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	stream := eventlog.StreamSQL(control.DeletedStreamSQL)
+	key := `(SELECT s.key FROM ` + stream + ` s)`
 	_, err := tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)', place, count(*)) FROM (
     SELECT 'commands for its ID that are queued, or that the outbox retains' FROM {schema}.outbox o
      WHERE o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`) AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '')
     UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
-    UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = k.key AND data IS NOT NULL AND topic <> 'commands' AND type <> 'daybook.command.reply'
-    UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = k.key AND stream_id = ''
+    UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = `+key+` AND data IS NOT NULL AND topic <> 'commands' AND type <> 'daybook.command.reply'
+    UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = `+key+` AND stream_id = ''
   ) remaining(place) GROUP BY place ORDER BY place)
-  FROM (SELECT stream_id, coalesce(nullif(partition_key, ''), stream_id) AS key FROM {schema}.streams) k
- WHERE e.subject = ANY ($1) AND k.stream_id = `+control.DeletedStreamSQL), subjects)
+ WHERE e.subject = ANY ($1) AND EXISTS `+stream), subjects)
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -225,6 +226,18 @@ func TestShapesFindARareUnrecordedField(t *testing.T) {
 	f.copyFirstEvent(1500)
 	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
 	livetest.Check(t, f.check(finePaid[paidAmount](), "fine.paid"))
+	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
+}
+
+func TestShapesDoNotPassOverMissingHistory(t *testing.T) {
+	f := newDeployFixture(t)
+	f.write(finePaid[paidNoted](), paidNoted{1, "hidden"})
+	next := livetest.QueryValue[int64](t, f.pool, `SELECT setval('daybook.log_position', min(next_position)) FROM daybook.ranges`)
+	f.write(finePaid[paidAmount](), paidAmount{2})
+	livetest.Exec(t, f.pool, `ALTER TABLE daybook.events DETACH PARTITION daybook.events_1`)
+	f.deploy(finePaid[paidNoted]())
+	apptest.WantError(t, f.check(finePaid[paidAmount]()), "events_1")
+	livetest.Exec(t, f.pool, fmt.Sprintf(`ALTER TABLE daybook.events ATTACH PARTITION daybook.events_1 FOR VALUES FROM (1) TO (%d)`, next))
 	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
 }
 

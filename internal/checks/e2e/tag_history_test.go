@@ -160,11 +160,14 @@ func TestTagsOfUnusedTypesAreReadyAtOnce(t *testing.T) {
 	livetest.Check(t, c.add("b", clubJoined{Team: "red"}))
 	c.wantTeam("red", 1)
 
-	livetest.Exec(t, pool, `ALTER TABLE daybook.events DISABLE TRIGGER require_tags`)
-	_, err = newClub(t, pool, nil, clubJoins(clubTeam), left).Open(t.Context())
-	apptest.WantError(t, err, "require_tags", "App.Migrate")
-	livetest.Check(t, c.Migrate(t.Context()))
-	apptest.WantError(t, old.add("c", clubJoined{Team: "red"}), "daybook tags relax team")
+	current := livetest.QueryValue[string](t, pool, `SELECT tableoid::regclass::text FROM daybook.events ORDER BY position DESC LIMIT 1`)
+	for _, table := range []string{"daybook.events", current} {
+		livetest.Exec(t, pool, `ALTER TABLE `+table+` DISABLE TRIGGER require_tags`)
+		_, err = newClub(t, pool, nil, clubJoins(clubTeam), left).Open(t.Context())
+		apptest.WantError(t, err, "require_tags", "App.Migrate")
+		livetest.Check(t, c.Migrate(t.Context()))
+		apptest.WantError(t, old.add("c", clubJoined{Team: "red"}), "daybook tags relax team")
+	}
 
 	joiner := eventstore.TypeOf[clubLeft]("club.moved", eventstore.Tagged("team", func(clubLeft) string { return "red" }))
 	next := newClub(t, pool, nil, clubJoins(clubTeam), joiner, eventstore.Retired("club.left"))

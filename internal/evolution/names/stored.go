@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -128,23 +129,17 @@ func (c Checker) sampleEvents(ctx context.Context, category *storedName) (err er
 	return err
 }
 
-const (
+var (
 	keysSQL = `SELECT clock_timestamp(), t.turn, EXISTS (SELECT FROM {schema}.outcomes) FROM {schema}.outcome_turn t`
 
-	// namesSQL lists the stored names. It finds each category with one index lookup: stream IDs begin with "category-",
-	// and "." sorts right after "-", so the first ID from "category." on belongs to the next category. A topic counts
-	// as undeclared if its last message is not an event, because a route would have published an event.
+	// namesSQL lists the stored names. A topic counts as undeclared if its last message is not an event, because a route
+	// would have published an event.
 	namesSQL = `
-WITH RECURSIVE categories (name) AS (
-  (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s WHERE ` + hasEventsSQL + ` ORDER BY s.stream_id LIMIT 1)
-  UNION ALL
-  SELECT (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s
-           WHERE s.stream_id >= c.name || '.' AND ` + hasEventsSQL + ` ORDER BY s.stream_id LIMIT 1)
-    FROM categories c WHERE c.name IS NOT NULL),
-leases AS (
+WITH leases AS (
   SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(starts_with(g.owner, $2::text)) AS retired
     FROM {schema}.segments g GROUP BY g.consumer)
-(SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM categories c WHERE c.name NOT IN ($1::text, '` + control.TombstoneCategory + `') LIMIT 10000)
+(SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM ` + eventlog.CategoriesSQL(eventlog.HasEventsSQL) + ` c
+  WHERE c.name NOT IN ($1::text, '` + control.TombstoneCategory + `') LIMIT 10000)
 UNION ALL
 SELECT CASE c.kind WHEN 'inbox' THEN 'inbox' ELSE 'projection' END, c.consumer,
        CASE WHEN bool_or(l.held) THEN 'running' WHEN bool_and(l.retired) THEN 'retired'
@@ -162,7 +157,7 @@ SELECT 'job', j.job,
        ARRAY[(array_agg(j.expression || ' ' || j.zone ORDER BY j.seen_at DESC))[1]], false
   FROM {schema}.schedules j GROUP BY j.job
 UNION ALL
-SELECT 'topic', t.topic, 'idle', NULL, NOT EXISTS (SELECT FROM {schema}.events e WHERE e.position = t.position) AND NOT {schema}.position_deleted(t.position)
+SELECT 'topic', t.topic, 'idle', NULL, ` + eventlog.AtSQL("true", "t.position") + ` IS NULL AND NOT {schema}.position_deleted(t.position)
   FROM (SELECT topic, max(position) AS position FROM {schema}.outbox_tails GROUP BY topic) t
 UNION ALL
 SELECT 'group', s.group_name,
@@ -173,9 +168,6 @@ SELECT 'group', s.group_name,
  WHERE s.topic <> 'commands' AND s.consumer NOT LIKE 'saga-%-replies' GROUP BY s.group_name`
 
 	sampleSQL = `
-SELECT DISTINCT e.type, e.schema_version, e.content_type FROM {schema}.events e
- WHERE e.version <= 100 AND e.stream_id = (
-   SELECT min(s.stream_id) FROM {schema}.streams s WHERE s.stream_id >= $1::text || '-' AND s.stream_id < $1::text || '.' AND ` + hasEventsSQL + `)`
-
-	hasEventsSQL = `s.version > 0 AND NOT (s.closed AND {schema}.is_deleted(s.stream_id))`
+SELECT DISTINCT e.type, e.schema_version, e.content_type
+  FROM ` + eventlog.OfStreamSQL("e.version, e.type, e.schema_version, e.content_type", eventlog.FirstStreamSQL("$1::text")) + ` e WHERE e.version <= 100`
 )

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -67,15 +68,14 @@ const statesSQL = `
 SELECT content_type, data FROM {schema}.sagas
  WHERE saga = $2 AND version = $3 AND (ended_at IS NULL OR held > 0 AND paused_at IS NULL) ORDER BY changed_at`
 
-const (
+var (
 	queuedSQL = `SELECT coalesce(m.content_type, ''), m.data ` + queuedFrom + ` AND m.type = $2 ORDER BY m.first_position`
 	sentSQL   = `SELECT c.content_type, c.data ` + sentFrom + ` AND c.type = $2 ORDER BY c.sent_at`
 )
 
-const queuedFrom = `
-  FROM {schema}.outbox m
- WHERE m.topic = 'commands' AND m.type IS NOT NULL
-   AND m.first_position > coalesce(` + registry.DispatcherCheckpointSQL + `, 0)
+var queuedFrom = `
+  FROM ` + eventlog.CommandsSQL("o.*", "coalesce("+registry.DispatcherCheckpointSQL+", 0)") + ` m
+ WHERE m.type IS NOT NULL
    AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
 
 // sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run

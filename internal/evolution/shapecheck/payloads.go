@@ -3,12 +3,15 @@ package shapecheck
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -36,13 +39,33 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 		}
 	}
 	if s.Kind == shape.Event {
+		missing, err := c.missingHistory(ctx, after)
+		if err != nil {
+			return nil, 0, err
+		}
+		if missing != nil && len(suspected) > 0 { // only the missing events could show whether the change is harmless
+			return nil, 0, missing
+		}
 		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
+		if missing != nil {
+			end = after
+		}
 		return survey, end, err
 	}
 	if s.Kind == shape.Result {
 		return survey, 0, c.surveyResults(ctx, s, suspected, survey)
 	}
 	return survey, 0, c.readLive(ctx, s, names, all, add)
+}
+
+// missingHistory returns the error that describes a missing table partition after a position, or nil. A scan must not
+// record such a range as covered, because no later check would read the events once they are back.
+func (c Checker) missingHistory(ctx context.Context, after int64) (*eventstore.HistoryError, error) {
+	err := eventlog.RequireHistory(ctx, c.DB, c.Schema, after, eventlog.Unbounded)
+	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
+		return missing, nil
+	}
+	return nil, err
 }
 
 // surveyResults adds an opaque payload for each changed call whose result the saga has yet to read. The result may not
@@ -97,13 +120,14 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 func (c Checker) readEvents(
 	ctx context.Context, s Scope, names []string, after int64, add visitor, more func(windows int, end int64) (bool, error),
 ) (_ int64, complete bool, _ error) {
+	log := eventlog.Reader{DB: c.DB, Schema: c.Schema, Mode: pgx.QueryExecModeExec}
 	for page := 1; ; page++ {
-		var end, count int64
-		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, windowRows).Scan(&end, &count); err != nil || count == 0 {
+		end, count, err := log.Step(ctx, after, eventlog.Unbounded, windowRows)
+		if err != nil || count == 0 {
 			return after, true, err
 		}
-		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // eachEvent returns the error
-		err := eachEvent(rows, add)
+		q := eventlog.Query{After: after, Through: end, Where: inScopeSQL, Args: []any{s.category, names}, Limit: math.MaxInt}
+		err = eachEvent(log.Rows(ctx, eventColumns, q), add)
 		if after = end; err != nil || count < windowRows {
 			return after, true, err
 		}
@@ -127,14 +151,7 @@ func eachEvent(rows pgx.Rows, add visitor) error {
 	return err
 }
 
-// These statements are not prepared, so that their plans lock only the table partitions in range.
 const (
-	windowSQL = `
-SELECT coalesce(max(w.position), 0), count(*)
-  FROM (SELECT e.position FROM {schema}.events e WHERE e.position > $1::bigint ORDER BY e.position LIMIT $2) w`
-
-	eventsSQL = `
-SELECT e.position, e.type, e.schema_version, e.content_type, e.data FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint
-   AND CASE WHEN $3::text = '' THEN e.type = ANY ($4::text[]) ELSE split_part(e.stream_id, '-', 1) = $3 END`
+	eventColumns = `e.position, e.type, e.schema_version, e.content_type, e.data`
+	inScopeSQL   = `CASE WHEN $1::text = '' THEN e.type = ANY ($2::text[]) ELSE split_part(e.stream_id, '-', 1) = $1 END`
 )

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -133,6 +134,10 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	if scan.fromStart {
 		after = 0
 	}
+	missing, err := c.missingHistory(ctx, after)
+	if err != nil {
+		return nil, false, err
+	}
 	var positions []int64
 	add := func(e shape.Entry, data []byte, position int64) {
 		if sampler.Add(e, personal.Redacted(data), position) {
@@ -140,12 +145,15 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 		}
 	}
 	if len(sample.Positions) > 0 {
-		rows, _ := c.DB.Query(ctx, pgsql.Expand(sampleSQL, c.Schema), pgx.QueryExecModeExec, sample.Positions) // eachEvent returns the error
+		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventlog.AtEachSQL(eventColumns, "$1::bigint[]"), c.Schema), pgx.QueryExecModeExec, sample.Positions) // eachEvent returns the error
 		if err := eachEvent(rows, add); err != nil {
 			return nil, false, err
 		}
 	}
 	advance := func(end int64) {
+		if missing != nil {
+			end = after
+		}
 		// Earlier positions stay, because another release may have selected them for a field that this one lacks.
 		sample.Positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(positions, sample.Positions))))
 		for _, d := range scan.fields {
@@ -184,7 +192,3 @@ func (v *valueSample) resumeAt(fields []string) int64 {
 	}
 	return at
 }
-
-const sampleSQL = `
-SELECT e.position, e.type, e.schema_version, e.content_type, e.data FROM {schema}.events e
- WHERE e.position = ANY ($1::bigint[]) ORDER BY e.position`

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -83,22 +84,28 @@ func (r Reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 	return rows
 }
 
-func (r Reader) queryEvents(ctx context.Context, order, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
-	events, err := eventlog.ReadPage(ctx, r.DB, r.Schema, order, sql, append([]any{pgx.QueryExecModeExec}, args...)...)
-	return events, wrap("events", err)
+// log plans each statement with its arguments, like query.
+func (r Reader) log() eventlog.Reader {
+	return eventlog.Reader{DB: r.DB, Schema: r.Schema, Mode: pgx.QueryExecModeExec}
+}
+
+// describeMissing returns a warning if a table partition with positions in [from, through] is missing. The other events
+// stay readable, because an operator may need them to investigate. An older schema or a role may lack the check.
+func (r Reader) describeMissing(ctx context.Context, from, through int64) (string, error) {
+	err := eventlog.RequireHistory(ctx, r.DB, r.Schema, from-1, through)
+	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
+		return fmt.Sprintf("Events may be missing, because %s: %s.", missing.Reason, missing.Remedy), nil
+	}
+	if pgsql.Is(err, "42883", pgsql.InsufficientPrivilege) { // undefined_function
+		return "", nil
+	}
+	return "", wrap("the table partitions", err)
 }
 
 // collect reads rows whose columns are the fields of T.
 func collect[T any](subject string, rows pgx.Rows) ([]T, error) {
 	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 	return all, wrap(subject, err)
-}
-
-// logEnd returns the highest committed position.
-func (r Reader) logEnd(ctx context.Context) (int64, error) {
-	end, err := pgx.CollectOneRow(r.query(ctx, `
-SELECT greatest(0, (SELECT max(position) FROM {schema}.events), (SELECT max(first_position) FROM {schema}.outbox))`), pgx.RowTo[int64])
-	return end, wrap("the end of the log", err)
 }
 
 func wrap(subject string, err error) error {
@@ -133,7 +140,7 @@ func (r Reader) SagaData(ctx context.Context, saga, key string, run int) (d Saga
 	_, err = pgx.ForEachRow(r.query(ctx, `
 SELECT s.content_type, s.data, ARRAY(
          SELECT t.stream_id FROM {schema}.streams t WHERE t.stream_id = ANY (ARRAY(
-           SELECT e.stream_id FROM {schema}.events e WHERE e.position = s.began
+           SELECT `+eventlog.AtSQL("e.stream_id", "s.began")+`
            UNION ALL
            (SELECT CASE WHEN `+tenantsql.HasTenantsSQL+` THEN `+tenantsql.KeySQL("s.tenant", "c.target")+` ELSE c.target END COLLATE "C"
               FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC LIMIT 100)))
@@ -180,7 +187,7 @@ SELECT EXISTS (SELECT FROM (
   SELECT data FROM {schema}.sagas WHERE saga = $1 AND key = $2
   UNION ALL SELECT data FROM {schema}.saga_commands WHERE saga = $1 AND key = $2
   UNION ALL SELECT body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2
-  UNION ALL SELECT (SELECT e.data FROM {schema}.events e WHERE e.position = h.position LIMIT 1)
+  UNION ALL SELECT `+eventlog.AtSQL("e.data", "h.position")+`
     FROM {schema}.saga_history h JOIN {schema}.sagas s USING (saga, key, run)
    WHERE h.saga = $1 AND h.key = $2 AND h.event <> s.started_by
 ) payloads WHERE position('\301DBPRIV'::bytea IN data) > 0)`, saga, key), pgx.RowTo[bool])

@@ -51,11 +51,15 @@ type EventPage struct {
 	Withheld bool `json:"withheld,omitempty"`
 
 	needsIndex bool
+	missing    string // describes a missing table partition in the range
 }
 
 // Warning says which events the page could not show. It is empty if the page is complete.
 func (p EventPage) Warning() string {
 	var text []string
+	if p.missing != "" {
+		text = append(text, p.missing)
+	}
 	if p.Withheld {
 		text = append(text, "Newer events are not listed yet, because an earlier append has not committed.")
 	}
@@ -136,7 +140,10 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 		}
 	}
 	sql, args := q.sql(column, values, p.From, p.Through)
-	events, err := r.queryEvents(ctx, "position DESC", sql, args...)
+	events, err := r.log().Page(ctx, "position DESC", sql, args...)
+	if err != nil {
+		return p, wrap("events", err)
+	}
 	full := pagesize.Full(events, q.Limit)
 	if full {
 		p.From = events[len(events)-1].Position.Ordinal()
@@ -148,10 +155,11 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 	for i, e := range events {
 		p.Events[i] = r.event(e)
 	}
-	if err == nil {
-		err = r.addTags(ctx, p.Events)
+	p.missing, err = r.describeMissing(ctx, p.From, p.Through)
+	if err != nil {
+		return p, err
 	}
-	return p, err
+	return p, r.addTags(ctx, p.Events)
 }
 
 func distinctNames(names []string) []string {
@@ -196,6 +204,6 @@ const (
 	categorySQL = `split_part(stream_id, '-', 1)` // must match the index
 
 	eventsInfoSQL = `
-SELECT coalesce((SELECT max(position) FROM {schema}.events), 0), count(*) = 2 FROM pg_index
+SELECT ` + eventlog.EndSQL + `, count(*) = 2 FROM pg_index
  WHERE indisvalid AND indexrelid IN (to_regclass('{schema}.events_by_type'), to_regclass('{schema}.events_by_category'))`
 )

@@ -137,6 +137,22 @@ func TestTraceStatesItsRange(t *testing.T) {
 	want(TraceQuery{Scan: 50, Limit: 2, From: 52}, "[101] false 1 0")
 }
 
+func TestListsWarnOfMissingHistory(t *testing.T) {
+	r, store, pool := newStore(t)
+	add(t, store, "a-1", "c", 250)
+	livetest.Exec(t, pool, `ALTER TABLE "Day-Book".events DETACH PARTITION "Day-Book".events_101`)
+	for limit, want := range map[int]bool{50: false, 51: true} {
+		page, err := r.NewestEvents(t.Context(), EventQuery{Limit: limit})
+		if err != nil || len(page.Events) != limit || strings.Contains(page.Warning(), "events_101") != want {
+			t.Errorf("the newest %d events: got %d with warning %q and error %v", limit, len(page.Events), page.Warning(), err)
+		}
+	}
+	trace, err := r.Trace(t.Context(), TraceQuery{ID: "c", Scan: 1000, Limit: 1000})
+	if err != nil || trace.Complete || len(trace.Nodes) != 150 || !strings.Contains(trace.Warning(), "events_101") {
+		t.Errorf("the trace has %d nodes, Complete %t, warning %q and error %v", len(trace.Nodes), trace.Complete, trace.Warning(), err)
+	}
+}
+
 func TestLimitedTraceIncludesNearEvent(t *testing.T) {
 	testscale.Long(t)
 	r, store, pool := newStore(t)

@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
@@ -44,13 +46,12 @@ func (r Reader) State(ctx context.Context, typ appview.Aggregate, stream string,
 	state, apply := typ.NewState()
 	before := &stateWriter{}
 	for at < version {
-		page, err := r.readVersions(ctx, stream, at, min(at+pageEvents, version))
-		if err != nil {
-			return s, err
-		}
-		if len(page) == 0 || int64(page[len(page)-1].Version) != at+int64(len(page)) {
+		page, err := r.log().OfStream(ctx, stream, at, min(at+pageEvents, version))
+		if errors.Is(err, eventstore.ErrHistory) {
 			s.Failure = fmt.Sprintf("events after version %d are missing: run `daybook check`", at)
 			return s, nil
+		} else if err != nil {
+			return s, wrap("events", err)
 		}
 		for _, e := range page {
 			if err := ctx.Err(); err != nil {

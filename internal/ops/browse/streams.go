@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -113,8 +111,7 @@ func (r Reader) streams(ctx context.Context, where string, args ...any) ([]Strea
 	streams, err := collect[Stream]("streams", r.query(ctx, `
 SELECT s.stream_id, s.version, s.closed, s.truncated_before, s.partition_key, coalesce(e.type, ''), coalesce(e.recorded_at, '0001-01-01Z')
   FROM (SELECT * FROM {schema}.streams s WHERE s.version > 0 AND `+where+` ORDER BY s.stream_id LIMIT $1) s
-  LEFT JOIN LATERAL (SELECT e.type, e.recorded_at FROM {schema}.events e
-                      WHERE e.stream_id = s.stream_id AND e.version = s.version LIMIT 1) e ON true
+  LEFT JOIN LATERAL (SELECT * FROM `+eventlog.OfStreamSQL("e.version, e.type, e.recorded_at", "s.stream_id")+` e WHERE e.version = s.version LIMIT 1) e ON true
  ORDER BY s.stream_id`, args...))
 	for i := range streams {
 		streams[i].LastAt = streams[i].LastAt.UTC()
@@ -124,13 +121,7 @@ SELECT s.stream_id, s.version, s.closed, s.truncated_before, s.partition_key, co
 
 // Categories returns the first 500 categories, with one index lookup each.
 func (r Reader) Categories(ctx context.Context) ([]string, error) {
-	// The dot follows the dash in byte order.
-	names, err := pgx.CollectRows(r.query(ctx, `
-WITH RECURSIVE c(name) AS (
-  SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams
-  UNION ALL
-  SELECT (SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams WHERE stream_id >= c.name || '.') FROM c WHERE c.name IS NOT NULL)
-SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`, maxCategories), pgx.RowTo[string])
+	names, err := r.log().Categories(ctx, maxCategories)
 	return names, wrap("categories", err)
 }
 
@@ -140,27 +131,17 @@ func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (e
 	if s.EventsRemoved() {
 		return []Event{}, 0, nil
 	}
-	page, err := r.readVersions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
-	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
-		return nil, 0, eventlog.MissingVersion(after + 1)
+	page, err := r.log().OfStream(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
+	if err != nil {
+		return nil, 0, wrap("events", err)
 	}
 	events = make([]Event, len(page))
 	for i, e := range page {
-		if want := after + int64(i) + 1; int64(e.Version) != want {
-			return nil, 0, eventlog.MissingVersion(want)
-		}
-		events[i], next = r.event(e), int64(e.Version)
+		events[i] = r.event(e)
+		next = int64(e.Version)
 	}
 	if next == s.Version {
 		next = 0
 	}
-	if err == nil {
-		err = r.addTags(ctx, events)
-	}
-	return events, next, err
-}
-
-func (r Reader) readVersions(ctx context.Context, stream string, after, through int64) ([]eventstore.RecordedEvent, error) {
-	const sql = `SELECT * FROM {schema}.events WHERE stream_id = $1 AND version > $2 AND version <= $3 ORDER BY version`
-	return r.queryEvents(ctx, "version", sql, stream, after, through)
+	return events, next, r.addTags(ctx, events)
 }

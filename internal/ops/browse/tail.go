@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -126,15 +127,18 @@ func (r Reader) tailStart(ctx context.Context, q TailQuery, head int64) (int64, 
 		}
 	}
 	if q.After != nil {
-		end, err := r.logEnd(ctx)
-		if err == nil && (*q.After < 0 || *q.After > end) {
+		end, err := r.log().End(ctx)
+		if err != nil {
+			return 0, wrap("the end of the log", err)
+		}
+		if *q.After < 0 || *q.After > end {
 			err = invalid("after", *q.After, "is outside the log", fmt.Sprintf("give a position from 0 to %d", end))
 		}
 		return *q.After, err
 	}
 	start, err := pgx.CollectOneRow(r.query(ctx, `
 SELECT coalesce(min(position) - 1, $1::bigint) FROM (
-  SELECT e.position FROM (SELECT * FROM {schema}.events WHERE position <= $1::bigint ORDER BY position DESC LIMIT $2) e
+  SELECT e.position FROM `+eventlog.LatestSQL("e.*", "$1::bigint", "$2")+` e
    WHERE `+upcast.SelectsSQL("$3::text[]")+` AND (cardinality($4::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($4::text[]))
      AND $6::text IN ('', e.tenant)
    ORDER BY e.position DESC LIMIT $5) newest`,

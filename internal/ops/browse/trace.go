@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -49,12 +48,15 @@ type Trace struct {
 	tenant      string // validated, so it needs no escaping in SQL
 	partialScan bool   // the scan is shorter than the log, so the correlation index would help
 	limited     bool   // a limit shortened the range
+	missing     string // describes a missing table partition in the range
 }
 
 // Warning explains an incomplete trace. It is empty for a complete one.
 func (t Trace) Warning() string {
 	if t.Complete {
 		return ""
+	} else if t.missing != "" {
+		return t.missing
 	} else if t.Earlier == 0 && t.Later == 0 {
 		return "This trace may be incomplete: its sagas sent more commands than the limit. See `daybook saga history`."
 	}
@@ -88,7 +90,11 @@ func (r Reader) Trace(ctx context.Context, q TraceQuery) (Trace, error) {
 	if t.Through < t.End {
 		t.Later = t.Through + 1
 	}
-	t.Complete = t.Earlier == 0 && t.Later == 0
+	t.missing, err = r.describeMissing(ctx, t.From, t.Through)
+	if err != nil {
+		return t, err
+	}
+	t.Complete = t.Earlier == 0 && t.Later == 0 && t.missing == ""
 	if err := r.traceSagas(ctx, &t, nodes, q.Limit); err != nil && !pgsql.IsMissing(err) { // older schemas have no sagas
 		return t, err
 	}
@@ -101,8 +107,8 @@ func (r Reader) traceRange(ctx context.Context, q TraceQuery) (t Trace, err erro
 	if t.Indexed, err = pgx.CollectOneRow(r.query(ctx, indexedSQL), pgx.RowTo[bool]); err != nil {
 		return t, wrap("indexes", err)
 	}
-	if t.End, err = r.logEnd(ctx); err != nil {
-		return t, err
+	if t.End, err = r.log().End(ctx); err != nil {
+		return t, wrap("the end of the log", err)
 	}
 	if q.From < 0 || q.From > max(t.End, 1) {
 		return t, invalid("from", q.From, "is outside the log", "omit it, or give the position of an event")
@@ -131,13 +137,14 @@ func (r Reader) traceNear(ctx context.Context, t *Trace, q TraceQuery) (*tree, e
 	if err != nil || q.From > 0 || q.Near <= t.Through || q.Near > through {
 		return nodes, err
 	}
-	before, err := pgx.CollectOneRow(r.query(ctx, `
-SELECT coalesce(min(position), $3) FROM (
-  SELECT position FROM {schema}.events WHERE `+t.match()+` AND position > $2 AND position < $3 ORDER BY position DESC LIMIT $4) e`,
-		t.ID, from, q.Near, q.Limit/2), pgx.RowTo[int64])
+	earlier, err := r.log().Positions(ctx, eventlog.Query{
+		After: from, Through: q.Near - 1, Where: t.match(), Args: []any{t.ID}, Limit: q.Limit / 2,
+		Backward: true, Unchecked: true,
+	})
 	if err != nil {
 		return nil, wrap("events", err)
 	}
+	before := slices.Min(append(earlier, q.Near))
 	for _, start := range []int64{before, q.Near} { // messages or large payloads can also fill the page
 		t.Earlier, t.From, t.Through = from, start, through
 		if nodes, err = r.traceLog(ctx, t, q.Limit); err != nil || t.Through >= q.Near {
@@ -162,14 +169,11 @@ func (t Trace) match() string {
 // traceLog reads the events and messages in the range of t, and shortens the range if they reach a limit.
 func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error) {
 	match := t.match()
-	sql := `SELECT * FROM {schema}.events WHERE ` + match + ` AND position BETWEEN $2 AND $3 ORDER BY position LIMIT $4`
-	events, err := r.queryEvents(ctx, "position", sql, t.ID, t.From, t.Through, limit)
+	page, err := r.log().Scan(ctx, eventlog.Query{After: t.From - 1, Through: t.Through, Where: match, Args: []any{t.ID}, Limit: limit, Unchecked: true})
 	if err != nil {
-		return nil, err
+		return nil, wrap("events", err)
 	}
-	if pagesize.Full(events, limit) {
-		t.Through = events[len(events)-1].Position.Ordinal()
-	}
+	t.Through = page.Through.Ordinal()
 	messages, err := collect[struct {
 		Position                    int64
 		ID, Cause, Type, Topic, Key string
@@ -182,7 +186,7 @@ SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FRO
 		t.Through = messages[len(messages)-1].Position
 	}
 	nodes := &tree{byID: map[string]*Node{}}
-	for _, e := range events {
+	for _, e := range page.Events {
 		if e.Position.Ordinal() <= t.Through {
 			nodes.add(&Node{Kind: "event", ID: e.ID.String(), CausationID: e.Metadata.CausationID, Type: e.Type, At: e.RecordedAt, Event: new(r.event(e))})
 		}

@@ -61,14 +61,11 @@ func (c *copier) copyDiscards(ctx context.Context) error {
 
 // history returns the position of the tenant's last event, and the number of its events. It fails if any is missing.
 func (s *Side) history(ctx context.Context) (end, count int64, err error) {
-	var expected int64
-	if err = pgsql.Maintenance(s.Pool).QueryRow(ctx, s.sql(eventlog.TenantCountSQL), s.Tenant).Scan(&end, &count, &expected); err == nil && count != expected {
-		err = &eventstore.HistoryError{
-			Reason: fmt.Sprintf("the log has %d events of the tenant, but its streams have %d", count, expected),
-			Remedy: "run `daybook check`, and restore the missing events from a backup",
-		}
-	}
-	return end, count, err
+	return s.log().CountTenant(ctx, s.Tenant)
+}
+
+func (s *Side) log() eventlog.Reader {
+	return eventlog.Reader{DB: pgsql.Maintenance(s.Pool), Schema: s.Schema}
 }
 
 // copyEvents copies the events in log order, so those that the target already has are the first ones.
@@ -90,7 +87,7 @@ func (c *copier) copyEvents(ctx context.Context) error {
 	moving := eventlog.WithSource(tenantsql.WithClaim(ctx, &c.to.Claim), &imports)
 	var read int64
 	result, err := c.to.Store.Import(moving, func(yield func(eventstore.RecordedEvent, error) bool) {
-		for e, err := range eventlog.OfTenant(ctx, pgsql.Maintenance(c.from.Pool), c.from.Schema, c.from.Tenant, 0, end) {
+		for e, err := range c.from.log().OfTenant(ctx, c.from.Tenant, 0, end) {
 			if e.Flags |= eventstore.FlagMoved; c.adopts() {
 				tenancy.Adopt(c.to.Tenant, &e)
 			}

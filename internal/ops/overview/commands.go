@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
@@ -32,11 +33,10 @@ func (r *reader) readRetrying(ctx context.Context) (err error) {
 }
 
 // retryingSQL reads the first commands after the dispatcher's checkpoint, which the oldest retried command holds back.
-const retryingSQL = `
+var retryingSQL = `
 SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), max(failures), min(accepted_at), min(failing_since)
   FROM (SELECT DISTINCT id FROM (
-         SELECT id, tenant FROM {schema}.outbox WHERE topic = 'commands'
-            AND first_position > ` + registry.DispatcherCheckpointSQL + `
+         SELECT id, tenant FROM ` + eventlog.CommandsSQL("o.id, o.tenant, o.first_position", registry.DispatcherCheckpointSQL) + ` o
           ORDER BY first_position LIMIT $1) m WHERE {served}) m,
        LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND failing_since IS NOT NULL AND finished_at IS NULL LIMIT 1) o
  GROUP BY type ORDER BY type`

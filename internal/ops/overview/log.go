@@ -130,13 +130,9 @@ func (r *reader) readStall(ctx context.Context) error {
 	return nil
 }
 
-const storeSQL = `
-SELECT clock_timestamp(), greatest($1::bigint, outbox_cleaned, timeline_start, (SELECT max(cleaned) FROM {schema}.outbox_topics)), skipped
-  FROM {schema}.store`
+const storeSQL = `SELECT clock_timestamp(), greatest($1::bigint, ` + eventlog.PassedSQL + `), ` + eventlog.SkippedSQL
 
-const hiddenSQL = `
-SELECT least((SELECT recorded_at FROM {schema}.events WHERE position > $1 ORDER BY position LIMIT 1),
-             (SELECT recorded_at FROM {schema}.outbox WHERE first_position > $1 ORDER BY first_position LIMIT 1))`
+var hiddenSQL = `SELECT least(` + eventlog.NextTimeSQL("$1", "") + `, ` + eventlog.NextRowTimeSQL("$1") + `)`
 
 // probeDatabase finds the conditions under which no process can write a report.
 func (r *reader) probeDatabase(ctx context.Context) error {
@@ -181,19 +177,19 @@ func (r Reading) Appends(ctx context.Context, pool *pgxpool.Pool, start time.Tim
 
 // appendsSQL finds the last position before each boundary by binary search, because events have no index on time.
 // Boundaries a to b share a probe until it separates them, so idle intervals cost nothing.
-const appendsSQL = `
+var appendsSQL = `
 WITH RECURSIVE probe(a, b, low, high) AS (
   SELECT 0, $3::int, 0::bigint, $4::bigint
   UNION ALL
   SELECT half.* FROM probe p
    CROSS JOIN LATERAL (SELECT p.low + (p.high - p.low + 1) / 2 AS middle) m
    CROSS JOIN LATERAL (SELECT greatest(-1, least($3::int, floor(extract(epoch FROM
-           (SELECT e.recorded_at FROM {schema}.events e WHERE e.position >= m.middle ORDER BY e.position LIMIT 1) - $1::timestamptz)
+           ` + eventlog.NextTimeSQL("m.middle - 1", "") + ` - $1::timestamptz)
            / extract(epoch FROM $2::interval))))::int AS n OFFSET 0) found
    CROSS JOIN LATERAL (VALUES (p.a, least(p.b, found.n), p.low, m.middle - 1), (greatest(p.a, found.n + 1), p.b, m.middle, p.high)) half(a, b, low, high)
    WHERE p.low < p.high AND half.a <= half.b),
 intervals AS (SELECT n, low, lead(low) OVER (ORDER BY n) AS high FROM probe, generate_series(a, b) n WHERE low = high)
 SELECT count(s.position), coalesce(min(s.position), 0), coalesce(max(s.position), 0), i.high
   FROM intervals i LEFT JOIN LATERAL (
-       SELECT e.position FROM {schema}.events e WHERE i.low < i.high AND e.position > i.low ORDER BY e.position LIMIT $5::int) s ON s.position <= i.high
+       SELECT * FROM ` + eventlog.NextSQL("e.position", "i.low", "", "$5::int") + ` e WHERE i.low < i.high OFFSET 0) s ON s.position <= i.high
  WHERE i.n < $3::int GROUP BY i.n, i.high ORDER BY i.n`

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
@@ -26,10 +27,8 @@ func (r *reader) readTenants(ctx context.Context) error {
 	return r.tolerate(err, "tenants", "shard", "shard_members", "placements", "tenant_moves")
 }
 
-// tenantsSQL checks each table partition, because its copy of the trigger can be disabled separately.
-const tenantsSQL = `
-SELECT s.tenants AND (SELECT bool_and(g.tgenabled IN ('O', 'A')) FROM pg_trigger g WHERE g.tgname = 'check_tenant' AND g.tgrelid IN (
-         SELECT '{schema}.events'::regclass::oid UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = '{schema}.events'::regclass)) IS NOT TRUE,
+var tenantsSQL = `
+SELECT ` + tenantsql.HasTenantsSQL + ` AND NOT ` + eventlog.TriggerFiresSQL("'check_tenant'") + `,
        (SELECT json_object_agg(t.state, t) FROM (
           SELECT state, count(*), (array_agg(name ORDER BY since, name))[1] AS oldest, min(since) AS since
             FROM {schema}.tenants WHERE state <> 'active' AND state NOT IN ('left', 'deleted') GROUP BY state) t),
@@ -38,7 +37,7 @@ SELECT s.tenants AND (SELECT bool_and(g.tgenabled IN ('O', 'A')) FROM pg_trigger
           FROM {schema}.tenants t FULL JOIN {schema}.placements p ON p.tenant = t.name LEFT JOIN {schema}.tenant_moves m ON m.tenant = t.name
          WHERE h.name IS NOT NULL),
        EXISTS (SELECT FROM {schema}.tenant_moves m WHERE m.tenant = '' AND m.store_state IN ('leaving', 'left'))
-  FROM {schema}.store s LEFT JOIN {schema}.shard h ON true`
+  FROM (SELECT) one LEFT JOIN {schema}.shard h ON true`
 
 // withoutPaused replaces {served} with a condition that leaves out the work of paused tenants, which is meant to wait.
 func (r *reader) withoutPaused(sql string) string {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -29,13 +30,13 @@ type lateEvents struct {
 }
 
 // lateSQL reads the latest late events. A position may be that of an outbox message, so the event before it gives the time.
-const lateSQL = `
+var lateSQL = `
 WITH late AS (SELECT position, position - lag(position, $1::int - 1) OVER (ORDER BY position) AS span
                 FROM (SELECT position FROM %s ORDER BY position DESC LIMIT $2::int) l),
      marks AS (SELECT max(position) FILTER (WHERE span < $2) AS position FROM late
                UNION ALL SELECT min(position) FROM late HAVING count(*) = $2)
 SELECT (SELECT count(*) FROM late),
-       (SELECT max((SELECT e.recorded_at FROM {schema}.events e WHERE e.position <= m.position ORDER BY e.position DESC LIMIT 1)) FROM marks m)`
+       (SELECT max(` + eventlog.LatestSQL("e.recorded_at", "m.position", "1") + `) FROM marks m)`
 
 // readWindows needs a connection outside the reading's transaction, because the role may lack rights on a window's tables.
 func (r *reader) readWindows(ctx context.Context) error {

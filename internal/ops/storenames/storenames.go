@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -43,13 +44,13 @@ var (
 	Category    = Kind{"category", "categories", categoriesSQL, storedCategories}
 	Saga        = Kind{"saga", "sagas", sagasSQL, nil}
 	Topic       = Kind{"topic", "topics", topicsSQL, nil}
-	EventType   = Kind{"event type", "event types", `SELECT type FROM {schema}.events`, declaredEvents}
+	EventType   = Kind{"event type", "event types", eventlog.TypesSQL, declaredEvents}
 	CommandType = Kind{"command type", "command types", commandsSQL + ` UNION ALL SELECT type FROM {schema}.failed_commands`, nil}
 	MessageType = Kind{"message type", "message types",
-		`SELECT type FROM {schema}.letters UNION ALL ` + commandsSQL + ` UNION ALL SELECT type FROM {schema}.events`, declaredEvents}
+		`SELECT type FROM {schema}.letters UNION ALL ` + commandsSQL + ` UNION ALL ` + eventlog.TypesSQL, declaredEvents}
 )
 
-const (
+var (
 	categoriesSQL = `
 SELECT substr(scope, 11) FROM {schema}.shapes WHERE scope LIKE 'aggregate %'
 UNION ALL SELECT $1 FROM {schema}.streams WHERE stream_id >= $1 || '-' AND stream_id < $1 || '.'`
@@ -64,12 +65,12 @@ UNION ALL SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga'
 UNION ALL SELECT saga FROM {schema}.sagas`
 
 	topicsSQL = `
-SELECT topic FROM {schema}.outbox_topics UNION ALL SELECT topic FROM {schema}.outbox_tails
-UNION ALL SELECT topic FROM {schema}.letters WHERE topic <> '' UNION ALL SELECT topic FROM {schema}.outbox`
+SELECT topic FROM {schema}.outbox_tails
+UNION ALL SELECT topic FROM {schema}.letters WHERE topic <> '' UNION ALL ` + eventlog.TopicsSQL
 
 	commandsSQL = `
 SELECT name #>> '{}' FROM {schema}.shapes, jsonb_path_query(record, '$.declared[*].name') name WHERE scope = 'commands'
-UNION ALL SELECT type FROM {schema}.operations UNION ALL SELECT type FROM {schema}.outbox WHERE topic = 'commands'`
+UNION ALL SELECT type FROM {schema}.operations UNION ALL ` + eventlog.CommandsSQL("o.type", "0")
 )
 
 func declaredEvents(ctx context.Context, r browse.Reader) (names []string, _ error) {

@@ -113,13 +113,14 @@ func (a Admin) batch(ctx context.Context, tx pgx.Tx, name string, head int64) (m
 			through = min(through, r.TaggedThrough)
 		}
 	}
-	events, through, err := a.read(ctx, tx, types, after, through)
+	page, err := a.read(ctx, tx, types, after, through)
 	if err != nil {
 		return false, nil, err
 	}
+	through = page.Through.Ordinal()
 	var tagged []tagsql.Event
 	var failedAt int64
-	for _, e := range events {
+	for _, e := range page.Events {
 		one, err := a.compute(e)
 		if err != nil {
 			failedAt, through = e.Position.Ordinal(), e.Position.Ordinal()-1
@@ -136,24 +137,19 @@ UPDATE {schema}.tagged_types SET tagged_through = greatest(tagged_through, $3), 
 	return true, stopped, err
 }
 
-// read returns the first events of some types in (after, limit], and the position up to which it has searched.
-func (a Admin) read(ctx context.Context, tx pgx.Tx, types []string, after, limit int64) (_ []eventstore.RecordedEvent, through int64, _ error) {
-	err := tx.QueryRow(ctx, a.sql(`
-SELECT least($2::bigint, (SELECT position FROM {schema}.events WHERE position > $1 AND position <= $2 ORDER BY position OFFSET $3 LIMIT 1))`),
-		after, limit, batchScan).Scan(&through)
+// read returns the first events that are stored under one of types in (after, through].
+func (a Admin) read(ctx context.Context, tx pgx.Tx, types []string, after, through int64) (eventstore.Page, error) {
+	last, count, err := a.log(tx).Step(ctx, after, through, batchScan)
 	if err != nil {
-		return nil, 0, err
+		return eventstore.Page{}, err
 	}
-	events, err := eventlog.ReadPage(ctx, tx, a.Schema, "position",
-		`SELECT * FROM {schema}.events WHERE position > $1 AND position <= $2 AND type = ANY ($3) ORDER BY position LIMIT $4`, after, through, types, batchEvents)
-	if err != nil {
-		return nil, 0, err
+	if count == batchScan {
+		through = last
 	}
-	if len(events) > 0 {
-		through = events[len(events)-1].Position.Ordinal()
-	}
-	return events, through, eventlog.RequireHistory(ctx, tx, a.Schema, after, through)
+	return a.log(tx).Scan(ctx, eventlog.Query{After: after, Through: through, Where: "e.type = ANY ($1)", Args: []any{types}, Limit: batchEvents})
 }
+
+func (a Admin) log(tx pgx.Tx) eventlog.Reader { return eventlog.Reader{DB: tx, Schema: a.Schema} }
 
 // compute returns the tags that the parts of a stored event would get if they were appended now.
 func (a Admin) compute(e eventstore.RecordedEvent) (tagsql.Event, error) {
@@ -197,7 +193,7 @@ func (a Admin) checkSample(ctx context.Context) error {
 		if err != nil || len(rows) == 0 {
 			return err
 		}
-		events, err := eventlog.ReadPage(ctx, tx, a.Schema, "position", `SELECT * FROM {schema}.events WHERE position = ANY (`+tagsql.SampleSQL+`) ORDER BY position`)
+		events, err := a.log(tx).Page(ctx, "position", eventlog.AtEachSQL("e.*", tagsql.SampleSQL))
 		if err != nil {
 			return err
 		}

@@ -116,8 +116,7 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 // guardLost reports enforced names without a guard, as after logical replication, which does not copy triggers.
 func (a Admin) guardLost(ctx context.Context) (lost bool, err error) {
 	err = a.DB.QueryRow(ctx, a.sql(`
-SELECT EXISTS (SELECT FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL)
-   AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.events'::regclass AND tgname = 'require_tags' AND tgenabled <> 'D')`)).Scan(&lost)
+SELECT EXISTS (SELECT FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL) AND NOT `+eventlog.TriggerFiresSQL("'require_tags'"))).Scan(&lost)
 	return lost, err
 }
 
@@ -196,11 +195,10 @@ func (a Admin) withoutEvents(ctx context.Context, tx pgx.Tx, pairs []pair, after
 	for _, p := range pairs {
 		types = append(types, p.Type)
 	}
-	var last int64
-	err := tx.QueryRow(ctx, a.sql(`
-SELECT ARRAY(SELECT DISTINCT type FROM {schema}.events WHERE position > $2 AND type = ANY ($1)), coalesce({schema}.last_drawn(), 0)`), types, after).Scan(&types, &last)
+	sql := `SELECT ARRAY(SELECT DISTINCT e.type FROM ` + eventlog.OfTypesSQL("e.type, e.position", "$1") + ` e WHERE e.position > $2)`
+	err := tx.QueryRow(ctx, a.sql(sql), types, after).Scan(&types)
 	if err == nil {
-		err = eventlog.RequireHistory(ctx, tx, a.Schema, after, last)
+		err = eventlog.RequireHistory(ctx, tx, a.Schema, after, eventlog.Unbounded)
 	}
 	return slices.DeleteFunc(pairs, func(p pair) bool { return slices.Contains(types, p.Type) }), err
 }

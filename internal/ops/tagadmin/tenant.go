@@ -53,8 +53,8 @@ func (a Admin) tagNext(ctx context.Context, tx pgx.Tx, installed []row, after cu
 	if _, err := tx.Exec(ctx, a.sql(`SELECT pg_advisory_xact_lock({schema}.tagging_lock())`)); err != nil {
 		return cursor{}, err
 	}
-	events, err := eventlog.ReadPage(ctx, tx, a.Schema, "stream_id, version", `
-SELECT * FROM {schema}.events WHERE (stream_id, version) > ($1, $2) AND stream_id < $3 AND type = ANY ($4) ORDER BY stream_id, version LIMIT $5`,
+	events, err := a.log(tx).Page(ctx, "stream_id, version", `
+SELECT * FROM `+eventlog.OfTypesSQL("e.*", "$4")+` e WHERE (stream_id, version) > ($1, $2) AND stream_id < $3 ORDER BY stream_id, version LIMIT $5`,
 		after.stream, int64(after.version), end, types, batchEvents)
 	if err != nil || len(events) == 0 {
 		return cursor{}, err

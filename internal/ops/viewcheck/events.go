@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -39,7 +38,7 @@ func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err erro
 	if b.IsInline() {
 		err = tx.QueryRow(ctx, w.sql(`
 SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2))
-  FROM (SELECT coalesce(max(position), 0) AS head FROM {schema}.events) e WHERE {schema}.require_history(head)`), b.Name, b.Version).Scan(&a.end, &a.settled)
+  FROM (SELECT `+eventlog.EndSQL+` AS head OFFSET 0) e WHERE {schema}.require_history(head)`), b.Name, b.Version).Scan(&a.end, &a.settled)
 		return a, eventlog.ExplainMissing(err)
 	}
 	if a.Cut, err = registry.ReadCut(ctx, tx, b.Ref); err != nil {
@@ -135,15 +134,9 @@ func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page
 
 // readInline reads committed events that are not queued for the view. Unlike a source, it reads beyond the safe head.
 func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
-	events, err := eventlog.ReadPage(ctx, db, w.Build.Store, "position", `
-SELECT e.* FROM {schema}.events e WHERE e.position > $3 AND e.position <= $4 AND `+upcast.SelectsSQL("$5::text[]")+`
-   AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)
- ORDER BY e.position LIMIT $6`, w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
-	if err == nil {
-		err = eventlog.RequireHistory(ctx, db, w.Build.Store, after, end)
-	}
-	if err != nil || len(events) == 0 {
-		return eventstore.Page{Through: eventstore.PositionAt(end)}, err
-	}
-	return eventstore.Page{Events: events, Through: events[len(events)-1].Position}, nil
+	return eventlog.Reader{DB: db, Schema: w.Build.Store}.Scan(ctx, eventlog.Query{
+		After: after, Through: end, Types: w.readTypes(), Limit: pageEvents,
+		Where: `NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)`,
+		Args:  []any{w.Build.Name, w.Build.Version},
+	})
 }

@@ -11,10 +11,9 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -103,39 +102,20 @@ func (k Keys) Merged(sources Sources) []string {
 // These limits bound the search for the event types of each category.
 const maxCategories, categoryEvents = 200, 1000
 
-// categoriesSQL takes one step in the index per category. The name of a stream is "category-id", and '.' follows '-'.
-const categoriesSQL = `
-WITH RECURSIVE c (name) AS (
-  SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams
-  UNION ALL
-  SELECT (SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams WHERE stream_id > c.name || '.') FROM c WHERE c.name IS NOT NULL)
-SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`
-
-func readCategories(ctx context.Context, db pgsql.DB, store string, limit int) ([]string, error) {
-	rows, _ := db.Query(ctx, pgsql.Expand(categoriesSQL, store), limit)
-	return pgx.CollectRows(rows, pgx.RowTo[string])
-}
-
-const categoryTypesSQL = `
-  (SELECT type FROM {schema}.events WHERE stream_id > $1 || '-' AND stream_id < $1 || '.' ORDER BY stream_id, version LIMIT $2)
-UNION
-  (SELECT type FROM {schema}.events WHERE stream_id > $1 || '-' AND stream_id < $1 || '.' ORDER BY stream_id DESC, version DESC LIMIT $2)`
-
 // Read adds the event types in the first and last streams of each category.
 func (s Sources) Read(ctx context.Context, db pgsql.DB, store string) error {
-	categories, err := readCategories(ctx, db, store, maxCategories)
+	log := eventlog.Reader{DB: db, Schema: store}
+	categories, err := log.Categories(ctx, maxCategories)
 	if err != nil || len(categories) < 2 {
 		return err
 	}
 	for _, category := range categories {
-		var eventType string
-		rows, _ := db.Query(ctx, pgsql.Expand(categoryTypesSQL, store), category, categoryEvents)
-		_, err := pgx.ForEachRow(rows, []any{&eventType}, func() error {
-			s[eventType] = append(s[eventType], category)
-			return nil
-		})
+		types, err := log.SampleTypes(ctx, category, categoryEvents)
 		if err != nil {
 			return fmt.Errorf("read the event types of category %q: %w", category, err)
+		}
+		for _, eventType := range types {
+			s[eventType] = append(s[eventType], category)
 		}
 	}
 	return nil

@@ -9,9 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -107,11 +105,11 @@ SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR so
 	if err != nil {
 		return err
 	}
-	first, err := r.readEvents(ctx, tx, SampleRows, "e.position > $3 AND e.position <= $4", r.after, min(r.scanEnd, r.after+scanStep))
+	first, err := r.log(tx).Scan(ctx, r.nextRange(SampleRows))
 	if err != nil {
 		return err
 	}
-	if err := r.sample.Load(ctx, tx, r.onlyApplied(first)); err != nil {
+	if err := r.sample.Load(ctx, tx, r.onlyApplied(first.Events)); err != nil {
 		if pgsql.IsMissing(err) || ctx.Err() != nil {
 			return err
 		}
@@ -122,7 +120,7 @@ SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR so
 	}
 	// Beyond the safe head, appends that the snapshot does not see may commit later.
 	r.scanEnd = min(r.scanEnd, safe)
-	err = tx.QueryRow(ctx, r.sql(`SELECT ARRAY(SELECT position FROM {schema}.events WHERE position > $1 ORDER BY 1 LIMIT $2)`), safe, cheapEvents).Scan(&r.listed)
+	r.listed, err = r.log(tx).Positions(ctx, eventlog.Query{After: safe, Through: eventlog.Unbounded, Limit: cheapEvents})
 	if err == nil && len(r.listed) == cheapEvents {
 		return errViewChanged
 	}
@@ -134,7 +132,7 @@ func (r *replay) listStreams(ctx context.Context, tx pgx.Tx, keys Keys) (bool, e
 	prefixes := []string{""}
 	if keys.all(StreamID) {
 		var err error
-		if prefixes, err = readCategories(ctx, tx, r.Build.Store, maxCategories); err != nil || len(prefixes) == maxCategories {
+		if prefixes, err = r.log(tx).Categories(ctx, maxCategories); err != nil || len(prefixes) == maxCategories {
 			return false, err
 		}
 		for i := range prefixes {
@@ -148,12 +146,12 @@ func (r *replay) listStreams(ctx context.Context, tx pgx.Tx, keys Keys) (bool, e
 	chosen := r.sample.Keys()
 	err := tx.QueryRow(ctx, r.sql(`
 WITH found AS MATERIALIZED (
-  SELECT key, array_agg(s.stream_id) AS streams, sum(sum(s.version)) OVER (ORDER BY sum(s.version), key) <= $3 AS fits
-    FROM unnest($1::text[]) key, unnest($2::text[]) prefix, LATERAL (SELECT * FROM {schema}.streams WHERE stream_id = prefix || key LIMIT 1) s
-   GROUP BY key)
+  SELECT k.key, array_agg(s.stream_id) AS streams, sum(sum(s.last_version)) OVER (ORDER BY sum(s.last_version), k.key) <= $3 AS fits
+    FROM unnest($1::text[]) k(key), unnest($2::text[]) prefix, LATERAL `+eventlog.StreamSQL("prefix || k.key")+` s
+   GROUP BY k.key)
 SELECT ARRAY(SELECT key FROM found WHERE NOT fits),
        ARRAY(SELECT e.position FROM found, unnest(streams) stream,
-                    LATERAL (SELECT position FROM {schema}.events WHERE stream_id = stream OFFSET 0) e WHERE fits ORDER BY 1)`),
+                    LATERAL (`+eventlog.OfStreamSQL("e.position", "stream")+` OFFSET 0) e WHERE fits ORDER BY 1)`),
 		pgsql.NotNull(chosen), pgsql.NotNull(prefixes), cheapEvents).Scan(&omitted, &listed)
 	if err != nil || len(chosen) > 0 && len(omitted) == len(chosen) {
 		return false, err
@@ -181,34 +179,32 @@ func (r *replay) proceed(ctx context.Context, db pgsql.DB, budget int) (finished
 	return true, nil
 }
 
-func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []eventstore.RecordedEvent, err error) {
-	var through int64
-	if r.after < r.scanEnd {
-		through = min(r.scanEnd, r.after+scanStep)
-		events, err = r.readEvents(ctx, db, size, "e.position > $3 AND e.position <= $4", r.after, through)
-	} else {
+func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) ([]eventstore.RecordedEvent, error) {
+	q := r.nextRange(size)
+	if r.after >= r.scanEnd {
 		positions := r.listed[:min(size, len(r.listed))]
-		through = positions[len(positions)-1]
-		events, err = r.readEvents(ctx, db, size, "e.position = ANY ($3::bigint[])", positions)
+		q = eventlog.Query{
+			After: positions[0] - 1, Through: positions[len(positions)-1], Types: r.Types, Limit: size,
+			Where: "e.position = ANY ($1::bigint[])", Args: []any{positions},
+		}
 	}
-	if err == nil {
-		err = eventlog.RequireHistory(ctx, db, r.Build.Store, r.after, through)
-	}
+	page, err := r.log(db).Scan(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	if pagesize.Full(events, size) {
-		through = events[len(events)-1].Position.Ordinal()
-	}
-	passed, _ := slices.BinarySearch(r.listed, through+1)
-	r.after, r.listed = through, r.listed[passed:]
-	return events, nil
+	r.after = page.Through.Ordinal()
+	passed, _ := slices.BinarySearch(r.listed, r.after+1)
+	r.listed = r.listed[passed:]
+	return page.Events, nil
 }
 
-// readEvents reads one page of the view's event types. The parameters of condition start at $3.
-func (r *replay) readEvents(ctx context.Context, db pgsql.DB, size int, condition string, args ...any) ([]eventstore.RecordedEvent, error) {
-	sql := "SELECT e.* FROM {schema}.events e WHERE " + condition + " AND " + upcast.SelectsSQL("$1::text[]") + " ORDER BY e.position LIMIT $2"
-	return eventlog.ReadPage(ctx, db, r.Build.Store, "position", sql, append([]any{r.Types, size}, args...)...)
+// nextRange selects the next events of the view's types, up to scanEnd.
+func (r *replay) nextRange(size int) eventlog.Query {
+	return eventlog.Query{After: r.after, Through: min(r.scanEnd, r.after+scanStep), Types: r.Types, Limit: size}
+}
+
+func (r *replay) log(db pgsql.DB) eventlog.Reader {
+	return eventlog.Reader{DB: db, Schema: r.Build.Store}
 }
 
 func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {

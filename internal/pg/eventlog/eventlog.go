@@ -1,9 +1,9 @@
-// Package eventlog decodes rows of the events table.
+// Package eventlog reads the log for the packages that do not own it. A [Reader] scans and looks up events, within byte
+// limits and with the check for missing history. The SQL fragments answer the same questions inside other statements.
 package eventlog
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -16,18 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
-
-// ReadPage returns the first events of query, up to [pagesize.Bytes]. query selects whole rows of the events table, and
-// is sorted by the unique column order.
-func ReadPage(ctx context.Context, db pgsql.DB, schema, order, query string, args ...any) ([]eventstore.RecordedEvent, error) {
-	rows, _ := db.Query(ctx, pgsql.Expand(pagesize.SQL(Columns, query, order, pagesize.EventSize, pagesize.Bytes), schema), args...)
-	events, _, err := Collect(rows, 0)
-	return events, err
-}
 
 // Collect reads and closes rows of [Columns]. It also returns the size of their payloads and headers.
 func Collect(rows pgx.Rows, sizeHint int) (events []eventstore.RecordedEvent, size int, err error) {

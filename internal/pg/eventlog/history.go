@@ -24,6 +24,19 @@ func RequireHistory(ctx context.Context, db pgsql.DB, schema string, after, upTo
 	return ExplainMissing(err)
 }
 
+// RequireMessagesSQL is [RequireHistorySQL] for a read of the outbox, whose rows may refer to events. It skips the part
+// that has been cleaned.
+const RequireMessagesSQL = `
+SELECT {schema}.require_history(greatest($1::bigint, outbox_cleaned), $2::bigint),
+       {schema}.require_history(greatest($1::bigint, outbox_cleaned), $2::bigint, 'outbox')
+  FROM {schema}.store WHERE singleton`
+
+// RequireMessages is [RequireHistory] for a read of the outbox.
+func RequireMessages(ctx context.Context, db pgsql.DB, schema string, after, upTo int64) error {
+	_, err := db.Exec(ctx, pgsql.Expand(RequireMessagesSQL, schema), after, upTo)
+	return ExplainMissing(err)
+}
+
 // RequireAll is [RequireHistory] for the whole log, and for the part of the outbox that has not been cleaned.
 func RequireAll(ctx context.Context, db pgsql.DB, schema string) error {
 	const sql = `SELECT {schema}.require_history(), {schema}.require_history(outbox_cleaned, log => 'outbox') FROM {schema}.store WHERE singleton`
@@ -43,6 +56,8 @@ func ExplainMissing(err error) error {
 func MissingVersion(version int64) error {
 	return &eventstore.HistoryError{
 		Reason: fmt.Sprintf("version %d of the stream is missing from the events table", version),
-		Remedy: "run `daybook check`, and restore the missing events from a backup",
+		Remedy: restoreRemedy,
 	}
 }
+
+const restoreRemedy = "run `daybook check`, and restore the missing events from a backup"

@@ -26,6 +26,28 @@ func CommandsSQL(columns, after string) string {
 	return `(SELECT ` + columns + ` FROM {schema}.outbox o WHERE o.topic = 'commands' AND o.first_position > ` + after + `)`
 }
 
+// PartitionRowsSQL is a subquery of the first outbox rows of a hash partition that start after a position. It covers all
+// topics, so that limit bounds the scan.
+func PartitionRowsSQL(columns, partition, after, limit string) string {
+	return `(SELECT ` + columns + ` FROM {schema}.outbox o WHERE o.partition = ` + partition + ` AND o.first_position > ` + after + `
+  ORDER BY o.first_position LIMIT ` + limit + `)`
+}
+
+// NextRowTimeSQL is the time of the first outbox row that starts after a position, or NULL.
+func NextRowTimeSQL(after string) string {
+	return `(SELECT o.recorded_at FROM {schema}.outbox o WHERE o.first_position > ` + after + ` ORDER BY o.first_position LIMIT 1)`
+}
+
+// ContentsSQL is a lateral subquery of the position, type and headers of each message of the outbox row o.
+const ContentsSQL = `LATERAL (
+  SELECT o.first_position AS position, o.type, o.headers WHERE o.data IS NOT NULL
+  UNION ALL
+  SELECT v.position, v.type, v.headers FROM {schema}.events v
+   WHERE v.stream_id = o.stream_id AND v.version BETWEEN o.from_version AND o.to_version AND v.position BETWEEN o.first_position AND o.last_position)`
+
+// TopicsSQL selects the topics that have been cleaned, and then the topic of each outbox row. The caller limits the scan.
+const TopicsSQL = `SELECT topic FROM {schema}.outbox_topics UNION ALL SELECT topic FROM {schema}.outbox`
+
 // CleanedSQL is the position up to which the outbox has been cleaned of all topics.
 const CleanedSQL = `(SELECT outbox_cleaned FROM {schema}.store WHERE singleton)`
 

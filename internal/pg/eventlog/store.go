@@ -6,4 +6,10 @@ const (
 	EpochSQL = `(SELECT epoch::text FROM {schema}.store WHERE singleton)`
 	// PartitionsSQL is the number of hash partitions.
 	PartitionsSQL = `(SELECT partitions FROM {schema}.store WHERE singleton)`
+	// TimelineStartSQL is the position after which the log has continued since the last failover.
+	TimelineStartSQL = `(SELECT timeline_start FROM {schema}.store WHERE singleton)`
+	// SkippedSQL is the array of the ranges of positions that failovers have skipped.
+	SkippedSQL = `(SELECT skipped FROM {schema}.store WHERE singleton)`
+	// PassedSQL is the highest position that cleaning or a failover has passed. No row need have it.
+	PassedSQL = `(SELECT greatest(outbox_cleaned, timeline_start, (SELECT max(cleaned) FROM {schema}.outbox_topics)) FROM {schema}.store WHERE singleton)`
 )

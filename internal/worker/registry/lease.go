@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -78,7 +79,7 @@ u AS (
 r AS (
   UPDATE {schema}.consumers AS x SET state = 'running', reason = '', since = clock_timestamp()
     FROM u WHERE x.consumer = $1 AND x.version = $2 AND x.state = 'stopped')
-SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store),
+SELECT c.*, u.*, `+eventlog.EpochSQL+`, `+eventlog.PartitionsSQL+`,
        EXISTS (SELECT FROM {schema}.segments
                 WHERE consumer = $1 AND version = $2 AND segment = $3 AND restarted_at > clock_timestamp() - interval '10 minutes')
   FROM c, u WHERE `+pgsql.ShowWarningsSQL+` <> ''`,

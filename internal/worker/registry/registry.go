@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -70,7 +71,7 @@ func Register(ctx context.Context, db pgsql.DB, ref Ref, s Spec) error {
 WITH created AS (
   INSERT INTO {schema}.consumers (consumer, version, kind, fingerprint) VALUES ($1::text, $2::int, $3::text, $4)
   ON CONFLICT DO NOTHING RETURNING 1),
-p AS (SELECT coalesce(nullif($6::int, 0), partitions) AS n FROM {schema}.store WHERE singleton)
+p AS (SELECT coalesce(nullif($6::int, 0), `+eventlog.PartitionsSQL+`) AS n)
 INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition, floor, epoch)
 SELECT $1::text, $2::int, i + ($3 = 'projection' AND s.n > 1)::int, p.n * i / s.n, p.n * (i + 1) / s.n - 1, $7::bigint, $8::bigint
   FROM p, least($5::int, p.n) AS s(n), generate_series(0, s.n - 1) AS i

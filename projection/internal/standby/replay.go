@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -70,16 +71,11 @@ func scan(ctx context.Context, db Querier, targets []any, sql string, args ...an
 // so that it reads only the newest table partitions.
 var replaySQL = `
 SELECT ` + ServerSQL + `,
-       (SELECT bool_and(p <= s.outbox_cleaned
-                        OR (SELECT true FROM {schema}.events WHERE position = p AND position >= $2::bigint LIMIT 1) IS TRUE
-                        OR (SELECT true FROM {schema}.outbox WHERE first_position = p AND first_position >= $2::bigint LIMIT 1) IS TRUE
-                        OR {schema}.position_deleted(p))
-          FROM unnest($1::bigint[]) p),
+       (SELECT bool_and(` + eventlog.CommittedSQL("p", "$2::bigint") + `) FROM unnest($1::bigint[]) p),
        (pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()) IS TRUE,
-       NOT pg_is_in_recovery() OR $3::bigint <= s.timeline_start
+       NOT pg_is_in_recovery() OR $3::bigint <= ` + eventlog.TimelineStartSQL + `
          OR ` + registry.ProjectionReachedSQL("$3::bigint") + `,
-       pg_snapshot_xmin(pg_current_snapshot())::text::bigint
-  FROM {schema}.store s WHERE s.singleton`
+       pg_snapshot_xmin(pg_current_snapshot())::text::bigint`
 
 // horizonSQL selects the next transaction ID, which a standby reveals only through age. age reads that ID once per
 // transaction, so a second call in a transaction selects 0 instead of an old value.
