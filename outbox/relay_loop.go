@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
@@ -203,7 +204,7 @@ func (l *publishLoop) commit() error {
 	t := l.chains.dirtyTails()
 	err := l.term.Commit(lease.ProgressAt(l.through), l.changes, func(b *pgx.Batch) {
 		// The commit need not be durable: if a server crash undoes it, the messages are published again.
-		b.Queue("SELECT set_config('synchronous_commit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)")
+		b.Queue("SELECT set_config('synchronous_commit', 'off', true), " + pgsql.IndexScansSQL)
 		if len(t.topics) > 0 {
 			b.Queue(l.sql(moveTailsSQL), l.ref.Name, l.ref.Version, t.topics, t.partitions, t.positions)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
@@ -250,6 +251,6 @@ func scanInto(targets ...any) func(pgx.Rows) error {
 
 // guardSQL saves enable_seqscan and turns it off for the transaction. unguardSQL restores the saved value.
 const (
-	guardSQL   = `SELECT set_config('daybook.seqscan', current_setting('enable_seqscan'), true), set_config('enable_seqscan', 'off', true)`
+	guardSQL   = `SELECT set_config('daybook.seqscan', current_setting('enable_seqscan'), true), ` + pgsql.NoSeqScanSQL
 	unguardSQL = `SELECT set_config('enable_seqscan', coalesce(nullif(current_setting('daybook.seqscan', true), ''), 'on'), true)`
 )

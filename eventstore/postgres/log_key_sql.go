@@ -4,12 +4,12 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // keySettingsSQL precedes the statements that read the events of one partition key. A generic plan assumes that the two position bounds are close, and would scan
 // everything between them. With sorting disabled, it uses the index on stream and version instead.
-const keySettingsSQL = `
-SELECT set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
+const keySettingsSQL = `SELECT ` + pgsql.IndexOrderSQL + `, ` + pgsql.NoJITSQL
 
 var (
 	// keyStreamsSQL reads the streams with key $4 one by one. Positions increase with versions, so a binary search finds

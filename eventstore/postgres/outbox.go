@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Outbox reads the messages to be published, for relays and consumers. Create one per consumer, because it tracks that
@@ -208,11 +209,11 @@ const (
 	// Bitmap scans are disabled for the transaction. In a table partition without statistics, the planner would
 	// otherwise fetch and sort everything between the bounds to return a few rows.
 	outboxSettingsSQL = `
-SELECT set_config('daybook.safe', $1, true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
+SELECT set_config('daybook.safe', $1, true), ` + pgsql.NoBitmapScanSQL + `, ` + pgsql.NoJITSQL
 
 	// Planning a page takes several times as long as reading a short one, so force a generic plan. That plan may be
 	// made on an empty table, where all indexes cost the same. Disabling sorts makes it use the index on position.
-	outboxPlansSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_sort', 'off', true)`
+	outboxPlansSQL = `SELECT ` + pgsql.GenericPlansSQL + `, ` + pgsql.NoSortSQL
 
 	epochsSQL = `
 SELECT x.epoch FROM (SELECT e.epoch, e.ended_at FROM {schema}.epochs e

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -104,7 +105,7 @@ SELECT o.last_position, o.topic, o.first_position, 0::bigint, o.recorded_at, o.i
 
 	// beforeNewsSQL has the settings of outboxSettingsSQL and outboxPlansSQL, for the same reasons.
 	beforeNewsSQL = `
-SELECT set_config('plan_cache_mode', $3::text, true), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)` + requireNews
+SELECT set_config('plan_cache_mode', $3::text, true), ` + pgsql.IndexOrderSQL + requireNews
 
 	// afterNewsSQL follows the rows, so that a row that is missing from them is at or below its result.
 	afterNewsSQL = `SELECT s.outbox_cleaned` + requireNews

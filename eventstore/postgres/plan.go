@@ -136,7 +136,7 @@ func (p *plan) prefersGenericPlan() bool {
 	return !single && len(p.writes) > 0 && len(p.writes) <= 16 && p.positions() <= 256
 }
 
-const genericAppendSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
+const genericAppendSQL = `SELECT ` + pgsql.GenericPlansSQL
 
 func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	o := &p.states[0]

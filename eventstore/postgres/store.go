@@ -285,9 +285,9 @@ const (
 	// settings before the application's code runs in that transaction.
 	applySettingsSQL = `
 SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),
-       set_config('enable_seqscan', 'off', true),
+       ` + pgsql.NoSeqScanSQL + `,
        set_config('daybook.jit', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), true),
-       set_config('jit', 'off', true), ` + pgsql.ShowWarningsSQL + `,
+       ` + pgsql.NoJITSQL + `, ` + pgsql.ShowWarningsSQL + `,
        set_config('synchronous_commit',
                   CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, true)`
 

@@ -175,9 +175,8 @@ func settingsSQL(spec Spec, cfg Config) string {
 		limit, limit, max(leaseMillis/2, 1), pgsql.NoTransactionTimeoutSQL, lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
 	if spec.Applier.Relaxed() {
 		// Only views are relaxed. Their statements must use indexes even if a table was analysed while empty. Planning
-		// them for each batch would take longer than running them. Disabling scans inflates their cost, which would
-		// trigger JIT.
-		sql += ", set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true), set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true)"
+		// them for each batch would take longer than running them.
+		sql += ", set_config('synchronous_commit', 'off', true), " + pgsql.IndexScansSQL + ", " + pgsql.GenericPlansSQL
 	}
 	return sql
 }

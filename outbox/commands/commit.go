@@ -170,9 +170,7 @@ func shortTxOptions(idleTimeout time.Duration) pgx.TxOptions {
 
 // indexPlansSQL makes the transaction use cached generic plans that read by index, even if a table was empty when the
 // plan was made.
-const indexPlansSQL = `
-SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
-       set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
+const indexPlansSQL = `SELECT ` + pgsql.GenericPlansSQL + `, ` + pgsql.IndexScansSQL + `, ` + pgsql.NoBitmapScanSQL
 
 // sendBatch runs the statements that queue adds in one transaction and one round trip.
 func (d *Dispatcher) sendBatch(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {

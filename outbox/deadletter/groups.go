@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 const (
@@ -64,8 +65,7 @@ func (l *Letters) Groups(ctx context.Context, f Filter) ([]Group, error) {
 }
 
 // groupsPlanSQL makes the planner use the group index. Any other plan would read and sort all dead letters.
-const groupsPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true),
-  set_config('enable_bitmapscan', 'off', true)`
+const groupsPlanSQL = `SELECT ` + pgsql.IndexOrderSQL + `, ` + pgsql.NoIncrementalSortSQL
 
 // groupsSQL skips through the group index from one group to the next, and counts with index-only scans. It reads one
 // full row for each group that it returns.

@@ -30,8 +30,7 @@ const (
 
 	rangeClauses = ` WHERE x.key = $1 AND x.window_start >= $2 AND x.window_start < $3 ORDER BY x.window_start`
 
-	// A plan that was cached while a table was small would keep scanning it.
-	useIndexesSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
+	useIndexesSQL = `SELECT ` + pgsql.IndexScansSQL
 
 	loadFixedSQL = `
 SELECT {columns} FROM unnest($1::text[], $2::timestamptz[]) u(k, t),

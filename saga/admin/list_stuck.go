@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Stuck instances are found in stages. Each stage uses an index or the outbox to find the candidates for one kind of
@@ -144,7 +145,7 @@ func stageNumber(name string) int {
 }
 
 // listPlanSQL forces ordered index scans, which stop at their limit.
-const listPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+const listPlanSQL = `SELECT ` + pgsql.IndexOrderSQL
 
 // inspectAll reads the candidates that are not yet in l.inspected, with the statements of [Explain].
 func (l *listing) inspectAll(ctx context.Context, found []candidate) error {

@@ -79,9 +79,8 @@ func columns[K interface{ parts() (job, tenant string) }](keys []K) (jobs, tenan
 }
 
 // beginShortTxSQL begins a short transaction. Other processes need its locks, so the server ends it if this process
-// freezes. Sequential scans are off, because a plan may have been cached while a table was empty. JIT compilation is
-// off, because the inflated cost of a disabled plan would trigger it.
-const beginShortTxSQL = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SET LOCAL enable_seqscan = off; SET LOCAL jit = off`
+// freezes.
+const beginShortTxSQL = `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = 10000; SELECT ` + pgsql.IndexScansSQL
 
 // shortLockTx begins a transaction with a short lock timeout, after which the caller retries. Waiting longer would
 // block a shared connection.

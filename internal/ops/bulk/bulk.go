@@ -71,7 +71,7 @@ func (t Tx) begin(ctx context.Context, db DB) (pgx.Tx, error) {
 const settingsSQL = `
 SELECT CASE WHEN $1::bigint > 0 THEN set_config('statement_timeout', $1::bigint::text, true) END,
        CASE WHEN $2::bigint > 0 THEN set_config('lock_timeout', $2::bigint::text, true) END,
-       set_config('enable_seqscan', 'off', true), set_config('plan_cache_mode', 'force_custom_plan', true), set_config('jit', 'off', true)`
+       ` + pgsql.IndexScansSQL + `, ` + pgsql.CustomPlansSQL
 
 // Into adapts scan targets in place: times are read in UTC and as zero for NULL, and positions from their ordinals.
 func Into(targets ...any) []any {

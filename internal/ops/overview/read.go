@@ -143,7 +143,7 @@ func (r *reader) runInSnapshot(ctx context.Context, steps []step) []step {
 }
 
 // snapshotSQL also makes the later statements use ordered index scans, which stop at their limit.
-const snapshotSQL = `SELECT clock_timestamp(), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+const snapshotSQL = `SELECT clock_timestamp(), ` + pgsql.IndexOrderSQL
 
 func (r *reader) readBuilds(ctx context.Context) error {
 	letters, err := deadletter.New(r.pool, deadletter.Config{Schema: r.Schema})

@@ -128,7 +128,7 @@ func ListOverdueTimers(ctx context.Context, pool *pgxpool.Pool, schema string, l
 			return err
 		}
 		// With stale statistics, the planner would read and sort every overdue timer.
-		if _, err := tx.Exec(ctx, "SELECT set_config('enable_sort', 'off', true)"); err != nil {
+		if _, err := tx.Exec(ctx, "SELECT "+pgsql.NoSortSQL); err != nil {
 			return err
 		}
 		rows, _ := tx.Query(ctx, pgsql.Expand(overdueTimersSQL, schema), sagas, limit)

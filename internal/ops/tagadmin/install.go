@@ -146,7 +146,7 @@ func (a Admin) Install(ctx context.Context) error {
 			return err
 		}
 		err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
-			if _, err := tx.Exec(ctx, `SET LOCAL enable_seqscan = on`); err != nil {
+			if _, err := tx.Exec(ctx, `SELECT `+pgsql.SeqScansSQL); err != nil {
 				return err
 			}
 			unused, err = a.withoutEvents(ctx, tx, unused, scanned)

@@ -75,7 +75,7 @@ func (r Report) json() string {
 
 // settingsSQL makes the text of a key the same everywhere.
 const settingsSQL = `
-SELECT set_config('TimeZone', 'UTC', true), set_config('DateStyle', 'ISO', true), set_config('jit', 'off', true)`
+SELECT set_config('TimeZone', 'UTC', true), set_config('DateStyle', 'ISO', true), ` + pgsql.NoJITSQL
 
 // verify compares rows and checkpoints of one snapshot with the events. If the rows do not fit into memory, it reads
 // the events once for each range of key hashes.

@@ -51,7 +51,7 @@ func Maintenance(db DB) DB {
 	if !ok {
 		return db
 	}
-	begin := MaintenanceTxIdleFor(time.Minute).BeginQuery + "; SET LOCAL plan_cache_mode = force_custom_plan"
+	begin := MaintenanceTxIdleFor(time.Minute).BeginQuery + "; SELECT " + CustomPlansSQL
 	return Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 		conn, err := pool.Acquire(ctx)
 		if err != nil {

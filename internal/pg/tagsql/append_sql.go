@@ -1,5 +1,7 @@
 package tagsql
 
+import "github.com/daybook-go/daybook/internal/pg/pgsql"
+
 // beginColumns pass $3 to the function require_tags, and remember a position below those that the append will take.
 const beginColumns = `
        set_config('daybook.tagged', $3, true),
@@ -11,8 +13,7 @@ SELECT count(CASE WHEN u.x THEN pg_advisory_xact_lock(u.k) ELSE pg_advisory_xact
   FROM unnest($1::bigint[], $2::bool[]) AS u(k, x)`
 
 // tryLockSQL vetoes the members $5, and each member in $4 whose lock is not free.
-const tryLockSQL = `
-SELECT set_config('plan_cache_mode', 'force_generic_plan', true),` + beginColumns + `,
+const tryLockSQL = `SELECT ` + pgsql.GenericPlansSQL + `,` + beginColumns + `,
        set_config('daybook.vetoed', array_to_string($5::int[] || ARRAY(
          SELECT u.member FROM unnest($1::bigint[], $2::bool[], $4::int[]) AS u(k, x, member)
           WHERE NOT CASE WHEN u.x THEN pg_try_advisory_xact_lock(u.k) ELSE pg_try_advisory_xact_lock_shared(u.k) END), ','), true)`

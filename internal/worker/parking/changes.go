@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
@@ -252,7 +253,7 @@ func (c *Changes) DropHeld(k Key, through eventstore.Position) { c.changeFor(k).
 func (c *Changes) Queue(b *pgx.Batch) {
 	// No user statement follows in this transaction, so these settings affect only the changes.
 	c.writing = false
-	b.Queue("SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)").Exec(func(pgconn.CommandTag) error { c.writing = true; return nil })
+	b.Queue("SELECT " + pgsql.IndexScansSQL).Exec(func(pgconn.CommandTag) error { c.writing = true; return nil })
 	o := c.set.owner
 	var counted skipCounts
 	for _, k := range c.order {

@@ -111,8 +111,7 @@ func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, extra *Extra, reques
 	if op == Advance {
 		// An advance need not be durable: after a crash the same events are skipped again. The statement runs often, so
 		// it keeps one plan, which must use the index even if the table was small when it was analysed.
-		b.Queue(`SELECT set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true),
-       set_config('enable_seqscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`)
+		b.Queue(`SELECT set_config('synchronous_commit', 'off', true), ` + pgsql.GenericPlansSQL + `, ` + pgsql.IndexScansSQL + `, ` + pgsql.NoSortSQL)
 	}
 	results := make([]LeaseResult, len(requests))
 	var n int

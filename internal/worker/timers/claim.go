@@ -133,14 +133,11 @@ func keyColumnsOf(timers []Timer) keyColumns {
 }
 
 const (
-	// forceIndexSQL keeps a plan that was cached while the table was empty from scanning the grown table. It also turns
-	// off JIT compilation, which the inflated cost of a disabled plan would trigger.
-	forceIndexSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
+	forceIndexSQL = `SELECT ` + pgsql.IndexScansSQL
 
 	// forceIndexOrderSQL makes a claim read due timers in index order and stop at the limit, whatever the row estimates
 	// are. It also forces a hash join with the claimed rows.
-	forceIndexOrderSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('enable_nestloop', 'off', true),
-  set_config('jit', 'off', true)`
+	forceIndexOrderSQL = `SELECT ` + pgsql.IndexScansSQL + `, ` + pgsql.IndexOrderSQL + `, ` + pgsql.NoNestedLoopSQL
 
 	// claimSQL reads the clock once, in a subquery, because a volatile function cannot bound an index scan. The update
 	// skips rows that changed after the statement began; the next claim finds them.

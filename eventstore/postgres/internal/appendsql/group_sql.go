@@ -16,7 +16,7 @@ import (
 // groupSettingsSQL selects generic plans and sets a short lock timeout. The timeout limits the waits that SKIP LOCKED
 // cannot avoid, such as the wait for a stream that another transaction is creating.
 const groupSettingsSQL = `
-SELECT set_config('lock_timeout', '50ms', true), set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_tidscan', 'on', true)`
+SELECT set_config('lock_timeout', '50ms', true), ` + pgsql.GenericPlansSQL + `, ` + pgsql.TIDScansSQL
 
 // groupCreateSQL inserts a row for each new stream, so that the stream can be locked. It filters out existing streams
 // first, because ON CONFLICT would wait for a transaction that is writing to one.
