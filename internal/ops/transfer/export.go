@@ -102,7 +102,7 @@ func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, 
 	}
 	// A failover can lose events without changing the epoch.
 	var found bool
-	err = d.Pool.QueryRow(ctx, d.sql(`SELECT EXISTS (SELECT FROM {schema}.events WHERE position = $1 AND id = $2)`), last.Position, last.ID.String()).Scan(&found)
+	err = d.Pool.QueryRow(ctx, d.sql(`SELECT (`+eventlog.AtSQL("e.id", "$1")+` = $2) IS TRUE`), last.Position, last.ID.String()).Scan(&found)
 	if err != nil || !found && size > 0 {
 		return result, cmp.Or(err, errForeign)
 	}
@@ -121,7 +121,11 @@ func (d Database) events(ctx context.Context, after, end int64) iter.Seq2[events
 	if d.Tenant == "" {
 		return d.Store.ReadAll(ctx, eventstore.PositionAt(after), eventstore.Filter{})
 	}
-	return eventlog.OfTenant(ctx, pgsql.Maintenance(d.Pool), d.Schema, d.Tenant, after, end)
+	return d.log().OfTenant(ctx, d.Tenant, after, end)
+}
+
+func (d Database) log() eventlog.Reader {
+	return eventlog.Reader{DB: pgsql.Maintenance(d.Pool), Schema: d.Schema}
 }
 
 // export writes everything that follows the events that result already counts.
@@ -185,27 +189,17 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 
 // awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the
 // position of the last one.
-func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
-	if err := eventlog.RequireHistory(ctx, pgsql.Maintenance(d.Pool), d.Schema, 0, 1<<62); err != nil {
+func (d Database) awaitHistory(ctx context.Context) (end int64, err error) {
+	if err := eventlog.RequireHistory(ctx, pgsql.Maintenance(d.Pool), d.Schema, 0, eventlog.Unbounded); err != nil {
 		return 0, err
 	}
-	var stored, expected int64
-	sql, args := `
-SELECT coalesce(max(position), 0), count(*), (
-  SELECT coalesce(sum(version), 0)::bigint FROM {schema}.streams s
-   WHERE CASE WHEN closed AND {schema}.is_deleted(stream_id) THEN EXISTS (SELECT FROM {schema}.events WHERE stream_id = s.stream_id) ELSE true END)
-  FROM {schema}.events`, []any(nil)
-	if d.Tenant != "" {
-		sql, args = eventlog.TenantCountSQL, []any{d.Tenant}
+	if d.Tenant == "" {
+		end, _, err = d.log().Count(ctx)
+	} else {
+		end, _, err = d.log().CountTenant(ctx, d.Tenant)
 	}
-	if err := pgsql.Maintenance(d.Pool).QueryRow(ctx, d.sql(sql), args...).Scan(&end, &stored, &expected); err != nil {
+	if err != nil {
 		return 0, err
-	}
-	if stored != expected {
-		return 0, &eventstore.HistoryError{
-			Reason: fmt.Sprintf("the log has %d events, but its streams have %d", stored, expected),
-			Remedy: "run `daybook check`, and restore the missing events from a backup",
-		}
 	}
 	for deadline := time.Now().Add(headTimeout); ; backoff.Sleep(ctx, 50*time.Millisecond) {
 		safe, err := d.Store.SafeHead(ctx)

@@ -168,8 +168,9 @@ func (im *importer) storeEvents(ctx context.Context) error {
 		}
 	}
 	im.result.Skipped -= im.resent // the store counts them again
+	staged := eventlog.Reader{DB: im.conn, Schema: im.Schema, Mode: pgx.QueryExecModeDescribeExec}
 	for after := im.first - 1; im.first > 0 && after < im.line; {
-		page, err := eventlog.ReadPage(ctx, im.conn, im.Schema, "position", pageSQL, pgx.QueryExecModeDescribeExec, after, after+pageSize)
+		page, err := staged.Page(ctx, "position", pageSQL, after, after+pageSize)
 		if err != nil {
 			return err
 		}

@@ -157,10 +157,10 @@ func (r Reader) End(ctx context.Context) (end int64, err error) {
 	return end, err
 }
 
-// FindType returns one of types that occurs in the log, or "". It ignores the events that have all flags of except,
-// unless that is 0. It may scan the whole log, and fails if it finds none while a table partition is missing.
+// FindType returns one of types that occurs in the log, or "". It ignores the events that have a flag of except. It
+// may scan the whole log, and fails if it finds none while a table partition is missing.
 func (r Reader) FindType(ctx context.Context, types []string, except eventstore.Flags) (found string, err error) {
-	sql := `SELECT coalesce((SELECT e.type FROM ` + OfTypesSQL("e.type, e.flags", "$1::text[]") + ` e WHERE $2::int = 0 OR e.flags & $2 <> $2 LIMIT 1), '')`
+	sql := `SELECT coalesce((SELECT e.type FROM ` + OfTypesSQL("e.type, e.flags", "$1::text[]") + ` e WHERE e.flags & $2 = 0 LIMIT 1), '')`
 	err = r.queryRow(ctx, sql, types, int32(except)).Scan(&found)
 	if err != nil || found != "" {
 		return found, err

@@ -95,16 +95,15 @@ func nullableID(id uuid.UUID) *string {
 const (
 	// indexScans makes a transaction look rows up by index, even with statistics of empty tables. For the same reason,
 	// statements join arrays through LATERAL subqueries that cannot be flattened (OFFSET 0).
-	indexScans = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
-  set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true)`
+	indexScans = `SELECT ` + pgsql.IndexScansSQL + `, ` + pgsql.LookupJoinsSQL
 
 	// IndexPlans makes a transaction look rows up by index, with cached plans. Otherwise PostgreSQL would plan a
 	// statement with short arrays on every call, which takes longer than running it.
-	IndexPlans = indexScans + `, set_config('plan_cache_mode', 'force_generic_plan', true)`
+	IndexPlans = indexScans + `, ` + pgsql.GenericPlansSQL
 
 	// OrderedPlans sets up the planner for statements that read the first few entries of one index.
 	OrderedPlans = indexScans + `,
-  set_config('plan_cache_mode', 'force_custom_plan', true), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+  ` + pgsql.CustomPlansSQL + `, ` + pgsql.IndexOrderSQL
 )
 
 // ConsumerVersion is the version of every saga's consumers. Definitions are versioned separately.

@@ -9,13 +9,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
-
-// blockSize is the number of positions in a block of the log. The events that one outbox row refers to must be in the
-// same block.
-const blockSize = 4096
 
 // run is a sequence of adjacent events of one stream that a topic receives unchanged.
 type run struct {
@@ -57,7 +54,7 @@ func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.Reco
 func (r run) continues(previous run) bool {
 	a, b := previous.last, r.first
 	return r.topic == previous.topic && a.Stream == b.Stream && a.Version+1 == b.Version &&
-		a.Position.Ordinal()/blockSize == b.Position.Ordinal()/blockSize
+		eventlog.BlockStart(a.Position.Ordinal()) == eventlog.BlockStart(b.Position.Ordinal())
 }
 
 // copyRuns merges adjacent runs and writes them to the outbox. The rows get the current time and not the time of their
