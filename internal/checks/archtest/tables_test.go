@@ -28,7 +28,7 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments streams subscribers",
+		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments subscribers",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
@@ -37,7 +37,7 @@ var tableRules = map[string]tableRule{
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/ops/progress":   {reads: "consumers outbox_tails parked projection_versions segments"},
-	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics projection_versions redrives saga_names saga_plans sagas shapes streams"},
+	"internal/ops/storenames": {reads: "consumers failed_commands letters operations outbox_tails projection_versions redrives saga_names saga_plans sagas shapes streams"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
@@ -56,33 +56,32 @@ var tableRules = map[string]tableRule{
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
-	"internal/ops/tagadmin":         {reads: "events"},
 	"internal/worker/handlertx":     {reads: "consumers"},
-	"internal/evolution/names":      {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":         {reads: "erasures events operations outbox outbox_topics placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants"},
+	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes projection_versions schedules segments subscribers"},
+	"internal/ops/overview":         {reads: "erasures operations placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
-	"internal/worker/registry":      {reads: "parked redrives store subscribers suspects"},
+	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/worker/timers":        {reads: "tenants"},
-	"internal/evolution/shapecheck": {reads: "events letters operations outbox saga_commands saga_inputs sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers deleted_events erasures events outbox parked projection_checks segments store subject_keys subscribers"},
+	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs sagas stream_snapshots"},
+	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys subscribers"},
 	"internal/ops/transfer":         {reads: "consumers erasures events keyring streams subject_keys"},
-	"internal/ops/viewcheck":        {reads: "erasures events letters projection_pending streams subscribers"},
+	"internal/ops/viewcheck":        {reads: "erasures letters projection_pending subscribers"},
 	"outbox": {
-		reads:   "outbox_topics store",
+		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
 		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
 		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas store",
 	},
-	"outbox/deadletter":           {reads: "consumers events letter_actions letters outbox projection_versions redrive_items redrives saga_names store"},
+	"outbox/deadletter":           {reads: "consumers letter_actions letters projection_versions redrive_items redrives saga_names"},
 	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers letters parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {reads: "projection_checks"},
-	"projection/internal/standby": {reads: "epochs events outbox store"},
-	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments store timers"},
+	"projection/internal/standby": {reads: "epochs"},
+	"saga/admin":                  {reads: "consumers letters operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments timers"},
 	"saga/internal/store":         {reads: "consumers events operations outbox parked segments"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
