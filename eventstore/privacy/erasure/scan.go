@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -52,13 +53,9 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if s.tags, err = e.readTags(ctx, tx); err != nil {
 		return err
 	}
-	readsFailed, err := inventory.ReadFailedCommands.Held(ctx, tx, e.schema)
+	sql, err := e.payloadsSQL(ctx, tx)
 	if err != nil {
 		return err
-	}
-	sql := payloadsSQL
-	if readsFailed {
-		sql += ` UNION ALL ` + failedPayloadsSQL
 	}
 	if err := e.eachPayload(ctx, tx, s.add, sql, s.tags.names(), traces); err != nil {
 		return err
@@ -99,19 +96,27 @@ func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload
 	return err
 }
 
-// payloadsSQL selects envelopes and the payloads of tagged types. If $2 is not null, it selects only those that contain
-// one of its byte strings.
-const payloadsSQL = `
-SELECT * FROM (
-  SELECT '` + shape.Event + `' AS kind, type, stream_id, schema_version, tenant, data FROM {schema}.events
-  UNION ALL SELECT CASE topic WHEN 'commands' THEN '` + shape.Command + `' ELSE '` + shape.Event + `' END, type, '', schema_version, tenant, data
-              FROM {schema}.outbox WHERE data IS NOT NULL
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.letters WHERE topic = 'commands'
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.held WHERE topic = 'commands'
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, split_part(key, '/', 1), data FROM {schema}.saga_commands
-  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, tenant, data FROM {schema}.sagas) p` + mayBePersonalSQL
-
-const failedPayloadsSQL = `SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.failed_commands` + mayBePersonalSQL
+// payloadsSQL selects envelopes and the payloads of the tagged types $1, from each table that the inventory says to
+// search. If $2 is not null, it selects only those that contain one of its byte strings.
+func (e *Erasures) payloadsSQL(ctx context.Context, tx pgx.Tx) (string, error) {
+	var selects []string
+	for _, table := range inventory.Tables() {
+		if table.Search == nil {
+			continue
+		}
+		if right := table.Search.Needs; right != "" {
+			held, err := right.Held(ctx, tx, e.schema)
+			if err != nil {
+				return "", err
+			}
+			if !held {
+				continue
+			}
+		}
+		selects = append(selects, table.PayloadsSQL())
+	}
+	return "SELECT * FROM (" + strings.Join(selects, " UNION ALL ") + ") p" + mayBePersonalSQL, nil
+}
 
 const mayBePersonalSQL = `
  WHERE (substr(data, 1, 7) = decode('c1', 'hex') || 'DBPRIV'::bytea OR type = ANY ($1::text[]))

@@ -40,7 +40,7 @@ var commandTables = []Table{
 		Name: "failed_commands", Owner: "internal/ops/commandadmin", Worker: readWrite,
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Payload: "data", Identifier: "scope idempotency_key key tenant", Metadata: requestMetadata, Label: "type content_type"},
-		Search:     &Search{Kind: commandKind, Optional: true},
+		Search:     &Search{Kind: commandKind, Needs: ReadFailedCommands},
 		Treatments: Treatments{
 			Forget:       shredded,
 			DeleteStream: {Reported, "the target does not show which stream a command is for"},

@@ -32,15 +32,19 @@ type Search struct {
 	Stream string
 	// Where defaults to all rows.
 	Where string
-	// Optional is set if a role may lack the right to read the table. Such a role keeps no rows in it.
-	Optional bool
+	// Needs is set if a role may lack the right to read the table. Such a role keeps no rows in it.
+	Needs Right
 }
 
 // PayloadsSQL selects kind, type, stream_id, schema_version, tenant and data from a table that has a Search.
 func (t Table) PayloadsSQL() string {
 	s := t.Search
-	return fmt.Sprintf("SELECT %s AS kind, %s AS type, %s AS stream_id, %s AS schema_version, %s AS tenant, data FROM {schema}.%s WHERE %s",
-		s.Kind, cmp.Or(s.Type, "type"), cmp.Or(s.Stream, "''"), cmp.Or(s.Version, "1"), cmp.Or(s.Tenant, "tenant"), t.Name, cmp.Or(s.Where, "true"))
+	sql := fmt.Sprintf("SELECT %s AS kind, %s AS type, %s AS stream_id, %s AS schema_version, %s AS tenant, data FROM {schema}.%s",
+		s.Kind, cmp.Or(s.Type, "type"), cmp.Or(s.Stream, "''"), cmp.Or(s.Version, "1"), cmp.Or(s.Tenant, "tenant"), t.Name)
+	if s.Where != "" { // even WHERE true would keep PostgreSQL from merging this query into a UNION ALL
+		sql += " WHERE " + s.Where
+	}
+	return sql
 }
 
 // Values of Search.Kind.
