@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -216,15 +218,15 @@ func TestBufferedCallResultIsEncryptedAndErased(t *testing.T) {
 	}
 }
 
-// requireEncrypted fails the test if a saga's rows, messages or operations contain text.
+// requireEncrypted fails the test if any payload in the store contains text.
 func requireEncrypted(t *testing.T, app *daybooktest.App, text string) {
 	t.Helper()
-	for _, column := range []string{"sagas.data", "saga_commands.data", "saga_inputs.body", "outbox.data", "operations.result"} {
-		table, _, _ := strings.Cut(column, ".")
-		var n int
-		err := app.Pool.QueryRow(t.Context(), "SELECT count(*) FROM daybook."+table+" WHERE position($1::bytea IN "+column+") > 0", []byte(text)).Scan(&n)
-		if err != nil || n > 0 {
-			t.Errorf("%s: got %d rows with a personal value, %v; want none", column, n, err)
+	for _, table := range inventory.Tables() {
+		for _, column := range table.Columns.Of(inventory.Payload) {
+			sql := "SELECT count(*) FROM (SELECT " + column + "::text FROM daybook." + table.Name + ") x(value) WHERE strpos(value, $1) + strpos(value, $2) > 0"
+			if n := livetest.QueryValue[int](t, app.Pool, sql, text, hex.EncodeToString([]byte(text))); n > 0 {
+				t.Errorf("%s.%s: got %d rows with a personal value, want none", table.Name, column, n)
+			}
 		}
 	}
 }

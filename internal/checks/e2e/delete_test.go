@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -168,6 +169,7 @@ func TestDeleteStreamLeavesNoCopy(t *testing.T) {
 	status := fx.deleteNotes(app, "ann")
 	dump := fx.runPGClient("pg_dump", "--data-only")
 	fx.wantEmailIn(dump, "ann", "")
+	fx.wantDeclared(inventory.DeleteStream, copies)
 	fx.wantEmailIn(dump, "bob", strings.Join(others, " ")+" total_v1.email")
 	if row, err := total.Get(ctx, fx.pool, "all", projection.AtLeast(last.Token)); err != nil || row != (Notebook{emailOf("bob"), 1}) || status.Events != 3 || !strings.Contains(dump, "kept") {
 		t.Errorf("total %+v, %v; status %+v", row, err, status)

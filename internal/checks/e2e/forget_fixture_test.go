@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -230,6 +231,25 @@ func columnsWithEmail(dump, person string) []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(found))
+}
+
+// wantDeclared checks the inventory against the columns from which op has removed a value.
+func (fx privacyFixture) wantDeclared(op inventory.Operation, columns []string) {
+	fx.Helper()
+	for _, table := range inventory.Tables() {
+		for _, name := range columns {
+			column, inTable := strings.CutPrefix(name, table.Name+".")
+			if !inTable {
+				continue
+			}
+			if !slices.Contains(table.Columns.Of(inventory.Payload, inventory.ErrorText), column) {
+				fx.Errorf("%s had a value of the application: declare it as Payload or ErrorText", name)
+			}
+			if action := table.Treatment(op).Action; action != inventory.Deleted && action != inventory.Redacted {
+				fx.Errorf("%s has removed a value from %s, but the inventory says %q", op, name, action)
+			}
+		}
+	}
 }
 
 // wantEmailIn checks that the person's email address occurs in exactly the given space-separated columns of a dump.

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -98,6 +99,7 @@ SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT co
 	dump := dumpOf(fx)
 	fx.wantEmailIn(dump, "ann", "")
 	fx.wantEmailIn(dump, "bob", copies)
+	fx.wantDeclared(inventory.Forget, strings.Fields(copies))
 	for person, want := range map[string]Card{"ann": {privacy.Erased, 1}, "bob": {emailOf("bob"), 1}} {
 		fx.wantCard(app, person, want)
 		fx.wantCard(other, person, want)

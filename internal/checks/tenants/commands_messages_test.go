@@ -73,7 +73,7 @@ func TestMessagesKeepTheirTenant(t *testing.T) {
 	livetest.Exec(t, pool, `SELECT daybook.purge_tenant_commands('acme')`)
 	livetest.Check(t, app.Tenants().Resume(t.Context(), "globex", "ops", "paid"))
 	received("globex", 2)
-	for _, table := range []string{"outbox", "parked", "letters", "held", "inbox_versions"} {
+	for _, table := range append(tenantTables("internal/worker/parking", "outbox/inbox"), "outbox") {
 		if n := livetest.QueryValue[int](t, pool, `SELECT count(*) FROM daybook.`+table+` x WHERE x::text LIKE '%acme%'`); n > 0 {
 			t.Errorf("%s has %d rows of the deleted tenant", table, n)
 		}

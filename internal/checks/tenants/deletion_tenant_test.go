@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +26,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -97,6 +100,27 @@ func deletionDump(t *testing.T, pool *pgxpool.Pool, marker string) map[string][]
 	return lines
 }
 
+// tenantTables returns the tables of these packages that have rows of tenants.
+func tenantTables(owners ...string) (names []string) {
+	for _, table := range inventory.Tables() {
+		if table.TenantRows != "" && slices.Contains(owners, table.Owner) {
+			names = append(names, table.Name)
+		}
+	}
+	return names
+}
+
+// tenantRows returns the number of a tenant's rows in each table, according to the inventory.
+func tenantRows(t *testing.T, pool *pgxpool.Pool, tenant string) map[string]int {
+	counts := map[string]int{}
+	for _, table := range inventory.Tables() {
+		if table.TenantRows != "" {
+			counts[table.Name] = livetest.QueryValue[int](t, pool, pgsql.Expand("SELECT count(*) FROM {schema}."+table.Name+" WHERE "+table.TenantRows, ""), tenant)
+		}
+	}
+	return counts
+}
+
 func deletionVerify(t *testing.T, app *daybook.App) {
 	t.Helper()
 	store, err := app.Open(t.Context())
@@ -147,6 +171,13 @@ func newDeletionRelease(t *testing.T, pool *pgxpool.Pool, keyset string, broker 
 		}), saga.Unless()))
 	app.Schedule(schedule.Job{Name: "bill", Cron: "* * * * * *", EveryTenant: true, Attempts: 1, Run: func(_ context.Context, f schedule.Firing) error {
 		return errors.New(markers[f.Tenant])
+	}})
+	var reported atomic.Bool
+	app.Schedule(schedule.Job{Name: "report", Cron: "* * * * * *", Attempts: 1, Run: func(context.Context, schedule.Firing) error {
+		if version == 2 && !reported.Swap(true) { // the job has no tenant, but reads the data of all
+			return errors.New(markers["acme"])
+		}
+		return nil
 	}})
 	app.Relay(broker)
 	latest := func(m inbox.Message) (string, int64, error) { return m.PartitionKey, 1, nil }
@@ -224,12 +255,18 @@ func TestDeletedTenantLeavesNoTrace(t *testing.T) {
 			livetest.Until(t, pool, table+" has the marker", "SELECT EXISTS (SELECT FROM (SELECT * FROM daybook."+table+" WHERE "+condition+") x WHERE strpos(x::text, $1) > 0)", marker)
 		}
 	})
+	livetest.Until(t, pool, "the job without a tenant fails", "SELECT EXISTS (SELECT FROM daybook.schedule_firings WHERE job = 'report' AND state = 'failed')")
 	before := deletionDump(t, pool, gone)
 	for table := range strings.FieldsSeq(`daybook.events daybook.streams daybook.outcomes daybook.outbox daybook.operations daybook.sagas daybook.timers daybook.event_tags
 daybook.subject_keys daybook.erasures daybook.stream_snapshots readmodels.own_v1 readmodels.own_v2 readmodels.own_inline_v1 readmodels.own_inline_v2
 readmodels.shared_v1 readmodels.shared_v2 hourly_v1.hourly hourly_v2.hourly notes_v1.notes all_notes_v1.all_notes`) {
 		if before[table] == nil {
 			t.Errorf("the fixture leaves no marker in %s, only in %v", table, slices.Sorted(maps.Keys(before)))
+		}
+	}
+	for table, n := range tenantRows(t, pool, "acme") {
+		if n == 0 && before["daybook."+table] != nil {
+			t.Errorf("%s has rows of the tenant, but its TenantRows finds none", table)
 		}
 	}
 	keptBefore := deletionDump(t, pool, kept)
@@ -269,6 +306,12 @@ SELECT (SELECT xmin::text FROM readmodels.own_v2 WHERE tenant = 'acme-2' AND not
 	for _, marker := range []string{gone, secret, "acme/"} {
 		if found := deletionDump(t, pool, marker); len(found) > 0 {
 			t.Errorf("%s remains in %v", marker, found)
+		}
+	}
+	left := tenantRows(t, pool, "acme")
+	for _, table := range inventory.Tables() {
+		if action := table.Treatment(inventory.DeleteTenant).Action; action == inventory.Deleted && left[table.Name] > 0 {
+			t.Errorf("%s still has %d rows of the tenant", table.Name, left[table.Name])
 		}
 	}
 	keptAfter := deletionDump(t, pool, kept)

@@ -6,20 +6,23 @@ const (
 )
 
 var (
-	stopReasons    = Treatment{Redacted, "the errors of all stopped consumers"}
-	buildProblems  = Treatment{Redacted, "the errors of all builds"}
-	checkReports   = Treatment{Redacted, "the results of all checks"}
-	workerErrors   = Treatment{Redacted, "the last errors of all workers"}
-	unrelatedError = Treatment{Unaffected, "the error cannot be traced to a stream"}
+	stopReasons   = Treatment{Redacted, "the errors of all stopped consumers"}
+	buildProblems = Treatment{Redacted, "the errors of all builds"}
+	checkReports  = Treatment{Redacted, "the results of all checks"}
+	workerErrors  = Treatment{Redacted, "the last errors of all workers"}
 )
 
 // consumerTables hold the progress of consumers, the versions of projections and the reports of processes.
 var consumerTables = []Table{
 	{
 		Name: "consumers", Owner: registryOwner, Worker: readWrite, Reader: read,
-		Shared:     aboutConsumers,
-		Columns:    Columns{ErrorText: "reason", Label: "consumer kind fingerprint state source"},
-		Treatments: Treatments{Forget: stopReasons, DeleteStream: unrelatedError, DeleteTenant: stopReasons},
+		Shared:  aboutConsumers,
+		Columns: Columns{ErrorText: "reason", Label: "consumer kind fingerprint state source"},
+		Treatments: Treatments{
+			Forget:       stopReasons,
+			DeleteStream: {Redacted, "the errors of stopped builds that are not active; other consumers are awaited"},
+			DeleteTenant: stopReasons,
+		},
 	},
 	{
 		Name: "segments", Owner: registryOwner, Worker: readWrite, Reader: read,
@@ -61,7 +64,7 @@ var consumerTables = []Table{
 		Name: "projection_versions", Owner: versionsOwner, Worker: readWrite, Reader: read,
 		Shared:     aboutConsumers,
 		Columns:    Columns{ErrorText: "problem", Label: "consumer role intent home tables claimed types added fields key_rule on_erasure sources"},
-		Treatments: Treatments{Forget: buildProblems, DeleteStream: unrelatedError, DeleteTenant: buildProblems},
+		Treatments: Treatments{Forget: buildProblems, DeleteStream: buildProblems, DeleteTenant: buildProblems},
 	},
 	{
 		Name: "projection_pending", Owner: versionsOwner, Worker: readWrite, Reader: read,

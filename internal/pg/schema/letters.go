@@ -4,6 +4,9 @@ const parkingOwner = "internal/worker/parking"
 
 var blockedKeys = Treatment{Awaited, "an operator redrives or discards them first; an inbox keeps its own"}
 
+// ownMessages searches the messages that are no copies of events. They can outlast their rows in the outbox.
+var ownMessages = &Search{Kind: messageKind, Version: "schema_version", Where: "stream_id = ''"}
+
 // letterTables hold blocked keys, dead letters and redrives.
 var letterTables = []Table{
 	{
@@ -24,7 +27,7 @@ var letterTables = []Table{
 			OperatorText: "closed_by reason",
 			Label:        "consumer topic state kind fingerprint handler program type content_type",
 		},
-		Search: &Search{Kind: commandKind, Where: "topic = 'commands'"},
+		Search: ownMessages,
 		Treatments: Treatments{
 			Forget:       {Redacted, "errors, and the reasons and results in replies to commands"},
 			DeleteStream: {Deleted, "messages with a shared partition key are reported"},
@@ -36,7 +39,7 @@ var letterTables = []Table{
 		Name: "held", Owner: parkingOwner, Worker: readWrite,
 		TenantRows: inTenantColumn + " OR " + inKey("sequence"),
 		Columns:    Columns{Payload: "data", Identifier: "sequence stream_id tenant", Metadata: requestMetadata, Label: "consumer topic type content_type"},
-		Search:     &Search{Kind: commandKind, Where: "topic = 'commands'"},
+		Search:     ownMessages,
 		Treatments: Treatments{
 			Forget:       {Redacted, "the reasons and results in replies to commands"},
 			DeleteStream: deleted,

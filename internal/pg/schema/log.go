@@ -81,11 +81,7 @@ var logTables = []Table{
 		Name: "outbox", Owner: storeOwner, Worker: appendOnly, Reader: "SELECT (first_position)",
 		TenantRows: inTenantColumn + " OR " + inKey("key"),
 		Columns:    Columns{Payload: "data", Identifier: "key stream_id tenant", Metadata: requestMetadata, Label: "topic type content_type"},
-		Search: &Search{
-			Kind:    "CASE topic WHEN 'commands' THEN " + commandKind + " ELSE " + eventKind + " END",
-			Version: "schema_version",
-			Where:   "data IS NOT NULL",
-		},
+		Search:     &Search{Kind: messageKind, Version: "schema_version", Where: "data IS NOT NULL"},
 		Treatments: Treatments{
 			Forget:       {Redacted, "the reasons and results in replies to commands"},
 			DeleteStream: {Deleted, "queued commands, and messages with a shared partition key, are reported"},

@@ -6,6 +6,7 @@ var (
 	sagaCopies    = Treatment{Reported, "the status names each saga that has handled the stream's events"}
 	endedSagas    = Treatment{Copied, "once the instances have ended"}
 	sagaIDsChange = Treatment{NotCopied, "the IDs of a saga's commands depend on the tenant"}
+	tenantJobs    = Treatment{Deleted, "the errors of jobs without a tenant are redacted"}
 	jobsRestart   = Treatment{NotCopied, "each job starts at its next slot"}
 )
 
@@ -62,7 +63,7 @@ var sagaTables = []Table{
 		Columns:     Columns{Payload: "body", Identifier: "key", Label: "saga kind"},
 		NotSearched: "an input is a reply, a timer or a copy of an event",
 		Treatments: Treatments{
-			Forget:       {Redacted, "the reasons in replies"},
+			Forget:       {Redacted, "the reasons and results in replies"},
 			DeleteStream: sagaCopies,
 			DeleteTenant: deleted,
 			Move:         {Action: Awaited},
@@ -102,7 +103,7 @@ var sagaTables = []Table{
 		Treatments: Treatments{
 			Forget:       {Redacted, "the errors of the subject's sagas, and of all jobs"},
 			DeleteStream: sagaCopies,
-			DeleteTenant: deleted,
+			DeleteTenant: tenantJobs,
 			Move:         {Recomputed, "for schedules; the timers of sagas are awaited"},
 			Adoption:     jobsRestart,
 		},
@@ -121,7 +122,7 @@ var sagaTables = []Table{
 		Treatments: Treatments{
 			Forget:       {Redacted, "the errors of all jobs"},
 			DeleteStream: {Unaffected, "a job's errors and progress cannot be traced to a stream"},
-			DeleteTenant: deleted,
+			DeleteTenant: tenantJobs,
 			Move:         copied,
 			Adoption:     jobsRestart,
 		},

@@ -52,4 +52,5 @@ const (
 	eventKind   = "'" + shape.Event + "'"
 	commandKind = "'" + shape.Command + "'"
 	stateKind   = "'" + shape.State + "'"
+	messageKind = "CASE topic WHEN 'commands' THEN " + commandKind + " ELSE " + eventKind + " END"
 )

@@ -34,6 +34,12 @@ BEGIN
   DELETE FROM {schema}.event_tags t USING {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams) AND t.position = d.position;
   DELETE FROM {schema}.stream_snapshots WHERE stream_id = ANY (p_streams);
   DELETE FROM {schema}.snapshots WHERE stream_id = ANY (p_streams);
+
+  -- A deletion does not wait for a build that is not active, which may therefore have failed at one of the events.
+  UPDATE {schema}.consumers c SET reason = '[erased]' FROM {schema}.projection_versions v
+   WHERE (v.consumer, v.version) = (c.consumer, c.version) AND v.role <> 'active' AND c.state = 'stopped';
+  UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem)
+   WHERE problem ~ '^(blocked|inline|the switch failed): ' AND problem <> 'inline: waiting for a process with newer code';
   UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a stream was deleted meanwhile: try again' WHERE ended_at IS NOT NULL;
 
   -- A mapped message has only the partition key of its stream. These are the keys that no remaining stream uses, each

@@ -79,7 +79,7 @@ BEGIN
     UPDATE {schema}.sagas s SET stuck_text = {schema}.redacted(s.stuck_text), progress = {schema}.redacted_progress(s.progress), revision = s.revision + 1
      WHERE (s.saga, s.key, s.run) = (instance.saga, instance.key, instance.run);
     UPDATE {schema}.saga_history h SET text = {schema}.redacted(h.text) WHERE (h.saga, h.key, h.run) = (instance.saga, instance.key, instance.run);
-    UPDATE {schema}.saga_inputs i SET body = {schema}.redacted_field(i.body, 'reason')
+    UPDATE {schema}.saga_inputs i SET body = {schema}.redacted_input(i.body, 'reason', decode('a8', 'hex') || '[erased]'::bytea)
      WHERE (i.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.kind = 'reply';
     UPDATE {schema}.saga_plan_items i SET result = '[erased]' FROM {schema}.saga_plans p
      WHERE p.plan = i.plan AND (p.saga, i.key, i.run) = (instance.saga, instance.key, instance.run) AND i.result <> '';
@@ -142,6 +142,12 @@ BEGIN
   replies AS (
     UPDATE {schema}.outbox o SET data = {schema}.without_result(o.data)
      WHERE o.type = 'daybook.command.reply' AND o.causation_id IN (SELECT id::text FROM own) AND position(envelope IN o.data) = 0),
+  buffered AS (
+    UPDATE {schema}.saga_inputs i
+       SET body = {schema}.redacted_input({schema}.redacted_input(i.body, 'result', decode('c400', 'hex')), 'content_type', decode('a0', 'hex'))
+      FROM {schema}.saga_commands c
+     WHERE c.command IN (TABLE own) AND (i.saga, i.key, i.run) = (c.saga, c.key, c.run) AND i.kind = 'reply'
+       AND position(convert_to(c.command::text, 'UTF8') IN i.body) > 0 AND position(envelope IN i.body) = 0),
   held_replies AS (
     UPDATE {schema}.held h SET data = {schema}.without_result(h.data)
      WHERE h.type = 'daybook.command.reply' AND h.causation_id IN (SELECT id::text FROM own) AND position(envelope IN h.data) = 0)

@@ -86,6 +86,9 @@ BEGIN
     UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped' OR strpos(reason, mention) > 0;
     UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
     UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a tenant was deleted meanwhile: try again', ended_at = coalesce(ended_at, now());
+    -- A job without a tenant can read the data of any.
+    UPDATE {schema}.schedule_firings SET error = '[erased]' WHERE tenant = '' AND failures > 0 AND error NOT IN ('', '[erased]');
+    UPDATE {schema}.timers SET error = '[erased]' WHERE tenant = '' AND error NOT IN ('', '[erased]');
     DELETE FROM {schema}.findings WHERE strpos(list::text, mention) > 0;
     UPDATE {schema}.tenants t SET secret = uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()), state = replace(t.state, 'deleting', 'deleted')
      WHERE t.name = owner;
