@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
@@ -83,10 +84,10 @@ func (b *buffer[T]) add(entry T) (bool, error) {
 	b.bytes += b.size(b.at(b.next))
 	b.next++
 	for _, r := range b.readers {
-		signal(r.ready)
+		backoff.Wake(r.ready)
 	}
 	if !b.full() {
-		signal(b.room) // pass the signal on to another blocked put
+		backoff.Wake(b.room) // pass the signal on to another blocked put
 	}
 	return true, nil
 }
@@ -128,7 +129,7 @@ func (b *buffer[T]) releaseRead() {
 		}
 		b.release(slowest)
 	}
-	signal(b.room) // wake a blocked put: it may be able to evict entries now, even if none was released
+	backoff.Wake(b.room) // wake a blocked put: it may be able to evict entries now, even if none was released
 }
 
 // close makes every put fail, including blocked ones. Readers receive the remaining entries and then [errBufferClosed].
@@ -156,7 +157,7 @@ func (b *buffer[T]) reader() *reader[T] {
 	defer b.mu.Unlock()
 	r := &reader[T]{buffer: b, cursor: b.first, ready: make(chan struct{}, 1)}
 	b.readers = append(b.readers, r)
-	signal(b.room)
+	backoff.Wake(b.room)
 	return r
 }
 
@@ -214,12 +215,4 @@ func (r *reader[T]) close() {
 	r.closed = true
 	b.readers = slices.DeleteFunc(b.readers, func(o *reader[T]) bool { return o == r })
 	b.releaseRead()
-}
-
-// signal sends on c unless a signal is already pending.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -106,10 +106,7 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 }
 
 func (s *supervisor) pollSoon() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	backoff.Wake(s.changed)
 }
 
 // named returns the builds of one projection as of the last poll.

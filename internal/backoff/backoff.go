@@ -24,6 +24,14 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 	return ctx.Err() == nil
 }
 
+// Wake sends to wake unless its buffer is full, so that several calls end only one wait.
+func Wake(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
 // Jitter returns a random duration in [d/2, d], so that processes do not retry together. d must not be negative.
 func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 

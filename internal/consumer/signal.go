@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // signals passes the commits of workers to waiters in the same process, so that those need not poll the database. The
@@ -54,10 +56,7 @@ func ReachedBy(ref Ref, epoch uuid.UUID) (Reached, <-chan struct{}) {
 	signals.mu.Lock()
 	defer signals.mu.Unlock()
 	if s := signals.byKey[signalKey{ref, 0, epoch}]; s != nil {
-		select {
-		case s.awaited <- struct{}{}:
-		default:
-		}
+		backoff.Wake(s.awaited)
 		return s.reached, s.moved
 	}
 	return Reached{}, nil

@@ -53,7 +53,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 	c := &claimant{workers: newWorkers(d, false), name: service.OwnerName(), work: work, claims: map[int64]*claim{}}
 	c.group.Go(func() {
 		<-ctx.Done()
-		signal(c.wake)
+		backoff.Wake(c.wake)
 		backoff.Sleep(work, d.latency.Extend(shutdownGrace))
 		abandon()
 	})

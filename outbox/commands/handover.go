@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -90,7 +91,7 @@ func (l *leader) reviewHandovers() {
 		if !l.yielding && !l.canOffer {
 			l.yielding = true
 			l.yieldedFor.Store(h)
-			signal(l.wake)
+			backoff.Wake(l.wake)
 		}
 	}
 	if l.blocked.Swap(first) == nil && first != nil {

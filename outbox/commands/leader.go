@@ -99,7 +99,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	if err := l.serveRequests(); err != nil {
 		return err
 	}
-	defer context.AfterFunc(held, func() { signal(l.wake) })()
+	defer context.AfterFunc(held, func() { backoff.Wake(l.wake) })()
 	return l.loop()
 }
 
@@ -150,7 +150,7 @@ func (l *leader) resume() (last bool) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.reading, l.readErr = false, err
-			signal(l.wake)
+			backoff.Wake(l.wake)
 		})
 	}
 	if l.runErr == nil {
@@ -226,7 +226,7 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	}
 	l.read = read
 	l.schedule()
-	signal(l.wake)
+	backoff.Wake(l.wake)
 	for l.queues.saturated() && l.held.Err() == nil {
 		l.mu.Unlock()
 		backoff.SleepOrWake(l.held, time.Hour, l.room)
@@ -304,7 +304,7 @@ func (l *leader) reread(tenant string, r fair.Range, buffer func([]*entry, int64
 	}
 	buffer(entries, r.Through)
 	l.schedule()
-	signal(l.wake)
+	backoff.Wake(l.wake)
 	return nil
 }
 
@@ -336,7 +336,7 @@ func (l *leader) schedule() {
 	}
 	l.setTimer()
 	if !l.queues.saturated() {
-		signal(l.room)
+		backoff.Wake(l.room)
 	}
 }
 

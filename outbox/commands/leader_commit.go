@@ -96,6 +96,6 @@ func (l *leader) commit() error {
 		e.offer.stored = true
 	}
 	l.schedule()
-	signal(l.wake) // a key may need a refill
+	backoff.Wake(l.wake) // a key may need a refill
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
@@ -135,7 +136,7 @@ func (l *leader) handleTimer() {
 	defer l.mu.Unlock()
 	idle := len(l.running)+len(l.queues.ready) == 0
 	if l.schedule(); idle && len(l.running)+len(l.queues.ready) > 0 {
-		signal(l.wake) // the loop reports progress and makes offers
+		backoff.Wake(l.wake) // the loop reports progress and makes offers
 	}
 }
 

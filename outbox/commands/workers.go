@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
@@ -40,13 +41,6 @@ type workers struct {
 
 func newWorkers(d *Dispatcher, leading bool) *workers {
 	return &workers{Dispatcher: d, leading: leading, wake: make(chan struct{}, 1), running: map[*entry]struct{}{}}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // freeWorkers returns the number of commands that may start. The caller holds mu.
@@ -97,7 +91,7 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 			e.began = time.Time{}
 		}
 		done(e, err)
-		signal(w.wake)
+		backoff.Wake(w.wake)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
@@ -181,10 +182,7 @@ func (p *puller) onTick() {
 		p.sinceMessage++
 	}
 	if p.sinceMessage%idleTicks == idleTicks-1 {
-		select {
-		case p.idle <- struct{}{}:
-		default:
-		}
+		backoff.Wake(p.idle)
 	}
 	// Only missing heartbeats reveal that a restarted server has lost the consumer.
 	missed := p.sinceMessage%idleTicks == idleTicks/2 && p.sinceMessage > idleTicks && p.newest.Load() > p.seen

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -217,10 +218,7 @@ func (s source) Wait(ctx context.Context, after eventstore.Position) error {
 	if after.Before(s.h.end()) {
 		return nil
 	}
-	select {
-	case s.end <- struct{}{}:
-	default:
-	}
+	backoff.Wake(s.end)
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -36,10 +36,7 @@ func NewPace(batches bool) *Pace { return &Pace{batches: batches, hurried: make(
 // [IdleTick] either, because an open append may still hold back the safe head.
 func (p *Pace) Hurry() {
 	p.hurryUntil.Store(new(time.Now().Add(IdleTick)))
-	select {
-	case p.hurried <- struct{}{}:
-	default:
-	}
+	backoff.Wake(p.hurried)
 }
 
 // inHurry reports whether Hurry was called in the last IdleTick. Only a later call sends on p.hurried.

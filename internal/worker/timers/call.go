@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -89,7 +90,7 @@ func (r *Runner) markHung(c *call) {
 		c.abandoned = true
 		r.untrack(len(c.entries))
 	}
-	notify(r.wakeDispatch)
+	backoff.Wake(r.wakeDispatch)
 	r.mu.Unlock()
 	r.log.Error("timer handler ignores cancellation; find out why it blocks, or restart the process", "timers", formatNames(c.names()), "since", c.began)
 	if several {
@@ -151,7 +152,7 @@ func (r *Runner) finishCall(c *call, err error) {
 		r.untrack(1)
 	}
 	delete(r.calls, c)
-	notify(r.wakeDispatch)
+	backoff.Wake(r.wakeDispatch)
 }
 
 // requeue puts entries back into the heap. The caller holds r.mu.

@@ -57,7 +57,7 @@ func (r *Runner) track(list []Timer, sent time.Time, first bool) {
 	}
 	r.tracked += len(list)
 	if len(list) > 0 {
-		notify(r.wakeDispatch)
+		backoff.Wake(r.wakeDispatch)
 	}
 }
 
@@ -129,6 +129,6 @@ func (r *Runner) markLost(e *entry) {
 func (r *Runner) untrack(n int) {
 	r.tracked -= n
 	if 2*r.tracked <= 3*r.cfg.Batch { // claimLimit is now positive
-		notify(r.hasRoom)
+		backoff.Wake(r.hasRoom)
 	}
 }

@@ -88,7 +88,7 @@ func NewRunner(cfg Config, handle Handler) (*Runner, error) {
 
 // Wake makes the runner look for due timers at once. Call it after committing a timer that is due within Config.Poll.
 // It never blocks, and repeated calls coalesce. Without it, a timer is late by at most Config.Poll.
-func (r *Runner) Wake() { notify(r.wakeClaim) }
+func (r *Runner) Wake() { backoff.Wake(r.wakeClaim) }
 
 // NeedsWake reports whether a new timer that is due after d could be late without [Runner.Wake]. With Config.Clock any
 // timer could, because that clock may jump.
@@ -238,13 +238,5 @@ func (r *Runner) recordDBError(s *session, err error) {
 	r.mu.Unlock()
 	if changed {
 		r.log.Warn("timers are waiting for the database", "reason", err.Error())
-	}
-}
-
-// notify signals c without blocking.
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -123,10 +123,7 @@ func (h *Hub) Join(id any, source Source, key Key, seen Snapshot) (results <-cha
 	w := &watcher{mailbox: make(chan Result, 1), joinedAt: f.reads, seen: seen}
 	e.watchers[w], f.joined[key] = struct{}{}, struct{}{}
 	f.watchers++
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	backoff.Wake(f.wake)
 	return w.mailbox, func() {
 		h.mu.Lock()
 		if delete(e.watchers, w); len(e.watchers) == 0 {

@@ -45,10 +45,7 @@ type poller struct {
 }
 
 func (p *poller) wakeUp() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	backoff.Wake(p.wake)
 }
 
 // run polls every Config.Poll, and when woken, until ctx ends.
