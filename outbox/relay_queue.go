@@ -238,11 +238,7 @@ func (s *queueSet) publish(j job) (err error) {
 		ctx, span = instrument.From(ctx).StartSend(ctx, j.message)
 	}
 	defer span.End(&err)
-	defer func() {
-		if p := recover(); p != nil {
-			err = consumer.Panicked("the publisher", p)
-		}
-	}()
+	defer consumer.Recover(&err, "the publisher", "")
 	var msg *message.Message
 	switch {
 	case j.message != nil && j.as == asOriginal:

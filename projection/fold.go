@@ -106,13 +106,6 @@ func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
 	}, nil
 }
 
-// recovered, when deferred, turns a panic in user code into an error that includes the panic value.
-func recovered(operation string, err *error) {
-	if r := recover(); r != nil {
-		*err = consumer.Panicked("projection: "+operation, r)
-	}
-}
-
 type decoder struct {
 	catalog *eventstore.Catalog
 	handled []string // current type names that have a fold or handler
@@ -145,7 +138,7 @@ type decoded struct {
 
 // decode appends the parts of events[i] to dst. A panic in an unmarshaller or upcaster becomes an error.
 func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int) (_ []decoded, err error) {
-	defer recovered("decoding the event", &err)
+	defer consumer.Recover(&err, "projection: ", "decoding the event")
 	e := &events[i]
 	if _, ok := slices.BinarySearch(d.names, e.Type); !ok {
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -63,7 +64,7 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 
 // forget runs OnForget with the context and transaction that a handler of b would get.
 func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, subject string) (err error) {
-	defer recovered("OnForget of projection "+b.Name, &err)
+	defer consumer.Recover(&err, "projection: OnForget of projection ", b.Name)
 	if b.Role != versions.Active {
 		ctx = replay.Mark(ctx)
 	}

@@ -252,6 +252,6 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 }
 
 func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, handler Handler, part decoded) (err error) {
-	defer recovered("a handler of projection "+p.h.name, &err)
+	defer consumer.Recover(&err, "projection: a handler of projection ", p.h.name)
 	return handler.run(p.EventContext(ctx, part.index), tx, part.payload, part.event)
 }

@@ -99,7 +99,7 @@ func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S
 // Flush writes the buffered rows. It inserts new rows with COPY and updates stored rows in place, as the table's
 // foreign keys and triggers expect.
 func (b *bulkFold[K, S]) Flush(ctx context.Context, tx pgx.Tx) (err error) {
-	defer recovered("encoding a row of view "+b.buffer.c.view.Name, &err)
+	defer consumer.Recover(&err, "projection: encoding a row of view ", b.buffer.c.view.Name)
 	for from, to := 0, 0; from < len(b.sizes); from = to {
 		for size := 0; to < len(b.sizes) && to-from < flushRows && size < flushBytes; to++ {
 			size += b.sizes[to]

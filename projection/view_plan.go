@@ -130,7 +130,7 @@ func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return p.keys[i].For(p.c.t
 
 // visit calls the key functions for one part of an event and adds a step for each key.
 func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
-	defer recovered("a key function of view "+p.c.view.Name, &err)
+	defer consumer.Recover(&err, "projection: a key function of view ", p.c.view.Name)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
 		if f.key == viewcheck.StreamID {
 			p.c.merges.See(d.event.Stream.Category)
@@ -161,7 +161,7 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 		return
 	}
 	b.Queue(p.c.table.LoadSQL, p.args...).Query(func(rows pgx.Rows) (err error) {
-		defer recovered("reading a row of view "+p.c.view.Name, &err)
+		defer consumer.Recover(&err, "projection: reading a row of view ", p.c.view.Name)
 		cells, targets := p.c.table.Values.Cells()
 		var n int64
 		targets = append([]any{&n}, targets...)
@@ -250,7 +250,7 @@ func (p *viewPlan[K, S]) fold() error {
 }
 
 func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
-	defer recovered("a fold of view "+p.c.view.Name, &err)
+	defer consumer.Recover(&err, "projection: a fold of view ", p.c.view.Name)
 	for _, s := range steps {
 		r := &p.rows[s.key]
 		if r.lastEvent == 0 && r.stored {

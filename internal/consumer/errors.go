@@ -164,6 +164,14 @@ func Panicked(culprit string, value any) error {
 	return e
 }
 
+// Recover, if it is deferred itself, stores a panic in *err as [Panicked] does. It joins the two parts of the culprit only
+// then, so a call without a panic allocates nothing.
+func Recover(err *error, culprit, name string) {
+	if value := recover(); value != nil {
+		*err = Panicked(culprit+name, value)
+	}
+}
+
 // sanitize returns err, or a substitute if one of its methods panics, for example because err is a nil pointer.
 func sanitize(err error) (safe error) {
 	if e, ok := err.(*EventError); ok { //nolint:errorlint // an Applier returns it unwrapped

@@ -78,11 +78,7 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	case tenancy.Deleting, tenancy.Deleted:
 		return nil
 	}
-	defer func() {
-		if r := recover(); r != nil {
-			err = consumer.Panicked("inbox: the handler of "+p.in.ref.Name, r)
-		}
-	}()
+	defer consumer.Recover(&err, "inbox: the handler of ", p.in.ref.Name)
 	if err := p.in.handler(tenancy.AsWorker(p.EventContext(ctx, i), tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic}); err != nil {
 		return err
 	}

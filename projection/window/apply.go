@@ -311,7 +311,7 @@ func (p *plan[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch,
 
 // callOnFire calls OnFire with the context and transaction that a handler would get.
 func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err error) {
-	defer recoverAs("OnFire", &err)
+	defer consumer.Recover(&err, "window: ", "OnFire")
 	if err := ctx.Err(); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func (s *spec[S]) decode(dst []item[S], events []eventstore.RecordedEvent) (_ []
 }
 
 func (s *spec[S]) decodeEvent(dst []item[S], e *eventstore.RecordedEvent, index int) (_ []item[S], err error) {
-	defer recoverAs("decoding the event", &err)
+	defer consumer.Recover(&err, "window: ", "decoding the event")
 	if e.Type == control.Type {
 		return s.decodeControl(dst, e, index)
 	}
@@ -141,13 +141,6 @@ func (s *spec[S]) decodeControl(dst []item[S], e *eventstore.RecordedEvent, inde
 		return nil, fmt.Errorf("window: decode the control event: %w", err)
 	}
 	return append(dst, item[S]{part: part{event: e}, index: index, at: payload.To, flush: payload.Flush, advance: !payload.Flush}), nil
-}
-
-// recoverAs turns a panic of user code into an error. Call it with defer.
-func recoverAs(action string, err *error) {
-	if r := recover(); r != nil {
-		*err = consumer.Panicked("window: "+action, r)
-	}
 }
 
 // warnings logs the first event of each kind that suggests a mistake in a fold or a producer. A view has no logger of

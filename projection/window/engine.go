@@ -136,7 +136,7 @@ func (g *engine[S]) step(it *item[S]) error {
 
 // add folds an item into those of its windows that are not closed.
 func (g *engine[S]) add(it *item[S]) (err error) {
-	defer recoverAs("folding the event", &err)
+	defer consumer.Recover(&err, "window: ", "folding the event")
 	missed := 0
 	g.spans = g.Windows.assign(g.spans[:0], it.at)
 	for _, w := range g.spans {

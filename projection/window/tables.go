@@ -119,20 +119,13 @@ func (t table[R]) settler() func(value reflect.Value) error {
 	}
 }
 
-// catchPanic, when deferred, turns a panic in a marshal method of the state into an error.
-func (t table[R]) catchPanic(action string, err *error) {
-	if r := recover(); r != nil {
-		*err = consumer.Panicked("projection: "+action+" a row of "+t.Name, r)
-	}
-}
-
 // scan decodes rows and passes them to each, until each returns false.
 func (t table[R]) scan(rows pgx.Rows, each func(R, []wire.Cell) bool) error {
 	var row R
 	columns, dst := t.Columns(), reflect.ValueOf(&row).Elem()
 	cells, targets := columns.Cells()
 	decode := func() (err error) {
-		defer t.catchPanic("reading", &err)
+		defer consumer.Recover(&err, "projection: reading a row of ", t.Name)
 		if err := rows.Scan(targets...); err != nil {
 			return err
 		}
@@ -160,7 +153,7 @@ func (t table[R]) into(dst *[]R) func(pgx.Rows) error {
 
 // write queues the statements that delete removed and store put.
 func (t table[R]) write(b *pgx.Batch, to *mapping.Table, tenant string, put, removed []R) (err error) {
-	defer t.catchPanic("encoding", &err)
+	defer consumer.Recover(&err, "projection: encoding a row of ", t.Name)
 	queue := func(sql string, columns mapping.Columns, rows []R) error {
 		if len(rows) == 0 {
 			return nil

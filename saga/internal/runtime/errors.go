@@ -42,10 +42,6 @@ func instanceError(operation string, ref flow.Ref, err error) error {
 
 // safely calls user code and turns a panic into an error.
 func (sg *Saga) safely(f func() error) (err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			err = consumer.Panicked("saga: "+sg.name, r)
-		}
-	}()
+	defer consumer.Recover(&err, "saga: ", sg.name)
 	return f()
 }
