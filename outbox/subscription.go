@@ -169,7 +169,7 @@ func (s *Subscription) Carries() string {
 	if s.cfg.CatchUp != nil {
 		return ""
 	}
-	return "topic " + s.cfg.Topic
+	return registry.TopicSource(s.cfg.Topic)
 }
 
 // StartsAt returns [SubscriptionConfig.StartAt].
@@ -279,7 +279,7 @@ func (s *Subscription) headStart(ctx context.Context, db *pgxpool.Pool, ref cons
 	var start int64
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT CASE WHEN $3::int < 0 OR (SELECT g.furthest FROM (`+registry.SummarySQL("$2", "$3")+`) g) > 0
-            THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = abs($3)), 0)
+            THEN coalesce((SELECT min(start_position) FROM {schema}.subscribers WHERE topic = $1 AND consumer = $2 AND version = `+registry.NumberSQL("$3")+`), 0)
             WHEN $5::bigint = 0 THEN $6::bigint
             WHEN $4 OR $5::bigint >= `+eventlog.TopicCleanedSQL("$1")+` THEN $5
             ELSE $6::bigint END`, ref.Store), s.cfg.Topic, ref.Name, ref.Version, s.cfg.CatchUp != nil, consumer.StartOf(ctx).Ceiling, head.Ordinal()).Scan(&start)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -275,27 +274,24 @@ func logOf(tx pgx.Tx, store string) eventlog.Reader {
 	return eventlog.Reader{DB: tx, Schema: store, Mode: pgx.QueryExecModeDescribeExec}
 }
 
-const (
-	stalledPrefix   = "inline: "
-	outdatedProblem = stalledPrefix + registry.NeedsNewerCode
-)
+const outdatedProblem = string(registry.InlineFailed) + registry.NeedsNewerCode
 
 // ErrOutdated is the cause for [QueueStalled] if only newer code can fold the next event. A running process may have
 // that code, so this cause does not block the build, and replaces no other problem.
 var ErrOutdated = errors.New(registry.NeedsNewerCode)
 
 // Stalled reports whether an inline view cannot fold its next event.
-func (b Build) Stalled() bool { return strings.HasPrefix(b.Problem, stalledPrefix) }
+func (b Build) Stalled() bool { return registry.NoteOf(b.Problem) == registry.InlineFailed }
 
 // QueueStalled adds a statement to b that records why an inline view cannot fold its next event. A nil cause clears the
 // record.
 func QueueStalled(b *pgx.Batch, ref registry.Ref, cause error) {
 	var problem string
 	if cause != nil {
-		problem = safetext.Truncate(stalledPrefix+cause.Error(), 2000)
+		problem = safetext.Truncate(registry.InlineFailed.With(cause.Error()), 2000)
 	}
 	b.Queue(pgsql.Expand(`
 UPDATE {schema}.projection_versions SET problem = $3
- WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR starts_with(problem, $4)) AND ($3 <> $5 OR problem = '')`, ref.Store),
-		ref.Name, ref.Version, problem, stalledPrefix, outdatedProblem)
+ WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR `+registry.InlineFailed.SQL("problem")+`) AND ($3 <> $4 OR problem = '')`, ref.Store),
+		ref.Name, ref.Version, problem, outdatedProblem)
 }

@@ -34,9 +34,9 @@ SELECT consumer, version, role, coalesce(substring(fingerprint FROM ' in schema 
 	return err
 }
 
-const unadoptedSQL = `
+var unadoptedSQL = `
   FROM {schema}.consumers c
- WHERE c.kind IN ('projection', 'inline') AND (c.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0)
+ WHERE ` + registry.KindSQL("c.kind", registry.Kind.IsProjection) + ` AND (c.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0)
    AND NOT EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version)`
 
 // Add registers a version whose tables exist. others is the result of [Lock]. The first version of a projection is
@@ -186,7 +186,7 @@ SELECT NOT EXISTS (
   SELECT FROM (`+eventlog.OfTypesSQL("e.type, e.partition, e.position", "$3::text[]")+`
                UNION ALL
                SELECT o.type, o.partition, o.first_position FROM {schema}.outbox o
-                WHERE o.type = ANY ($3::text[]) AND o.topic IN (SELECT s.topic FROM {schema}.subscribers s WHERE s.consumer = $1 AND s.version = $2)) e
+                WHERE o.type = ANY ($3::text[]) AND o.topic IN (SELECT s.topic FROM (`+registry.SubscriptionsSQL("$1", "$2")+`) s)) e
    WHERE (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
      AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)))`, b.Store),
 		b.Name, b.Version, changed, b.Types, applied).Scan(&ok)

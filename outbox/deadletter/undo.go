@@ -88,7 +88,8 @@ type source struct {
 }
 
 func (l *Letters) readSource(ctx context.Context, tx pgx.Tx, dl Letter) (source, error) {
-	var kind, sourceName string
+	var kind registry.Kind
+	var sourceName string
 	var types []string
 	err := tx.QueryRow(ctx, l.sql(sourceSQL), dl.Consumer, dl.Version).Scan(&kind, &sourceName, &types)
 	switch {
@@ -96,21 +97,21 @@ func (l *Letters) readSource(ctx context.Context, tx pgx.Tx, dl Letter) (source,
 		return source{}, nil // the consumer is not installed, which Undo refuses when it finds no segment
 	case err != nil:
 		return source{}, err
-	case kind == "relay":
+	case kind == registry.Relay:
 		return source{}, refuse("undo", dl.ID, "consumers may have been notified of the discard, and would drop the message: enqueue it again")
-	case kind == "inbox":
+	case kind.IsForeign():
 		return source{external: true, held: true}, nil
 	case sourceName != "":
-		const prefix = "topic "
-		return source{topic: sourceName[min(len(prefix), len(sourceName)):], held: true, types: types}, nil
+		topic, _ := registry.TopicOf(sourceName)
+		return source{topic: topic, held: true, types: types}, nil
 	}
 	return source{types: types}, nil
 }
 
-const sourceSQL = `
+var sourceSQL = `
 SELECT c.kind, c.source, coalesce(
          (SELECT v.types FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version),
-         (SELECT n.types FROM {schema}.saga_names n WHERE c.kind = 'saga' AND c.consumer = 'saga-' || n.saga), '{}')
+         (SELECT n.types FROM {schema}.saga_names n WHERE c.kind = 'saga' AND c.consumer = ` + registry.SagaConsumerSQL("n.saga") + `), '{}')
   FROM {schema}.consumers c WHERE c.consumer = $1 AND c.version = $2`
 
 // reachedSQL finds the position up to which all messages of a key were applied or discarded.

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // Whereabouts is the delivery state of a command.
@@ -222,8 +223,8 @@ SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*):
   LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position LIMIT 1) h ON true`
 
 	relayDeadLetterSQL = `
-SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3
-   AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
+SELECT l.letter FROM (` + parking.OpenSQL + `) l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3
+   AND l.recorded_at <= $4 ORDER BY l.position LIMIT 1`
 )
 
 // WhereText describes the delivery state as a predicate, such as "is in the outbox at position 77, queued or already

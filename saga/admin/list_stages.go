@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -278,14 +279,14 @@ const (
 	// nextBlockedKeySQL steps through the index of open dead letters, one key at a time.
 	nextBlockedKeySQL = `
 SELECT l.sequence, {schema}.partition_of(l.sequence, ` + eventlog.PartitionsSQL + `), l.position FROM (
-  SELECT l.sequence, l.position FROM {schema}.letters l
-   WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.state IN ('retrying', 'parked')
+  SELECT l.sequence, l.position FROM (` + parking.OpenSQL + `) l
+   WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands'
      AND l.sequence >= $2 AND (l.sequence > $2 OR $3) ORDER BY l.sequence, l.position LIMIT 1) l`
 
 	blockedCommandsSQL = `
 SELECT x.command, x.key, x.run FROM (
-  SELECT l.id FROM {schema}.letters l WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.sequence = $2
-     AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 100) l
+  SELECT l.id FROM (` + parking.OpenSQL + `) l WHERE l.consumer = 'outbox-relay' AND l.version = $1 AND l.topic = 'commands' AND l.sequence = $2
+   ORDER BY l.position LIMIT 100) l
  CROSS JOIN LATERAL (SELECT c.command, c.key, c.run FROM {schema}.saga_commands c WHERE c.command = l.id AND c.saga = $3 AND c.run > 0 OFFSET 0) x`
 )
 

@@ -121,14 +121,13 @@ SELECT c.consumer, c.version, c.kind, c.state, p.parked
                  WHERE p.consumer = c.consumer AND p.version = c.version AND p.first_position <= e.number
                    AND p.sequence IN (s.key, format('` + control.TenantKey("%s") + `', {schema}.tenant_of(s.stream_id)))) p
  WHERE p.n > 0 OR g.floor < e.number AND (
-       (v.role = 'active' OR c.kind = 'saga' AND c.consumer NOT LIKE '%-replies') AND EXISTS (
+       (v.role = 'active' OR ` + registry.IsSagaEventsSQL("c") + `) AND EXISTS (
          SELECT FROM ` + eventlog.OfStreamSQL("e.position, e.type, e.headers", "s.stream_id") + ` e
           WHERE e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)
     OR EXISTS (
          SELECT FROM {schema}.outbox o WHERE o.last_position > g.floor AND o.first_position <= e.number AND o.topic <> 'commands'
             AND (o.key = s.key OR c.kind = 'saga' AND o.type = 'daybook.command.reply')
-            AND (c.kind = 'relay' OR EXISTS (SELECT FROM {schema}.subscribers b WHERE (b.consumer, b.version, b.topic) = (c.consumer, c.version, o.topic)
-                                                AND b.state = 'following' AND b.start_position < o.last_position))))`
+            AND ` + registry.AwaitsMessageSQL("c", "o") + `))`
 
 // describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
 func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
@@ -195,12 +194,12 @@ UPDATE {schema}.erasures e SET phase = CASE WHEN `+control.IsRemovalSQL+` THEN '
   WITH gone AS (SELECT * FROM {schema}.deleted_events WHERE stream_id = `+control.DeletedStreamSQL+`)
   SELECT CASE WHEN `+control.IsRemovalSQL+` THEN e.events ELSE count(*) END, ARRAY(
       SELECT c.consumer FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
-       WHERE CASE WHEN v.consumer IS NULL THEN c.kind IN ('relay', 'inbox') AND EXISTS (TABLE gone) AND NOT starts_with(`+control.DeletedStreamSQL+`, $3)
+       WHERE CASE WHEN v.consumer IS NULL THEN `+registry.KindSQL("c.kind", registry.Kind.LeavesCopies)+` AND EXISTS (TABLE gone) AND NOT starts_with(`+control.DeletedStreamSQL+`, $3)
                   ELSE `+versions.SawDeletedSQL+` END
-      UNION SELECT 'saga-' || saga FROM {schema}.sagas WHERE started_by IN (SELECT id FROM gone)
-      UNION SELECT 'saga-' || saga FROM {schema}.saga_history WHERE event IN (SELECT id FROM gone)
-      UNION SELECT 'saga-' || saga FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR {schema}.saga_target_key(key, target) = ANY (`+targetsSQL+`)
-      UNION SELECT 'saga-' || saga FROM {schema}.saga_inputs WHERE position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.sagas WHERE started_by IN (SELECT id FROM gone)
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_history WHERE event IN (SELECT id FROM gone)
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR {schema}.saga_target_key(key, target) = ANY (`+targetsSQL+`)
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_inputs WHERE position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
       UNION SELECT s FROM {schema}.projection_versions, unnest(sources) s WHERE `+control.IsRemovalSQL+` AND s LIKE format($2, '%')
       UNION SELECT format($2, split_part(stream_id, '-', 1)) FROM gone) FROM gone)
  WHERE e.subject = ANY ($1)`), subjects, versions.StreamSource("%s"), control.MovedTenant)

@@ -37,7 +37,7 @@ var tableRules = map[string]tableRule{
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/ops/progress":   {reads: "consumers outbox_tails parked projection_versions segments"},
-	"internal/ops/storenames": {reads: "consumers failed_commands letters operations outbox_tails projection_versions redrives saga_names saga_plans sagas shapes streams"},
+	"internal/ops/storenames": {reads: "consumers failed_commands letters operations outbox_tails projection_versions redrives saga_plans sagas shapes streams"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
@@ -65,9 +65,9 @@ var tableRules = map[string]tableRule{
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys subscribers"},
+	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/transfer":         {reads: "consumers erasures events keyring streams subject_keys"},
-	"internal/ops/viewcheck":        {reads: "erasures letters projection_pending subscribers"},
+	"internal/ops/viewcheck":        {reads: "erasures projection_pending"},
 	"outbox": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
@@ -78,10 +78,10 @@ var tableRules = map[string]tableRule{
 	},
 	"outbox/deadletter":           {reads: "consumers letter_actions letters projection_versions redrive_items redrives saga_names"},
 	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
-	"projection/internal/watch":   {reads: "consumers letters parked projection_pending projection_versions segments streams"},
+	"projection/internal/watch":   {reads: "consumers parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs"},
-	"saga/admin":                  {reads: "consumers letters operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments timers"},
+	"saga/admin":                  {reads: "consumers operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments timers"},
 	"saga/internal/store":         {reads: "consumers events operations outbox parked segments"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",

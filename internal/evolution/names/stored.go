@@ -69,7 +69,7 @@ func (c Checker) readInventory(ctx context.Context) (v inventory, err error) {
 		return v, err
 	}
 	var row storedName
-	rows, _ := db.Query(ctx, pgsql.Expand(namesSQL, schema), pgx.QueryExecModeExec, control.Category, registry.RetiredBy) // ForEachRow returns the error
+	rows, _ := db.Query(ctx, pgsql.Expand(namesSQL, schema), pgx.QueryExecModeExec, control.Category) // ForEachRow returns the error
 	if _, err := pgx.ForEachRow(rows, []any{&row.Kind, &row.Name.Name, &row.state, &row.triggers, &row.undeclared}, func() error {
 		*v.add(row.Name) = row
 		return nil
@@ -136,7 +136,7 @@ var (
 	// would have published an event.
 	namesSQL = `
 WITH leases AS (
-  SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(starts_with(g.owner, $2::text)) AS retired
+  SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(` + registry.Retired.SQL("g.owner") + `) AS retired
     FROM {schema}.segments g GROUP BY g.consumer)
 (SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM ` + eventlog.CategoriesSQL(eventlog.HasEventsSQL) + ` c
   WHERE c.name NOT IN ($1::text, '` + control.TombstoneCategory + `') LIMIT 10000)
@@ -144,12 +144,12 @@ UNION ALL
 SELECT CASE c.kind WHEN 'inbox' THEN 'inbox' ELSE 'projection' END, c.consumer,
        CASE WHEN bool_or(l.held) THEN 'running' WHEN bool_and(l.retired) THEN 'retired'
             WHEN bool_and(c.state = 'paused' OR c.kind = 'inline') THEN 'paused' ELSE 'idle' END,
-       CASE c.kind WHEN 'inbox' THEN array_agg(DISTINCT split_part(substr(c.source, length('topic ') + 1), ', epoch ', 1))
+       CASE c.kind WHEN 'inbox' THEN array_agg(DISTINCT split_part(` + registry.TopicOfSQL("c.source") + `, '` + registry.EpochMark + `', 1))
        ELSE ARRAY(SELECT unnest(p.types) FROM {schema}.projection_versions p JOIN {schema}.consumers h USING (consumer, version)
                    WHERE p.consumer = c.consumer AND p.role = 'active' AND h.kind = 'projection' AND h.fingerprint = 'handlers') END,
        false
   FROM {schema}.consumers c LEFT JOIN leases l ON l.consumer = c.consumer
- WHERE c.kind IN ('projection', 'inline', 'inbox') GROUP BY c.kind, c.consumer
+ WHERE ` + registry.KindSQL("c.kind", isNamedByUser) + ` GROUP BY c.kind, c.consumer
 UNION ALL
 SELECT 'job', j.job,
        CASE WHEN max(j.seen_at) < max(max(j.seen_at)) OVER () - interval '5 minutes' THEN 'expired'
@@ -165,9 +165,12 @@ SELECT 'group', s.group_name,
                                                  WHERE n.consumer = s.consumer AND n.version = s.version AND n.since > s.since))
             THEN 'running' ELSE 'idle' END, NULL, false
   FROM {schema}.subscribers s LEFT JOIN leases l ON l.consumer = s.consumer
- WHERE s.topic <> 'commands' AND s.consumer NOT LIKE 'saga-%-replies' GROUP BY s.group_name`
+ WHERE s.topic <> 'commands' AND NOT ` + registry.IsRepliesSQL("s.consumer") + ` GROUP BY s.group_name`
 
 	sampleSQL = `
 SELECT DISTINCT e.type, e.schema_version, e.content_type
   FROM ` + eventlog.OfStreamSQL("e.version, e.type, e.schema_version, e.content_type", eventlog.FirstStreamSQL("$1::text")) + ` e WHERE e.version <= 100`
 )
+
+// isNamedByUser reports whether the application names the consumers of kind k. Sagas are listed separately.
+func isNamedByUser(k registry.Kind) bool { return k.IsProjection() || k == registry.Inbox }

@@ -80,12 +80,12 @@ var queuedFrom = `
 
 // sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run
 // again. The exception is a failed command of a reactor, for as long as its reply is a dead letter.
-const sentFrom = `
+var sentFrom = `
   FROM {schema}.saga_commands c
  WHERE NOT c.closed
    AND (c.state = 'sent' OR c.run = 0 AND c.state = 'failed' AND EXISTS (
          SELECT FROM {schema}.letters l
-          WHERE l.consumer = 'saga-' || c.saga || '-replies' AND l.state = 'parked' AND l.causation_id = c.command::text))`
+          WHERE l.consumer = ` + registry.SagaRepliesSQL("c.saga") + ` AND l.state = 'parked' AND l.causation_id = c.command::text))`
 
 const delayedSQL = `
 SELECT content_type, data FROM {schema}.sagas

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -172,7 +172,8 @@ func (r Reader) PublicDeadLetters(ctx context.Context, ids []string, hasPersonal
 	public := map[string]bool{}
 	rows := r.query(ctx, `SELECT letter::text, consumer, type, substr(data, 1, 64) FROM {schema}.letters WHERE letter = ANY ($1::text[]::uuid[])`, ids)
 	_, err := pgx.ForEachRow(rows, []any{&id, &consumer, &messageType, &header}, func() error {
-		indirect := strings.HasPrefix(consumer, "saga-") || messageType == commands.ReplyType
+		saga, _ := registry.SagaOf(consumer)
+		indirect := saga != "" || messageType == commands.ReplyType
 		public[id] = !personal.IsEnvelope(header) && !(indirect && hasPersonalData)
 		return nil
 	})

@@ -57,7 +57,7 @@ func (r *reader) readWindows(ctx context.Context) error {
 
 func (r *Reading) checkWindows() {
 	for _, l := range r.windows {
-		c := Consumer{Name: l.name, Version: l.version, Kind: "projection"}
+		c := Consumer{Name: l.name, Version: l.version, Kind: registry.Projection}
 		switch age := r.age(l.lastBurst); {
 		case l.unreadable:
 			r.report(c.problem(0), Info, LateEvents, c.title()+" has a table of late events that this role cannot read.",

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Kind describes where the store keeps the names of one kind.
@@ -32,7 +33,7 @@ type Kind struct {
 var (
 	Consumer    = Kind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
 	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
-	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE kind IN ('projection', 'inline')`, nil}
+	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE ` + registry.KindSQL("kind", registry.Kind.IsProjection), nil}
 	Tenant      = Kind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
 	LetterOwner = Kind{"tenant", "tenants", tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
 	TenantView  = Kind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
@@ -59,10 +60,7 @@ UNION ALL SELECT $1 FROM {schema}.streams WHERE stream_id >= $1 || '-' AND strea
 SELECT consumer FROM {schema}.consumers c JOIN {schema}.projection_versions v USING (consumer, version)
  WHERE v.role = 'active' AND starts_with(c.fingerprint, '` + control.PerTenantView + `')`
 
-	sagasSQL = `
-SELECT saga FROM {schema}.saga_names
-UNION ALL SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga' AND consumer NOT LIKE '%-replies'
-UNION ALL SELECT saga FROM {schema}.sagas`
+	sagasSQL = registry.SagasSQL + ` UNION ALL SELECT saga FROM {schema}.sagas`
 
 	topicsSQL = `
 SELECT topic FROM {schema}.outbox_tails

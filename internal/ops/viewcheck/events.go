@@ -49,8 +49,8 @@ SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pend
 	}
 	a.settled, a.end = slices.Min(a.Applied), slices.Max(a.Applied)
 	err = tx.QueryRow(ctx, w.sql(`
-SELECT ARRAY(SELECT position FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'discarded' ORDER BY position),
-       (SELECT coalesce(min(start_position), 0) FROM {schema}.subscribers WHERE consumer = $1 AND version = $2)`), b.Name, b.Version).
+SELECT ARRAY(SELECT position FROM (`+parking.DiscardedSQL("$1", "$2")+`) l ORDER BY position),
+       (SELECT coalesce(min(start_position), 0) FROM (`+registry.SubscriptionsSQL("$1", "$2")+`) s)`), b.Name, b.Version).
 		Scan(&a.discarded, &a.start)
 	if err != nil {
 		return a, err

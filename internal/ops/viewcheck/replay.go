@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -101,7 +102,7 @@ func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (er
 	r.after, r.scanEnd = r.applied.start, r.applied.end
 	err = tx.QueryRow(ctx, r.sql(`
 SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR source <> '')
-    OR EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2)`), r.Build.Name, r.Build.Version).Scan(&r.reordered)
+    OR `+parking.HasFailedSQL("$1", "$2")), r.Build.Name, r.Build.Version).Scan(&r.reordered)
 	if err != nil {
 		return err
 	}

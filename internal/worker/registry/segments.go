@@ -122,9 +122,6 @@ INSERT INTO {schema}.checkpoints (consumer, version, partition, applied)
 SELECT s.consumer, s.version, p.n, p.applied FROM s JOIN p ON p.n BETWEEN s.first_partition AND s.last_partition AND p.applied > s.floor`, applied)
 }
 
-// RetiredBy is the text of [Retired].
-const RetiredBy = string(Retired)
-
 // Retire marks all versions of an inbox, relay or dispatcher as removed from the application, unless a worker holds a
 // lease. Checkpoints and dead letters stay. kind is empty if there is no such consumer.
 func Retire(ctx context.Context, db pgsql.DB, store, name, actor, reason string) (kind Kind, retired bool, err error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -202,7 +203,7 @@ SELECT CASE WHEN c.state = 'running' OR v.role = 'retired' THEN '' ELSE c.state 
 var ParkedSQL = `
 SELECT DISTINCT ON (k.name) k.name, p.sequence, p.partition, p.first_position, p.since, l.letter
   FROM {schema}.parked p
-  JOIN {schema}.letters l ON (l.consumer, l.version, l.topic, l.sequence) = (p.consumer, p.version, p.topic, p.sequence) AND l.state = 'parked',
+  JOIN LATERAL (` + parking.OpenOfKeySQL("p.consumer", "p.version", "p.topic", "p.sequence") + `) l ON l.state = 'parked',
        LATERAL (SELECT p.sequence UNION SELECT s.stream_id FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') s(name),
        LATERAL (VALUES (s.name), (substr(s.name, strpos(s.name, '-') + 1))) k(name)
  WHERE p.consumer = $1 AND p.version = $2 AND p.state = 'parked' AND k.name = ANY ($3::text[]) AND NOT ` + versions.ResumesSQL + `
