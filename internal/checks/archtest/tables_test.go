@@ -28,7 +28,7 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments subscribers",
+		reads: "consumers events failed_commands letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments subscribers",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
@@ -96,7 +96,7 @@ func TestTablesHaveOneWriter(t *testing.T) {
 	maps.DeleteFunc(files, func(name, _ string) bool { // these programs seed and inspect their own databases
 		return within(name, "bench") || within(name, "integration") || within(name, "examples")
 	})
-	maps.DeleteFunc(files, func(name, _ string) bool { return within(name, "internal/pg/schema") }) // it names every table
+	maps.DeleteFunc(files, func(name, _ string) bool { return within(name, "internal/pg/schema") }) // it names every table, and erasure reads those that have a Search
 	owners := map[string]string{}
 	for _, table := range inventory.Tables() {
 		owners[table.Name] = table.Owner

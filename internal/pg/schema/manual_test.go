@@ -124,7 +124,7 @@ func TestFormatPageNamesEveryTable(t *testing.T) {
 	t.Parallel()
 	page := readPage(t, "format.md")
 	for _, table := range schema.Tables() {
-		if !strings.Contains(page, code(table.Name)) {
+		if !regexp.MustCompile("`" + table.Name + "[`.]|\\{schema\\}\\." + table.Name + " ").MatchString(page) {
 			t.Errorf("docs/format.md does not say what the table %s holds: add it under \"Other tables\"", table.Name)
 		}
 	}
