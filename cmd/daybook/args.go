@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 // helpHint returns the "see --help" advice that ends a usage error.
@@ -31,7 +31,7 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	minDistance := 2
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		d := storenames.EditDistance(name, f.Name)
+		d := browse.EditDistance(name, f.Name)
 		if strings.HasPrefix(f.Name, name) {
 			d = 1
 		}

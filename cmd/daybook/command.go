@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -37,8 +37,8 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 			if err := pages.validate(); err != nil {
 				return err
 			}
-			s.require(storenames.Tenant, q.Tenant)
-			s.require(storenames.CommandType, q.Type)
+			s.require(browse.TenantNames, q.Tenant)
+			s.require(browse.CommandTypeNames, q.Type)
 			return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) error {
 				all, next, err := readPages(pages, func(after string, limit int) ([]commandadmin.Command, string, error) {
 					q.After, q.Limit = after, limit

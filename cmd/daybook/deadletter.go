@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -226,10 +225,10 @@ func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 
 // names returns the names that the filter refers to.
 func (s *deadLetterFilter) names() []givenName {
-	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.LetterOwner, s.tenant},
-		{storenames.Topic, s.topic}, {storenames.Group, s.group}, {storenames.MessageType, s.typ}}
+	names := []givenName{{browse.ConsumerNames, s.consumer}, {browse.LetterOwnerNames, s.tenant},
+		{browse.TopicNames, s.topic}, {browse.GroupNames, s.group}, {browse.MessageTypeNames, s.typ}}
 	if s.consumer != "" && s.version != 0 {
-		names = append(names, givenName{storenames.Version, fmt.Sprintf("%s v%d", s.consumer, s.version)})
+		names = append(names, givenName{browse.VersionNames, fmt.Sprintf("%s v%d", s.consumer, s.version)})
 	}
 	return names
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -219,7 +219,7 @@ func redrivePlansCommand(s *settings) *cobra.Command {
 		Example: examples(`deadletter plans --running`, `deadletter plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`),
 		Args:    cobra.MaximumNArgs(1),
 	}
-	return plansCommand(s, cmd, storenames.Consumer, storenames.Redrive, s.withDeadLetters, redrivePlans)
+	return plansCommand(s, cmd, browse.ConsumerNames, browse.RedriveNames, s.withDeadLetters, redrivePlans)
 }
 
 func printRedrive(out io.Writer, p deadletter.Plan, _ time.Time) error {
@@ -262,7 +262,7 @@ letters are left unchanged.`,
 			if err != nil {
 				return err
 			}
-			s.suggest(storenames.Redrive, id.String())
+			s.suggest(browse.RedriveNames, id.String())
 			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				if err := letters.Cancel(cmd.Context(), id, act.options()); err != nil {
 					return err

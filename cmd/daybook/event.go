@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 func eventListCommand(s *settings) *cobra.Command {
@@ -32,8 +31,8 @@ Exit codes: 0 done, 1 failed, 2 the type or category does not exist.`,
 			if err := cmp.Or(sinceErr, untilErr); err != nil {
 				return err
 			}
-			s.require(storenames.Tenant, q.Tenant)
-			s.require(storenames.EventType, q.Types...)
+			s.require(browse.TenantNames, q.Tenant)
+			s.require(browse.EventTypeNames, q.Types...)
 			s.requireCategories(q.Categories...)
 			return s.withReader(cmd.Context(), q.Limit, func(r browse.Reader) error {
 				page, err := r.NewestEvents(cmd.Context(), q)
@@ -82,7 +81,7 @@ Exit codes: 0 done, 1 failed, 2 the type is not declared.`,
 				if err == nil && len(args) > 0 {
 					names := mapSlice(types, func(t browse.EventType) string { return t.Type })
 					if types = slices.DeleteFunc(types, func(t browse.EventType) bool { return t.Type != args[0] }); len(types) == 0 {
-						return &exitError{exitRefused, fmt.Errorf("no event type %.200q is declared; %s", args[0], storenames.Nearest("event types", args[0], names))}
+						return &exitError{exitRefused, fmt.Errorf("no event type %.200q is declared; %s", args[0], browse.Nearest("event types", args[0], names))}
 					}
 				}
 				return printResult(s, types, err, printEventTypes)

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -62,7 +61,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 			}
 			subject := tenancy.Prefix(tenant, request.Subject)
 			// An error is ignored here, because the erasure below reports it with a remedy.
-			if nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, subject); err == nil && nearest != "" {
+			if nearest, err := browse.SubjectNames.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, subject); err == nil && nearest != "" {
 				printf(s.errOut, "Subject %q has no encrypted data: check its spelling (%s). Once forgotten, this ID can never store personal data.\n", subject, nearest)
 			}
 			if !act.yes {
@@ -102,7 +101,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 	if status.Reason != request.Reason {
 		printf(s.errOut, "The first audit record stays: %s by %s.\n", sanitize(status.Reason, 200), sanitize(status.Actor, 200))
 	}
-	nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, tenancy.Prefix(request.Tenant, request.Subject)) // the subject can no longer get a key
+	nearest, err := browse.SubjectNames.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, tenancy.Prefix(request.Tenant, request.Subject)) // the subject can no longer get a key
 	switch {
 	case err != nil:
 		return fmt.Errorf("the key of subject %q is destroyed, but its spelling could not be checked: %w", request.Subject, err)
@@ -162,7 +161,7 @@ one object per erasure.`,
 		Example: examples(`erasure list -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s.require(storenames.Tenant, tenant)
+			s.require(browse.TenantNames, tenant)
 			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e, tenant) })
 		},
 	}

@@ -6,19 +6,18 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // givenName is a name from the command line.
 type givenName struct {
-	kind  storenames.Kind
+	kind  browse.NameKind
 	value string
 }
 
 // require makes withDatabase refuse to run the command unless the names exist. Use it for filters, where a misspelled
 // name would look like an empty result. Empty names are ignored.
-func (s *settings) require(kind storenames.Kind, names ...string) {
+func (s *settings) require(kind browse.NameKind, names ...string) {
 	for _, name := range names {
 		s.required = append(s.required, givenName{kind, name})
 	}
@@ -26,7 +25,7 @@ func (s *settings) require(kind storenames.Kind, names ...string) {
 
 // suggest makes withDatabase add the nearest names to a refusal if name does not exist. Use it for commands that
 // refuse an unknown name themselves.
-func (s *settings) suggest(kind storenames.Kind, name string) {
+func (s *settings) suggest(kind browse.NameKind, name string) {
 	s.suggested = append(s.suggested, givenName{kind, name})
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -82,7 +82,7 @@ func TestUnknownNamesFailWithTheNearestNames(t *testing.T) {
 
 func TestNearestNamesComeFirst(t *testing.T) {
 	t.Parallel()
-	got := storenames.Nearest("consumers", "Invoice", strings.Fields("a b c d e voices invoices invoices"))
+	got := browse.Nearest("consumers", "Invoice", strings.Fields("a b c d e voices invoices invoices"))
 	if want := "nearest consumers: invoices, voices, c, e, a"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

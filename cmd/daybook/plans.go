@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -52,7 +52,7 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 
 // plansCommand turns cmd into the command "plans [PLAN]". owners are the consumers or sagas that filter the list, and ids
 // are the plans. connect opens the API that kind adapts.
-func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids storenames.Kind,
+func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids browse.NameKind,
 	connect func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
 ) *cobra.Command {
 	owner := cmd.Flags().String(owners.Noun, "", "filter by "+owners.Noun)

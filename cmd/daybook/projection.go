@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -84,11 +84,11 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
 			c.name = args[0]
-			c.suggest(storenames.Projection, c.name)
+			c.suggest(browse.ProjectionNames, c.name)
 		}
 		if c.tenant != "" {
-			c.require(storenames.Tenant, c.tenant)
-			c.require(storenames.TenantView, c.name)
+			c.require(browse.TenantNames, c.tenant)
+			c.require(browse.TenantViewNames, c.name)
 		}
 		if len(args) > 1 {
 			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {

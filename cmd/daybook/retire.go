@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -32,7 +32,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			if act.reason == "" {
 				return errors.New("--reason is missing: say why the consumer was removed")
 			}
-			s.suggest(storenames.Consumer, args[0])
+			s.suggest(browse.ConsumerNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				kind, retired, err := registry.Retire(cmd.Context(), db, s.schema, args[0], act.options().Actor, act.reason)
 				switch {

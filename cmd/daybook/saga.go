@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -58,7 +58,7 @@ Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
-			s.require(storenames.Saga, args[0])
+			s.require(browse.SagaNames, args[0])
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run), admin.OverdueAfter(overdue))
 				for _, p := range e.Problems {
@@ -90,7 +90,7 @@ timers, retries and operator actions.` + sagaReadHelp,
 		Example: examples(`saga history checkout 812`),
 		Args:    namedArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s.require(storenames.Saga, args[0])
+			s.require(browse.SagaNames, args[0])
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run))
 				if err != nil {
@@ -157,9 +157,9 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 			}
 			filter := f.filter(args[0])
 			filter.After, filter.Tenant = pages.after, tenant
-			s.require(storenames.Saga, args[0])
+			s.require(browse.SagaNames, args[0])
 			if tenant != "" {
-				s.require(storenames.Tenant, tenant)
+				s.require(browse.TenantNames, tenant)
 			}
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
 				var page admin.Page

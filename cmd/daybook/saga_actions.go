@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -82,8 +82,8 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 				return errors.New("--step is missing: name the step")
 			}
 			ctx := cmd.Context()
-			s.require(storenames.Saga, args[0])
-			s.require(storenames.Tenant, a.tenant)
+			s.require(browse.SagaNames, args[0])
+			s.require(browse.TenantNames, a.tenant)
 			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
 				preview, err := o.Preview(ctx, sel)

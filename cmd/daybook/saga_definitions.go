@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 func sagaWithdrawCommand(s *settings) *cobra.Command {
@@ -37,7 +37,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			case newest < 1:
 				return errors.New("--newest is missing: give the deployed version, from 1")
 			}
-			s.suggest(storenames.Saga, args[0])
+			s.suggest(browse.SagaNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
@@ -67,7 +67,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			if act.reason == "" {
 				return errors.New(reasonMissing)
 			}
-			s.suggest(storenames.Saga, args[0])
+			s.suggest(browse.SagaNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Retire(cmd.Context(), args[0]); err != nil {
 					return err

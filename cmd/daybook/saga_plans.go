@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -30,7 +30,7 @@ or an instance refused, 130 the wait was interrupted.`,
 		),
 		Args: namedArgs("[PLAN]"),
 	}
-	return plansCommand(s, cmd, storenames.Saga, storenames.SagaPlan, s.withDatabase, s.sagaPlans)
+	return plansCommand(s, cmd, browse.SagaNames, browse.SagaPlanNames, s.withDatabase, s.sagaPlans)
 }
 
 func sagaCancelPlanCommand(s *settings) *cobra.Command {
@@ -52,7 +52,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 			if act.reason == "" {
 				return errors.New(reasonMissing)
 			}
-			s.suggest(storenames.SagaPlan, id.String())
+			s.suggest(browse.SagaPlanNames, id.String())
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)
 				if err != nil {

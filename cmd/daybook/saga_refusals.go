@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -56,7 +56,7 @@ func whyRefused(e admin.Explanation, paused bool, action, step string) string {
 	case n < 0 && slices.Contains(e.Order, step):
 		return fmt.Sprintf("step %q is not in progress", step)
 	case n < 0:
-		return fmt.Sprintf("it has no step %.200q; %s", step, storenames.Nearest("steps", step, e.Order))
+		return fmt.Sprintf("it has no step %.200q; %s", step, browse.Nearest("steps", step, e.Order))
 	case action == "mark" && !slices.Contains([]string{"undoing", "undo later", "undo failed"}, steps[n].State):
 		return fmt.Sprintf("step %q is not being compensated", step)
 	case e.Kind == "process" && steps[n].State == "done":

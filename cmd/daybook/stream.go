@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -42,7 +41,7 @@ func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Read
 
 // requireCategories is like require, but leaves a name with a dash to the reader, which explains that mistake.
 func (s *settings) requireCategories(names ...string) {
-	s.require(storenames.Category, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.Contains(name, "-") })...)
+	s.require(browse.CategoryNames, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.Contains(name, "-") })...)
 }
 
 func streamCommand(s *settings) *cobra.Command {
@@ -74,7 +73,7 @@ func streamListCommand(s *settings) *cobra.Command {
 		Example: "  daybook stream list --category order\n  daybook stream list --prefix order-8 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s.require(storenames.Tenant, filter.Tenant)
+			s.require(browse.TenantNames, filter.Tenant)
 			s.requireCategories(filter.Category)
 			return s.withReader(cmd.Context(), p.limit, func(r browse.Reader) error {
 				streams, next, err := r.Streams(cmd.Context(), filter, p.after, p.limit)
@@ -135,7 +134,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 			if after < 0 {
 				return fmt.Errorf("--after %d: give a version, or 0 for the start", after)
 			}
-			s.suggest(storenames.Stream, args[0])
+			s.suggest(browse.StreamNames, args[0])
 			return s.withReader(cmd.Context(), limit, func(r browse.Reader) error {
 				stream, err := r.Stream(cmd.Context(), args[0])
 				if errors.Is(err, browse.ErrNotFound) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 )
 
@@ -33,7 +33,7 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 		} else if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
-		s.require(storenames.Stream, request.Stream)
+		s.require(browse.StreamNames, request.Stream)
 		return s.delete(ctx, request, fmt.Sprintf("Delete stream %q permanently", request.Stream), act, w)
 	}
 	act.addAuditFlags(cmd, true)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -45,8 +44,8 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 			if len(query.Types)+len(query.Categories) > 0 || query.Tenant != "" {
 				query.NoMatch = func() { s.printNoMatch(query) }
 			}
-			s.require(storenames.EventType, query.Types...)
-			s.require(storenames.Tenant, query.Tenant)
+			s.require(browse.EventTypeNames, query.Types...)
+			s.require(browse.TenantNames, query.Tenant)
 			s.requireCategories(query.Categories...)
 			ctx, names := cmd.Context(), s.required
 			if query.Follow { // the first event with such a name may be the one to wait for

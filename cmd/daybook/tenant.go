@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
@@ -164,7 +164,7 @@ func tenantStateCommand(s *settings, verb, short, long string, change func(tenan
 			if act.reason == "" {
 				return errors.New(reasonMissing)
 			}
-			s.require(storenames.Tenant, args[0])
+			s.require(browse.TenantNames, args[0])
 			return s.changeTenant(cmd.Context(), args[0], func(t tenantsql.Table) error {
 				return change(t, cmd.Context(), args[0], act.options().Actor, act.reason)
 			})

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 var _ = addTenantCommand(tenantDeleteCommand)
@@ -26,7 +26,7 @@ closed but its deletion is pending.`, `tenant delete acme --reason "ticket 1093"
 		if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
-		s.require(storenames.Tenant, args[0])
+		s.require(browse.TenantNames, args[0])
 		request := erasure.Request{Tenant: args[0], DeleteTenant: true, Actor: act.options().Actor, Reason: act.reason}
 		return s.delete(cmd.Context(), request, fmt.Sprintf("Delete tenant %q and all its data permanently", args[0]), act, w)
 	}

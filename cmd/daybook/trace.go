@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 func traceCommand(s *settings) *cobra.Command {
@@ -33,7 +32,7 @@ The exit code is 2 if nothing in the whole log has the ID.`,
 			if query.ID = args[0]; query.Scan < 1 {
 				return fmt.Errorf("--scan %d: give at least 1 position", query.Scan)
 			}
-			s.require(storenames.Tenant, query.Tenant)
+			s.require(browse.TenantNames, query.Tenant)
 			return s.withReader(cmd.Context(), query.Limit, func(r browse.Reader) error {
 				t, err := r.Trace(cmd.Context(), query)
 				if err == nil && t.Complete && len(t.Nodes) == 0 {

@@ -1,5 +1,4 @@
-// Package storenames checks whether a store knows a name that an operator has typed, and suggests the nearest names.
-package storenames
+package browse
 
 import (
 	"cmp"
@@ -11,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/control"
-	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -19,36 +17,36 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Kind describes where the store keeps the names of one kind.
-type Kind struct {
+// NameKind describes where the store keeps the names of one kind, to check a name that an operator has typed.
+type NameKind struct {
 	Noun, plural string
 	// sql selects the names, cheapest source first and with duplicates. It may use $1, the name that is looked up.
 	sql string
 	// listed, if set, returns further names.
-	listed func(context.Context, browse.Reader) ([]string, error)
+	listed func(Reader, context.Context) ([]string, error)
 }
 
-// The kinds of names. A type or category exists if it is stored, or if an application has declared it. A Version is
-// written as "orders v1". A Subject exists if it has or had a key.
+// The kinds of names. A type or category exists if it is stored, or if an application has declared it. A version is
+// written as "orders v1". A subject exists if it has or had a key.
 var (
-	Consumer    = Kind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
-	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
-	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE ` + registry.KindSQL("kind", registry.Kind.IsProjection), nil}
-	Tenant      = Kind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
-	LetterOwner = Kind{"tenant", "tenants", tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
-	TenantView  = Kind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
-	Group       = Kind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
-	Redrive     = Kind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
-	SagaPlan    = Kind{"plan", "plans", `SELECT plan::text FROM {schema}.saga_plans`, nil}
-	Stream      = Kind{"stream", "streams", neighborsSQL("streams", "stream_id", "version > 0"), nil}
-	Subject     = Kind{"subject", "subjects", neighborsSQL("subject_keys", "subject", "had_key"), nil}
-	Category    = Kind{"category", "categories", categoriesSQL, storedCategories}
-	Saga        = Kind{"saga", "sagas", sagasSQL, nil}
-	Topic       = Kind{"topic", "topics", topicsSQL, nil}
-	EventType   = Kind{"event type", "event types", eventlog.TypesSQL, declaredEvents}
-	CommandType = Kind{"command type", "command types", commandsSQL + ` UNION ALL SELECT type FROM {schema}.failed_commands`, nil}
-	MessageType = Kind{"message type", "message types",
-		`SELECT type FROM {schema}.letters UNION ALL ` + commandsSQL + ` UNION ALL ` + eventlog.TypesSQL, declaredEvents}
+	ConsumerNames    = NameKind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
+	VersionNames     = NameKind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
+	ProjectionNames  = NameKind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE ` + registry.KindSQL("kind", registry.Kind.IsProjection), nil}
+	TenantNames      = NameKind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
+	LetterOwnerNames = NameKind{"tenant", "tenants", tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
+	TenantViewNames  = NameKind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
+	GroupNames       = NameKind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
+	RedriveNames     = NameKind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
+	SagaPlanNames    = NameKind{"plan", "plans", `SELECT plan::text FROM {schema}.saga_plans`, nil}
+	StreamNames      = NameKind{"stream", "streams", neighborsSQL("streams", "stream_id", "version > 0"), nil}
+	SubjectNames     = NameKind{"subject", "subjects", neighborsSQL("subject_keys", "subject", "had_key"), nil}
+	CategoryNames    = NameKind{"category", "categories", categoriesSQL, Reader.Categories}
+	SagaNames        = NameKind{"saga", "sagas", sagasSQL, nil}
+	TopicNames       = NameKind{"topic", "topics", topicsSQL, nil}
+	EventTypeNames   = NameKind{"event type", "event types", eventlog.TypesSQL, Reader.declaredEvents}
+	CommandTypeNames = NameKind{"command type", "command types", commandsSQL + ` UNION ALL SELECT type FROM {schema}.failed_commands`, nil}
+	MessageTypeNames = NameKind{"message type", "message types",
+		`SELECT type FROM {schema}.letters UNION ALL ` + commandsSQL + ` UNION ALL ` + eventlog.TypesSQL, Reader.declaredEvents}
 )
 
 var (
@@ -71,7 +69,7 @@ SELECT name #>> '{}' FROM {schema}.shapes, jsonb_path_query(record, '$.declared[
 UNION ALL SELECT type FROM {schema}.operations UNION ALL ` + eventlog.CommandsSQL("o.type", "0")
 )
 
-func declaredEvents(ctx context.Context, r browse.Reader) (names []string, _ error) {
+func (r Reader) declaredEvents(ctx context.Context) (names []string, _ error) {
 	types, err := r.EventTypes(ctx)
 	for _, t := range types {
 		names = append(names, t.Type)
@@ -79,16 +77,12 @@ func declaredEvents(ctx context.Context, r browse.Reader) (names []string, _ err
 	return names, err
 }
 
-func storedCategories(ctx context.Context, r browse.Reader) ([]string, error) {
-	return r.Categories(ctx)
-}
-
 // LookUp returns "" if name exists. Otherwise it returns a text that lists the nearest names. It also returns "" if the
 // tables are missing or may not be read. The caller's own query either reports that, or does not need those tables.
-func (k Kind) LookUp(ctx context.Context, r browse.Reader, name string) (nearest string, err error) {
+func (k NameKind) LookUp(ctx context.Context, r Reader, name string) (nearest string, err error) {
 	var names []string
 	if k.listed != nil {
-		names, err = k.listed(ctx, r)
+		names, err = k.listed(r, ctx)
 	}
 	exists, from := slices.Contains(names, name), pgsql.Expand(` FROM (`+k.sql+`) n(name) WHERE name`, r.Schema)
 	if err == nil && !exists {
