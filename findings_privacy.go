@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // lostTagFindings reports the fields that another release encrypts and this one does not.
@@ -61,10 +62,8 @@ const textKeysSQL = `
 SELECT v.consumer, c.oid::regclass::text, min(a.attname::text),
        bool_and(coalesce(v.fields, '{}') = '{}' AND c.relname::text COLLATE "C" <> v.consumer || '_v' || v.version),
        (SELECT count(*) FROM {schema}.erasures e WHERE e.events > 0 AND e.completed_at IS NOT NULL AND v.consumer = ANY (e.projections || e.readers))
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-  JOIN {schema}.projection_versions v ON v.role = 'active' AND (v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
-    OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed))
+  FROM ` + versions.ModelTablesSQL + `
   JOIN pg_index i ON i.indrelid = c.oid AND i.indisunique AND i.indpred IS NULL
   JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = ANY (i.indkey) JOIN pg_type t ON t.oid = a.atttypid AND t.typcategory = 'S'
- WHERE has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)
+ WHERE v.role = 'active' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)
  GROUP BY v.consumer, c.oid, i.indexrelid HAVING count(*) = 1 ORDER BY 1, 2, 3`

@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -37,13 +38,13 @@ import (
 // the error names the pending work, and its cause if `daybook status` knows one.
 func (a *App) WaitIdle(ctx context.Context) error {
 	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
-	var last string
+	var last progress.Work
 	if err := a.retrySwitches(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}
 	for {
 		pending, err := a.pendingWork(ctx)
-		if err == nil && pending == "" {
+		if err == nil && pending == noWork {
 			return nil
 		}
 		if err != nil && ctx.Err() == nil {
@@ -51,18 +52,50 @@ func (a *App) WaitIdle(ctx context.Context) error {
 		}
 		last = cmp.Or(pending, last)
 		if !poll.Sleep(ctx) {
-			if strings.HasPrefix(last, "dispatcher ") { // only the process with the lease knows the cause without a query
-				last += a.describeRetry(ctx)
-			}
 			return fmt.Errorf("daybook: not idle: %s: %w", a.explainPending(ctx, last), ctx.Err())
 		}
 	}
 }
 
-// explainPending adds the cause that the store's status shows to a description of pending work. ctx has already ended.
-func (a *App) explainPending(ctx context.Context, pending string) string {
-	if pending == "" {
+var noWork progress.Work
+
+// otherWork wraps a description of work that belongs to no consumer. An empty text means that there is none.
+func otherWork(text string, err error) (progress.Work, error) {
+	if text == "" {
+		return noWork, err
+	}
+	return progress.Work{Kind: progress.Other, Detail: text}, err
+}
+
+func consumerName(w progress.Work) string {
+	return fmt.Sprintf("%s %q", w.ConsumerKind, w.Consumer.Name)
+}
+
+// describeWork words the work that WaitIdle waits for.
+func describeWork(w progress.Work) string {
+	switch name := consumerName(w); {
+	case w.Kind == progress.Behind:
+		return fmt.Sprintf("%s is up to %d events behind", name, w.Count)
+	case w.Kind == progress.Halted:
+		return name + " is " + w.Detail
+	case w.Kind == progress.Retrying:
+		return name + " " + cmp.Or(w.Detail, "is resuming a blocked key")
+	case w.Kind == progress.NoWorker && w.ConsumerKind == registry.Dispatcher:
+		return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler"
+	case w.Kind == progress.NoWorker:
+		return name + " has no worker: check Config.Roles, and that App.Run is active"
+	}
+	return w.Detail
+}
+
+// explainPending describes pending work, with the cause that the store's status shows. ctx has already ended.
+func (a *App) explainPending(ctx context.Context, work progress.Work) string {
+	if work == noWork {
 		return "the database has not answered"
+	}
+	pending := describeWork(work)
+	if work.ConsumerKind == registry.Dispatcher { // only the process with the lease knows the cause without a query
+		pending += a.describeRetry(ctx)
 	}
 	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
 	defer cancel()
@@ -77,14 +110,13 @@ func (a *App) explainPending(ctx context.Context, pending string) string {
 	// A failing worker gives up its lease between attempts. It becomes a problem of the status only after a grace period.
 	for _, p := range reading.Processes {
 		for _, w := range p.Workers {
-			name, symptom, found := strings.Cut(pending, strconv.Quote(w.Name))
-			if found && p.State == report.Alive && w.Failing() && (strings.HasPrefix(symptom, noWorker) || strings.HasPrefix(symptom, behind)) {
-				return fmt.Sprintf("%s%q is failing: %s", name, w.Name, w.LastError.Error)
+			if p.State == report.Alive && w.Name == work.Consumer.Name && w.Failing() && (work.Kind == progress.NoWorker || work.Kind == progress.Behind) {
+				return consumerName(work) + " is failing: " + w.LastError.Error
 			}
 		}
 	}
 	if reading.Log.Stall >= 100*time.Millisecond { // every append is a blocker for a moment
-		if blocker, held, _ := r.store.Blocker(ctx); held && !strings.Contains(pending, "holds the head") {
+		if blocker, held, _ := r.store.Blocker(ctx); held && work.Kind != progress.HeadHeld {
 			return blocker.String() + "; meanwhile " + pending
 		}
 	}
@@ -94,79 +126,76 @@ func (a *App) explainPending(ctx context.Context, pending string) string {
 	return pending
 }
 
-// The symptoms of a consumer whose cause only the workers' reports show.
-const noWorker, behind = " has no worker", " is up to"
-
-// pendingWork describes one piece of unfinished work, or returns "".
-func (a *App) pendingWork(ctx context.Context) (string, error) {
+// pendingWork returns one piece of unfinished work, or noWork.
+func (a *App) pendingWork(ctx context.Context) (progress.Work, error) {
 	r, err := a.open(ctx)
 	if err != nil {
-		return "", err
+		return noWork, err
 	}
 	status, err := r.store.Status(ctx)
 	if err != nil {
-		return "", err
+		return noWork, err
 	}
 	// The dispatcher and the relay appear in the status only after their first run.
-	unseen := map[string]bool{"dispatcher": r.dispatcher != nil, "relay": a.wiring.publishes}
-	var pending string
+	unseen := map[registry.Kind]bool{registry.Dispatcher: r.dispatcher != nil, registry.Relay: a.wiring.publishes}
+	var pending progress.Work
 	for _, c := range status.Consumers {
 		if a.hasConsumer(r, c) {
-			delete(unseen, c.Kind)
+			delete(unseen, registry.Kind(c.Kind))
 			work, err := a.consumerWork(ctx, r, c)
 			if err != nil {
-				return "", err
+				return noWork, err
 			}
-			if work != "" && (pending == "" || c.Reason == registry.NeedsNewerCode) { // report this cause first: it also delays other segments
+			if work != noWork && (pending == noWork || c.Reason == registry.NeedsNewerCode) { // report this cause first: it also delays other segments
 				pending = work
 			}
 		}
 	}
 	for kind, expected := range unseen {
 		if expected {
-			pending = cmp.Or(pending, "the "+kind+" has never run: start a process with the Workers role")
+			pending = cmp.Or(pending, progress.Work{Kind: progress.Other, Detail: "the " + string(kind) + " has never run: start a process with the Workers role"})
 		}
 	}
-	rebuild, err := a.rebuildWork(ctx, r)
+	rebuild, err := otherWork(a.rebuildWork(ctx, r))
 	if err != nil {
-		return "", err
+		return noWork, err
 	}
-	if pending = cmp.Or(pending, rebuild); pending == "" && r.sagas != nil {
-		pending, err = r.sagas.Pending(ctx)
+	pending = cmp.Or(pending, rebuild)
+	if pending == noWork && r.sagas != nil {
+		pending, err = otherWork(r.sagas.Pending(ctx))
 	}
-	if pending == "" && err == nil {
-		pending, err = a.finishErasures(ctx, r)
+	if pending == noWork && err == nil {
+		pending, err = otherWork(a.finishErasures(ctx, r))
 	}
-	if pending == "" && err == nil {
-		pending, err = a.finishTagging(ctx)
+	if pending == noWork && err == nil {
+		pending, err = otherWork(a.finishTagging(ctx))
 	}
-	if pending != "" || err != nil {
+	if pending != noWork || err != nil {
 		return pending, err
 	}
 	// Work passes between consumers through the log. If the queries above missed any, the head of the log has moved.
 	after, err := r.store.Status(ctx)
 	switch {
 	case err != nil:
-		return "", err
+		return noWork, err
 	case after.Blocker != nil:
-		return after.Blocker.String(), nil
+		return progress.Work{Kind: progress.HeadHeld, Detail: after.Blocker.String()}, nil
 	case after.SafeHead != status.SafeHead || after.Highest.After(after.SafeHead):
-		return "events are still being appended", nil
+		return otherWork("events are still being appended", nil)
 	}
-	return "", nil
+	return noWork, nil
 }
 
 // hasConsumer reports whether c belongs to this App, and not to an old version or another application.
 func (a *App) hasConsumer(r *runtime, c postgres.ConsumerStatus) bool {
-	switch c.Kind {
-	case "dispatcher":
+	switch registry.Kind(c.Kind) {
+	case registry.Dispatcher:
 		return r.dispatcher != nil
-	case "relay":
+	case registry.Relay:
 		return a.wiring.publishes
-	case "saga":
-		return slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool {
-			return c.Consumer == "saga-"+d.Name() || c.Consumer == saga.ReplyTopic(d.Name())
-		})
+	case registry.Saga:
+		name, _ := registry.SagaOf(c.Consumer)
+		return slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool { return d.Name() == name })
 	}
 	return slices.ContainsFunc(a.wiring.async, func(p projection.Definition) bool {
 		ref := p.ConsumerRef()
@@ -174,34 +203,37 @@ func (a *App) hasConsumer(r *runtime, c postgres.ConsumerStatus) bool {
 	})
 }
 
-// consumerWork describes the unfinished work of one consumer. Work that needs an operator is an error.
-func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerStatus) (string, error) {
-	name := fmt.Sprintf("%s %q", c.Kind, c.Consumer)
+// consumerWork returns the unfinished work of one consumer. Work that needs an operator is an error.
+func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerStatus) (progress.Work, error) {
+	w := progress.Work{
+		Kind: progress.Behind, Consumer: registry.Ref{Store: a.cfg.Schema, Name: c.Consumer, Version: c.Version}, ConsumerKind: registry.Kind(c.Kind),
+		Count: c.Positions,
+	}
+	if c.Owner == "" {
+		w.Kind = progress.NoWorker
+	}
 	switch {
 	case c.State == "stopped":
-		return "", fmt.Errorf("daybook: %s has stopped: %s", name, c.Reason)
+		return noWork, fmt.Errorf("daybook: %s has stopped: %s", consumerName(w), c.Reason)
 	case c.Parked > 0:
-		return a.blockedWork(ctx, name, c)
+		return a.blockedWork(ctx, w)
 	case c.Positions == 0, c.Oldest.IsZero() && !c.Applied.IsZero(): // a consumer's topic is unknown until it has started
-		return "", nil
+		return noWork, nil
 	case c.State == "paused":
-		return name + " is paused", nil
+		w.Kind = progress.Halted
+		w.Detail = c.State
 	case c.Reason == registry.NeedsNewerCode:
-		return name + " is " + c.Reason, nil
-	case c.Kind == "dispatcher":
+		w.Kind = progress.Halted
+		w.Detail = c.Reason
+	case w.ConsumerKind == registry.Dispatcher:
 		if waits, err := r.dispatcher.OnlyStepsWait(ctx); waits || err != nil {
-			return "", err
+			return noWork, err
 		}
 		if h := r.dispatcher.Health(ctx); h.State == "degraded" { // with or without the lease
-			return h.Reason, nil
+			return otherWork(h.Reason, nil)
 		}
-		if c.Owner == "" {
-			return name + noWorker + ": check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
-		}
-	case c.Owner == "":
-		return name + noWorker + ": check Config.Roles, and that App.Run is active", nil
 	}
-	return fmt.Sprintf("%s%s %d events behind", name, behind, c.Positions), nil
+	return w, nil
 }
 
 // describeRetry returns a clause that names the oldest command that is being retried. It returns "" if
@@ -217,34 +249,34 @@ func (a *App) describeRetry(ctx context.Context) string {
 	return fmt.Sprintf("; command %q %s is being retried: %s", commandType, id, personal.LoggableRetry(data, reason))
 }
 
-const oldestRetrySQL = `
-SELECT o.type, o.id::text, o.reason, m.data FROM {schema}.outbox m,
+var oldestRetrySQL = `
+SELECT o.type, o.id::text, o.reason, m.data FROM ` + eventlog.CommandsSQL("o.id, o.data, o.first_position", registry.DispatcherCheckpointSQL) + ` m,
        LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND o.failures > 0 AND o.finished_at IS NULL LIMIT 1) o
- WHERE m.topic = 'commands' AND m.first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
  ORDER BY m.first_position LIMIT 1`
 
-// blockedWork describes a consumer's first dead letter. It returns an error if the dead letter needs an operator.
-func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {
+// blockedWork turns w into the work of its consumer's first dead letter. It returns an error if the dead letter needs an operator.
+func (a *App) blockedWork(ctx context.Context, w progress.Work) (progress.Work, error) {
+	w.Kind = progress.Retrying
+	ref := w.Consumer
 	letters, err := deadletter.New(a.pool, a.cfg.DeadLetters)
 	if err != nil {
-		return "", err
+		return noWork, err
 	}
-	page, err := letters.List(ctx, deadletter.Filter{Consumer: c.Consumer, Version: c.Version, Limit: 1})
+	page, err := letters.List(ctx, deadletter.Filter{Consumer: ref.Name, Version: ref.Version, Limit: 1})
 	if err != nil || len(page.Letters) == 0 {
-		return name + " is resuming a blocked key", err
+		return w, err
 	}
 	l := page.Letters[0]
-	failure := fmt.Sprintf("%s failed at %q of key %q: %s", name, l.Type, l.Sequence, l.Error)
+	w.Detail = fmt.Sprintf("failed at %q of key %q: %s", l.Type, l.Sequence, l.Error)
 	if l.State == deadletter.Parked {
-		ref := registry.Ref{Store: a.cfg.Schema, Name: c.Consumer, Version: c.Version}
 		if needs, err := versions.NeedsOperator(ctx, a.pool, ref, l.Sequence); !needs {
-			return failure, err
+			return w, err
 		}
 		redrive := safetext.Command("daybook deadletter redrive %s", l.ID)
 		if ref.Store != pgsql.DefaultSchema {
 			redrive = safetext.Command("daybook deadletter redrive %s --schema %s", l.ID, ref.Store)
 		}
-		return "", errors.New("daybook: " + failure + ": fix the cause, then run `" + redrive + "`")
+		return noWork, errors.New("daybook: " + describeWork(w) + ": fix the cause, then run `" + redrive + "`")
 	}
-	return failure, nil
+	return w, nil
 }

@@ -75,11 +75,11 @@ var (
 	declareLostSQL = `
 SELECT d.topic, d.group_name, d.consumer, d.version, d.floor, d.oldest
   FROM {schema}.declare_lost($1::interval, coalesce($2::timestamptz, clock_timestamp())) d`
-	// The worker replaces AnySource just before it subscribes.
+	// raiseCleanedSQL waits for a new saga, whose worker has yet to subscribe.
 	raiseCleanedSQL = `
 SELECT CASE WHEN EXISTS (
-         SELECT FROM {schema}.consumers c
-          WHERE c.kind = 'saga' AND (c.source = '` + registry.AnySource + `' OR ` + registry.ReadsTopicSQL("c.source") + `) AND c.since > coalesce($2::timestamptz, now()) - $1::interval
+         SELECT FROM (` + registry.SagaSubscribersSQL + `) c
+          WHERE c.since > coalesce($2::timestamptz, now()) - $1::interval
             AND NOT EXISTS (` + registry.SubscriptionsSQL("c.consumer", "c.version") + `))
        THEN (` + outboxCleanedSQL + `)
        ELSE {schema}.raise_cleaned($1::interval, coalesce($2::timestamptz, clock_timestamp())) END`

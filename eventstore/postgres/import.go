@@ -128,9 +128,7 @@ func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
 }
 
 var importConsumersSQL = `
-SELECT ` + tenantsql.HasTenantsSQL + `, array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'),
-       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND NOT ` + registry.ReadsLogSQL("source") + `)
-  FROM {schema}.consumers`
+SELECT ` + tenantsql.HasTenantsSQL + `, ARRAY(SELECT consumer FROM (` + registry.RegisteredSQL(registry.Saga) + `) c ORDER BY 1), ARRAY(` + registry.SubscribedSQL + ` ORDER BY 1)`
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.
 func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch importer.Batch) ([]eventstore.RecordedEvent, error) {

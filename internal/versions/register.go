@@ -188,7 +188,7 @@ SELECT NOT EXISTS (
                SELECT o.type, o.partition, o.first_position FROM {schema}.outbox o
                 WHERE o.type = ANY ($3::text[]) AND o.topic IN (SELECT s.topic FROM (`+registry.SubscriptionsSQL("$1", "$2")+`) s)) e
    WHERE (e.type = ANY ($4::text[]) OR e.position <= coalesce(($5::bigint[])[e.partition + 1], e.position)
-     AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)))`, b.Store),
+     AND NOT `+IsQueuedSQL+`))`, b.Store),
 		b.Name, b.Version, changed, b.Types, applied).Scan(&ok)
 	if ok {
 		err = RequireHistory(ctx, db, b.Store)

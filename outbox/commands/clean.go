@@ -82,4 +82,4 @@ SELECT (SELECT o.recorded_at FROM {schema}.outbox o
          WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
          ORDER BY o.first_position LIMIT 1)`
 
-const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`
+var hasRelaySQL = "SELECT EXISTS (" + registry.RegisteredSQL(registry.Relay) + ")"

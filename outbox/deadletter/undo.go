@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -109,10 +110,9 @@ func (l *Letters) readSource(ctx context.Context, tx pgx.Tx, dl Letter) (source,
 }
 
 var sourceSQL = `
-SELECT c.kind, c.source, coalesce(
-         (SELECT v.types FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version),
+SELECT c.kind, c.source, coalesce(` + versions.TypesSQL("$1", "$2") + `,
          (SELECT n.types FROM {schema}.saga_names n WHERE c.kind = 'saga' AND c.consumer = ` + registry.SagaConsumerSQL("n.saga") + `), '{}')
-  FROM {schema}.consumers c WHERE c.consumer = $1 AND c.version = $2`
+  FROM (` + registry.InputSQL + `) c`
 
 // reachedSQL finds the position up to which all messages of a key were applied or discarded.
 var reachedSQL = `SELECT coalesce((SELECT p.first_position - 1 FROM (` + blockedKeySQL + `) p), ` + registry.AppliedSQL("$1", "$2", "$5") + `, 0)`

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -52,9 +53,7 @@ func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, erro
 func Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
 	o := applyOptions(options)
 	return read(ctx, db, &o, "names", func(tx pgx.Tx) ([]string, error) {
-		rows, _ := tx.Query(ctx, o.sql(`(`+sagaNamesSQL+`) UNION (
-SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga' AND consumer LIKE 'saga-%' AND consumer NOT LIKE '%-replies' LIMIT $1)
-ORDER BY 1`), 100)
+		rows, _ := tx.Query(ctx, o.sql(`(`+sagaNamesSQL+`) UNION (`+registry.SagasSQL+` LIMIT $1) ORDER BY 1`), 100)
 		return pgx.CollectRows(rows, pgx.RowTo[string])
 	})
 }

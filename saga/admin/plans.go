@@ -94,7 +94,7 @@ func Plans(ctx context.Context, db DB, saga string, onlyRunning bool, options ..
 var planSelectSQL = `
 SELECT p.plan, p.saga, p.action, p.step, p.actor, p.reason, p.selection, p.state, p.items, p.done, p.refused, p.rate, p.created_at, p.ended_at,
        p.ended_by, p.ended_why,
-       EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = ` + registry.SagaConsumerSQL("p.saga") + ` AND g.expires_at > clock_timestamp())
+       (SELECT g.leased > 0 FROM (` + registry.SummarySQL(registry.SagaConsumerSQL("p.saga"), "1") + `) g)
   FROM {schema}.saga_plans p`
 
 const refusalsSQL = `

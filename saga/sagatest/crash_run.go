@@ -19,8 +19,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -232,10 +234,10 @@ func (r *crashRun) safeHead(ctx context.Context) int64 {
 
 // unsettledSQL counts unfinished work: a missing or active instance, commands without a result, blocked keys and
 // consumers behind position $1.
-const unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
+var unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
   + (SELECT count(*) FROM daybook.sagas WHERE ended_at IS NULL)
   + (SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed)
-  + (SELECT count(*) FROM daybook.parked)
+  + (SELECT count(*) FROM (` + pgsql.Expand(parking.CountsSQL, pgsql.DefaultSchema) + `) k)
   + (SELECT count(*) FROM daybook.segments g JOIN daybook.consumers c USING (consumer, version) WHERE c.kind IN ('saga', 'dispatcher') AND g.floor < $1)`
 
 // readResult returns the outcome of an idle run, and calls Crashes.Check.

@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/control"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -100,7 +100,7 @@ func (e *Erasures) refuseOlderWorkers(ctx context.Context, tx pgx.Tx) error {
 	for deadline := time.Now().Add(5 * time.Second); ; backoff.Sleep(ctx, 100*time.Millisecond) {
 		var older []string
 		if err := tx.QueryRow(ctx, e.sql(`
-SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+)/') AS process FROM {schema}.segments WHERE expires_at > clock_timestamp()) g
+SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+)/') AS process FROM (`+registry.LeasesSQL+`) s) g
  WHERE g.process <> '' AND NOT EXISTS (SELECT FROM {schema}.processes p WHERE starts_with(p.id, g.process || '/') AND p.expires_at > clock_timestamp())`)).
 			Scan(&older); err != nil || len(older) == 0 {
 			return err
@@ -112,45 +112,27 @@ SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+
 }
 
 // awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
-var awaitedConsumersSQL = `
-SELECT c.consumer, c.version, c.kind, c.state, p.parked
-  FROM ` + eventlog.StreamSQL(control.DeletedStreamSQL) + ` s
- CROSS JOIN {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
-       LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g,
-       LATERAL (SELECT bool_or(p.state = 'parked') IS TRUE AS parked, count(*) AS n FROM {schema}.parked p
-                 WHERE p.consumer = c.consumer AND p.version = c.version AND p.first_position <= e.number
-                   AND p.sequence IN (s.key, format('` + control.TenantKey("%s") + `', {schema}.tenant_of(s.stream_id)))) p
- WHERE p.n > 0 OR g.floor < e.number AND (
-       (v.role = 'active' OR ` + registry.IsSagaEventsSQL("c") + `) AND EXISTS (
-         SELECT FROM ` + eventlog.OfStreamSQL("e.position, e.type, e.headers", "s.stream_id") + ` e
-          WHERE e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)
-    OR EXISTS (
-         SELECT FROM {schema}.outbox o WHERE o.last_position > g.floor AND o.first_position <= e.number AND o.topic <> 'commands'
-            AND (o.key = s.key OR c.kind = 'saga' AND o.type = 'daybook.command.reply')
-            AND ` + registry.AwaitsMessageSQL("c", "o") + `))`
+var awaitedConsumersSQL = string(progress.StreamReaders(control.DeletedStreamSQL, "e.number"))
 
 // describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
 func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
-	var ref registry.Ref
-	var kind registry.Kind
-	var state string
-	var parked bool
 	sql, whose := awaitedConsumersSQL, "stream's"
 	if s.removesTenant() {
 		sql, whose = tenantConsumersSQL, "tenant's"
 	}
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
-	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &kind, &state, &parked}, func() error {
+	work, err := progress.CollectWork(rows)
+	for _, w := range work {
+		kind, ref := w.ConsumerKind, w.Consumer
 		outlook, waits := stalled, "has yet to process the "+whose+" events: start its workers"+ifRemoved(kind, ref)
-		if parked {
+		if w.Kind == progress.DeadLetter {
 			outlook, waits = blocked, "has a dead letter at the stream's partition key: redrive or discard it; see `"+
 				safetext.Command("daybook deadletter list --consumer %s", ref.Name)+"`"
-		} else if state != "running" {
-			outlook, waits = blocked, "is "+state+" before the "+whose+" events: resume it"+ifRemoved(kind, ref)
+		} else if w.Kind == progress.Halted {
+			outlook, waits = blocked, "is "+w.Detail+" before the "+whose+" events: resume it"+ifRemoved(kind, ref)
 		}
 		s.outlook, s.Pending = max(s.outlook, outlook), append(s.Pending, fmt.Sprintf("consumer %s %s", ref, waits))
-		return nil
-	})
+	}
 	if len(s.Pending) == 0 {
 		s.Pending = []string{"the events have yet to be removed"}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -66,16 +67,8 @@ VALUES ($1, {schema}.log_end(0), $2, $3, coalesce($4, clock_timestamp()), 'tenan
 	return tag.RowsAffected() > 0, err
 }
 
-// tenantConsumersSQL is awaitedConsumersSQL for a removal. It lists only relays and subscribers, for which a missing
-// message would be a gap. Other consumers skip the tenant's events, or lose their effects.
-const tenantConsumersSQL = `
-SELECT c.consumer, c.version, c.kind, c.state, false FROM {schema}.consumers c,
-       LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g
- WHERE g.floor < e.number AND EXISTS (
-       SELECT FROM {schema}.outbox o
-        WHERE o.last_position > g.floor AND o.first_position <= e.number AND o.topic <> 'commands' AND {schema}.tenant_of(o.key) = ` + control.RemovedTenantSQL + `
-          AND (c.kind = 'relay' OR EXISTS (SELECT FROM {schema}.subscribers b WHERE (b.consumer, b.version, b.topic) = (c.consumer, c.version, o.topic)
-                                              AND b.state = 'following' AND b.start_position < o.last_position)))`
+// tenantConsumersSQL is awaitedConsumersSQL for a removal.
+var tenantConsumersSQL = string(progress.TenantReaders(control.RemovedTenantSQL, "e.number"))
 
 // removeBatch returns a step that removes one batch of a part, and sets more unless the part is done.
 func (e *Erasures) removeBatch(part, nextPhase string, more *bool) func(context.Context, pgx.Tx, []string) error {

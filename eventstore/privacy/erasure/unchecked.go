@@ -147,9 +147,7 @@ WITH RECURSIVE selected(view, relation) AS (
 models AS NOT MATERIALIZED (
   SELECT c.oid, n.nspname, c.relname, v.consumer, v.tables IS NOT NULL AND v.on_erasure <> 'callback' AS swapped,
          v.on_erasure <> '` + versions.EraseNothing + `' AS personal
-    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    JOIN {schema}.projection_versions v ON v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
-      OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed)),
+    FROM ` + versions.ModelTablesSQL + `),
 views AS (SELECT s.view, bool_or(m.personal) AS personal FROM selected s JOIN models m ON m.oid = s.relation GROUP BY 1),
 outside(id, name, consumer, missed, personal) AS MATERIALIZED (
     SELECT concat('view ', pg_relation_filenode(view)) COLLATE "default", view::regclass::text COLLATE "default", NULL, true, personal FROM views

@@ -22,26 +22,26 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	".": {reads: "erasures operations outbox projection_versions segments"},
+	".": {reads: "erasures operations"},
 	"eventstore/postgres": {
-		reads: "consumers projection_versions",
+		reads: "projection_versions",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers events failed_commands letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments subscribers",
+		reads: "consumers events failed_commands letters migrations operations outbox processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "consumers erasures event_tags events failed_commands letters operations outbox outbox_tails projection_versions redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {
-		reads: "operations outbox outcomes saga_commands segments",
+		reads: "operations outbox outcomes saga_commands",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
-	"internal/ops/progress": {reads: "consumers outbox_tails parked projection_versions segments"},
+	"internal/ops/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
 	"internal/ops/mover": {
-		reads: "consumers erasures events failed_commands operations outcomes parked projection_pending projection_versions segments streams",
+		reads: "erasures operations outcomes streams",
 		calls: "import_tenant_rows", // a move copies a tenant's rows of many tables, without interpreting them
 	},
 	"internal/pg/tenantsql": {
@@ -55,9 +55,8 @@ var tableRules = map[string]tableRule{
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
-	"internal/worker/handlertx":     {reads: "consumers"},
-	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes projection_versions schedules segments subscribers"},
-	"internal/ops/overview":         {reads: "erasures operations placements projection_erasures projection_versions saga_commands sagas schedule_firings schedules segments shard shard_members tenant_moves tenants"},
+	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
+	"internal/ops/overview":         {reads: "erasures operations placements saga_commands sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
@@ -65,25 +64,25 @@ var tableRules = map[string]tableRule{
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
-	"internal/ops/transfer":         {reads: "consumers erasures events keyring streams subject_keys"},
-	"internal/ops/viewcheck":        {reads: "erasures projection_pending"},
+	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
+	"internal/ops/viewcheck":        {reads: "erasures"},
 	"outbox": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
 		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
-		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas store",
+		reads:   "outbox outbox_topics outcomes saga_commands saga_names sagas store",
 	},
-	"outbox/deadletter":           {reads: "consumers letter_actions letters projection_versions redrive_items redrives saga_names"},
+	"outbox/deadletter":           {reads: "letter_actions letters redrive_items redrives saga_names"},
 	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs"},
-	"saga/admin":                  {reads: "consumers operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas segments timers"},
-	"saga/internal/store":         {reads: "consumers events operations outbox parked segments"},
+	"saga/admin":                  {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
+	"saga/internal/store":         {reads: "events operations outbox"},
 	"saga/sagatest": {
-		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
+		reads: "consumers outcome_turn saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys
 	},
 	"saga/schedule": {reads: "timers"},

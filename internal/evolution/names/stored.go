@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -145,8 +146,7 @@ SELECT CASE c.kind WHEN 'inbox' THEN 'inbox' ELSE 'projection' END, c.consumer,
        CASE WHEN bool_or(l.held) THEN 'running' WHEN bool_and(l.retired) THEN 'retired'
             WHEN bool_and(c.state = 'paused' OR c.kind = 'inline') THEN 'paused' ELSE 'idle' END,
        CASE c.kind WHEN 'inbox' THEN array_agg(DISTINCT split_part(` + registry.TopicOfSQL("c.source") + `, '` + registry.EpochMark + `', 1))
-       ELSE ARRAY(SELECT unnest(p.types) FROM {schema}.projection_versions p JOIN {schema}.consumers h USING (consumer, version)
-                   WHERE p.consumer = c.consumer AND p.role = 'active' AND h.kind = 'projection' AND h.fingerprint = 'handlers') END,
+       ELSE ` + versions.HandledTypesSQL("c.consumer") + ` END,
        false
   FROM {schema}.consumers c LEFT JOIN leases l ON l.consumer = c.consumer
  WHERE ` + registry.KindSQL("c.kind", isNamedByUser) + ` GROUP BY c.kind, c.consumer

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // The states by which commands are listed. Running includes the commands that wait for a retry.
@@ -193,7 +194,7 @@ func (a Admin) exec(ctx context.Context, sql string, args ...any) error {
 }
 
 const (
-	checkpointSQL = `coalesce((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1), 0)`
+	checkpointSQL = `coalesce(` + registry.DispatcherCheckpointSQL + `, 0)`
 
 	// failedSQL and queuedSQL are the sources of the rows m. failed_at is null unless the command is kept.
 	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant FROM {schema}.failed_commands`

@@ -25,21 +25,17 @@ type restarting struct {
 
 // readCrashes reads the segments, because a dying process writes no report.
 func (r *reader) readCrashes(ctx context.Context) error {
-	read := func(deaths, isolated string) (err error) {
-		rows, _ := r.pool.Query(ctx, pgsql.Expand(fmt.Sprintf(crashesSQL, deaths, isolated), r.Schema))
+	read := func(suspects bool) (err error) {
+		rows, _ := r.pool.Query(ctx, pgsql.Expand(registry.RestartingSQL(suspects), r.Schema))
 		r.crashes, err = bulk.Collect(rows, func(c *restarting) []any { return []any{&c.name, &c.version, &c.restarts, &c.deaths} })
 		return err
 	}
-	err := read(registry.SuspectedSQL, registry.IsolatedSQL)
+	err := read(true)
 	if r.tolerate(err, "suspects") == nil && pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		err = read("0", "false")
+		err = read(false)
 	}
 	return r.tolerate(err, "segments")
 }
-
-const crashesSQL = `
-SELECT consumer, version, max(` + registry.RestartsSQL + `), max(%[1]s) FROM {schema}.segments s
- WHERE ` + registry.RestartsSQL + ` > 0 AND (NOT %[2]s OR %[1]s > 1) GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
 
 // checkCrashes reports one problem, because all consumers of a process restart together. It names every consumer that
 // was handling a message at the most deaths.

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
@@ -103,10 +104,10 @@ UNION ALL
    FROM {schema}.schedule_firings JOIN {schema}.schedules USING (job, tenant)
   WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) AND {served} ORDER BY job LIMIT $1)
 UNION ALL
-SELECT 'erasure', v.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
-  FROM (SELECT subject, requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e, {schema}.projection_versions v, LATERAL (
-       SELECT error FROM {schema}.projection_erasures WHERE consumer = v.consumer AND version = v.version AND subject = e.subject AND error <> '' LIMIT 1) m
- GROUP BY v.consumer`
+SELECT 'erasure', m.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
+  FROM (SELECT subject, requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e,
+       LATERAL (` + versions.ErasureErrorsSQL("e.subject") + `) m
+ GROUP BY m.consumer`
 
 func (r *Reading) checkFailing() {
 	for _, w := range r.failing {

@@ -153,10 +153,8 @@ var errOtherKeyring = errors.New("the file's personal data is encrypted with oth
 func (im *importer) checkConsumers(ctx context.Context) error {
 	var inline []string
 	err := im.conn.QueryRow(ctx, im.sql(`
-SELECT array_agg(DISTINCT `+registry.SagaOfSQL("consumer")+`) FILTER (WHERE `+registry.IsSagaEventsSQL("c")+`),
-       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND NOT `+registry.ReadsLogSQL("source")+`),
-       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'inline')
-  FROM {schema}.consumers c`)).Scan(&im.result.Sagas, &im.result.Rebuild, &inline)
+SELECT nullif(ARRAY(`+registry.SagasSQL+` ORDER BY 1), '{}'), nullif(ARRAY(`+registry.SubscribedSQL+` ORDER BY 1), '{}'),
+       ARRAY(SELECT DISTINCT consumer FROM (`+registry.RegisteredSQL(registry.Inline)+`) c ORDER BY 1)`)).Scan(&im.result.Sagas, &im.result.Rebuild, &inline)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // stageSQL creates the table of the input's lines. position is the line number. Only an event has all columns; a
@@ -75,7 +76,7 @@ func (im *importer) stage(ctx context.Context, r io.Reader) error {
 	in := &im.input
 	in.into, in.runSagas = im.Tenant, im.RunSagas
 	if err := im.conn.QueryRow(ctx, im.sql(`
-SELECT `+tenantsql.HasTenantsSQL+`, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {schema}.consumers) AND NOT `+shapecheck.CheckedSQL)).
+SELECT `+tenantsql.HasTenantsSQL+`, NOT EXISTS (SELECT FROM {schema}.streams) AND NOT EXISTS (`+registry.RegisteredSQL()+`) AND NOT `+shapecheck.CheckedSQL)).
 		Scan(&in.hasTenants, &in.unused); err != nil {
 		return err
 	} else if in.into != "" && !in.hasTenants {

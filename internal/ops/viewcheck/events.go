@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -37,7 +38,7 @@ func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err erro
 	b := w.Build
 	if b.IsInline() {
 		err = tx.QueryRow(ctx, w.sql(`
-SELECT head, least(head, (SELECT min(position) - 1 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2))
+SELECT head, least(head, `+versions.FirstQueuedSQL+` - 1)
   FROM (SELECT `+eventlog.EndSQL+` AS head OFFSET 0) e WHERE {schema}.require_history(head)`), b.Name, b.Version).Scan(&a.end, &a.settled)
 		return a, eventlog.ExplainMissing(err)
 	}
@@ -136,7 +137,7 @@ func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page
 func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
 	return eventlog.Reader{DB: db, Schema: w.Build.Store}.Scan(ctx, eventlog.Query{
 		After: after, Through: end, Types: w.readTypes(), Limit: pageEvents,
-		Where: `NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)`,
+		Where: `NOT ` + versions.IsQueuedSQL + ``,
 		Args:  []any{w.Build.Name, w.Build.Version},
 	})
 }

@@ -25,6 +25,12 @@ func HeadSQL(from string) string {
          (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= ` + from + `))`
 }
 
+// RangeSQL is a subquery of the events in (after, through], in no order. An empty through means the end of the log. The
+// planner merges it into the outer query, which can add conditions.
+func RangeSQL(columns, after, through string) string {
+	return `(SELECT ` + columns + ` FROM {schema}.events e WHERE e.position > ` + after + upTo("e.position", through) + `)`
+}
+
 // NextSQL is a subquery of the first events in (after, through]. An empty through means the end of the log.
 func NextSQL(columns, after, through, limit string) string {
 	return `(SELECT ` + columns + ` FROM {schema}.events e WHERE e.position > ` + after + upTo("e.position", through) + `

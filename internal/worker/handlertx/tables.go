@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Table names one of the user's tables.
@@ -30,9 +31,9 @@ func Written(ctx context.Context, tx pgx.Tx, store string, mayAppend bool) ([]Ta
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Table])
 }
 
-const writtenSQL = `
+var writtenSQL = `
 SELECT n.nspname, c.relname FROM ` + userTablesSQL + ` AND c.oid = ANY (ARRAY(` + lockedSQL + ` AND mode = 'RowExclusiveLock'))
-   AND NOT ($2 AND (n.nspname = $1 OR EXISTS (SELECT FROM {schema}.consumers k WHERE k.kind = 'inline' AND k.consumer || '_v' || k.version = c.relname)))`
+   AND NOT ($2 AND (n.nspname = $1 OR EXISTS (SELECT FROM (` + registry.RegisteredSQL(registry.Inline) + `) k WHERE k.consumer || '_v' || k.version = c.relname)))`
 
 // tableState is a table with this connection's counters of changed rows.
 type tableState struct {

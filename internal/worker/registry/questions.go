@@ -1,5 +1,7 @@
 package registry
 
+import "slices"
+
 // This file has the questions that other packages ask about consumers inside their own statements. The arguments of the
 // functions are SQL expressions, never values. The alias own cannot hide a table of the surrounding statement.
 
@@ -7,13 +9,36 @@ func ownRows(name, version string) string {
 	return "own.consumer = " + name + " AND own.version = " + version
 }
 
+// RegisteredSQL selects the name and version of the consumers of some kinds. Without kinds, it selects all.
+func RegisteredSQL(kinds ...Kind) string {
+	condition := "true"
+	if len(kinds) > 0 {
+		condition = KindSQL("kind", func(k Kind) bool { return slices.Contains(kinds, k) })
+	}
+	return "SELECT consumer, version FROM {schema}.consumers WHERE " + condition
+}
+
+var (
+	// SubscribedSQL selects the names of the projections that read a topic instead of the log.
+	SubscribedSQL = "SELECT DISTINCT consumer FROM {schema}.consumers WHERE kind = 'projection' AND NOT " + ReadsLogSQL("source")
+
+	// SagaSubscribersSQL selects the consumers of sagas that read a topic or may yet do so, and since when they are in
+	// their state.
+	SagaSubscribersSQL = "SELECT consumer, version, since FROM {schema}.consumers WHERE kind = 'saga' AND (source = '" + AnySource + "' OR " + ReadsTopicSQL("source") + ")"
+)
+
+// SagaRetiredSQL is true if an operator has retired the consumer of a saga. It is NULL if that is not registered.
+func SagaRetiredSQL(name, version string) string {
+	return "(SELECT own.state = 'paused' AND " + Retired.SQL("own.reason") + " FROM {schema}.consumers own WHERE " + ownRows(name, version) + ")"
+}
+
 // StateSQL is the stored state of a consumer, or NULL if it is not registered.
 func StateSQL(name, version string) string {
 	return "(SELECT own.state FROM {schema}.consumers own WHERE " + ownRows(name, version) + ")"
 }
 
-// InputSQL selects the kind and the source of version $2 of consumer $1.
-const InputSQL = `SELECT kind, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2`
+// InputSQL selects the name, version, kind and source of version $2 of consumer $1.
+const InputSQL = `SELECT consumer, version, kind, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2`
 
 // CheckpointSQL is the position that a consumer has reached in every partition, or NULL if it has no segments.
 func CheckpointSQL(name, version string) string {
@@ -53,6 +78,18 @@ SELECT count(*)::int AS segments, (count(*) FILTER (WHERE own.expires_at > clock
 // ProjectionReachedSQL is true if a segment of any projection has reached a position.
 func ProjectionReachedSQL(position string) string {
 	return "EXISTS (SELECT FROM {schema}.segments JOIN {schema}.consumers USING (consumer, version) WHERE kind = 'projection' AND floor >= " + position + ")"
+}
+
+// RestartingSQL selects the name and version of each consumer whose process has died since its last progress, with its
+// [RestartsSQL] and [SuspectedSQL]. The likeliest cause comes first. Unless suspects is set, it does not read that table.
+func RestartingSQL(suspects bool) string {
+	deaths, isolated := "0", "false"
+	if suspects {
+		deaths, isolated = SuspectedSQL, IsolatedSQL
+	}
+	return `
+SELECT consumer, version, max(` + RestartsSQL + `), max(` + deaths + `) FROM {schema}.segments s
+ WHERE ` + RestartsSQL + ` > 0 AND (NOT ` + isolated + ` OR ` + deaths + ` > 1) GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
 }
 
 // Questions about leases. Those that run for each heartbeat or command read segments_of.

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -121,11 +122,11 @@ func (s Store) ReadNewest(ctx context.Context, db pgsql.DB, lease time.Duration)
 	return n, s.wrap("read the newest version", err)
 }
 
-const newestSQL = `
+var newestSQL = `
 SELECT n.newest, n.types, n.newest_by, n.newest_why,
        n.newest_by <> '' AND n.newest_since BETWEEN clock_timestamp() - make_interval(secs => $4) AND clock_timestamp(),
-       coalesce(g.expires_at > clock_timestamp(), false), coalesce(g.epoch, 0), coalesce(g.committed_at, 'epoch')
-  FROM {schema}.saga_names n LEFT JOIN {schema}.segments g ON g.consumer = $2 AND g.version = $3
+       g.leased > 0, coalesce(g.epoch, 0), coalesce(g.committed_at, 'epoch')
+  FROM {schema}.saga_names n, (` + registry.SummarySQL("$2", "$3") + `) g
  WHERE n.saga = $1`
 
 // Retire pauses the saga's consumers. Later statements in tx see everything that the consumers have committed.
@@ -147,11 +148,12 @@ type Installed struct {
 
 // ListInstalled returns all sagas and reactors, ordered by name.
 func ListInstalled(ctx context.Context, db pgsql.DB, schema string) ([]Installed, error) {
+	events, replies := registry.SagaConsumerSQL("n.saga"), registry.SagaRepliesSQL("n.saga")
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.state = 'paused' AND `+registry.Retired.SQL("c.reason")+`,
+SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.retired,
        EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = n.saga AND s.ended_at IS NULL)
-       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer IN (c.consumer, `+registry.SagaRepliesSQL("n.saga")+`) AND p.version = $1)
-  FROM {schema}.saga_names n JOIN {schema}.consumers c ON c.consumer = `+registry.SagaConsumerSQL("n.saga")+` AND c.version = $1
- ORDER BY n.saga`, schema), ConsumerVersion)
+       OR `+parking.HasBlockedSQL(events, "$1")+` OR `+parking.HasBlockedSQL(replies, "$1")+`
+  FROM {schema}.saga_names n, LATERAL (SELECT `+registry.SagaRetiredSQL(events, "$1")+`) c(retired)
+ WHERE c.retired IS NOT NULL ORDER BY n.saga`, schema), ConsumerVersion)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Installed])
 }
