@@ -56,7 +56,7 @@ var tableRules = map[string]tableRule{
 	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
-	"internal/ops/overview":         {reads: "erasures operations placements saga_commands sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "erasures operations placements saga_commands saga_names sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -96,7 +95,7 @@ func (r *reader) readFailing(ctx context.Context) error {
 }
 
 var failingSQL = `
-SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM (SELECT 'saga:' || saga AS queue FROM (` + registry.SagasSQL + `) n) q, LATERAL (
+SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM (SELECT 'saga:' || saga AS queue FROM {schema}.saga_names) q, LATERAL (
   SELECT * FROM (` + timers.RetryingSQL("q.queue") + ` ORDER BY visible_at LIMIT $2) t
    WHERE attempts > 1 AND {served} ORDER BY due_at LIMIT 1) t
 UNION ALL
