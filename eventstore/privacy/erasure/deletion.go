@@ -208,16 +208,16 @@ UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)',
 }
 
 // deletionFinding returns the finding for a consumer that may hold data of a deleted unit, "stream" or "tenant".
-func deletionFinding(kind string, ref registry.Ref, unit string) finding.Finding {
+func deletionFinding(kind registry.Kind, ref registry.Ref, unit string) finding.Finding {
 	f := finding.Finding{Code: "deletion-unchecked", Subject: ref.Name, Remedy: "delete the " + unit + "'s data there, then accept this finding"}
 	switch kind {
-	case "projection":
+	case registry.Projection:
 		f.Cause = fmt.Sprintf("projection %s may still hold data of a deleted %s, because a rebuild cannot replace its rows", ref, unit)
 		f.Remedy = "list all its tables in Projection.Tables, let it read the log asynchronously, raise Version and drop this version; or " + f.Remedy
-	case "saga":
+	case registry.Saga:
 		f.Cause = fmt.Sprintf("the states, commands and history of %s may hold data of a deleted stream", ref.Name)
 		f.Remedy = "accept this finding; the copies remain until their instances and commands are deleted"
-	case "relay":
+	case registry.Relay:
 		f.Cause = "the broker and its subscribers may hold the published events of a deleted " + unit
 	default:
 		f.Cause = fmt.Sprintf("a deletion does not reach the data that %s %s has written", kind, ref)

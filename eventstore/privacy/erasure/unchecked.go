@@ -13,6 +13,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
+// windowKind is the kind that uncheckedSQL gives a projection of package window.
+const windowKind registry.Kind = "window"
+
 // uncheckedSQL lists the consumers that completed erasures could not check.
 const uncheckedSQL = `
   FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
@@ -22,22 +25,22 @@ const uncheckedSQL = `
  WHERE e.completed_at IS NOT NULL`
 
 // uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
-func uncheckedFinding(kind string, ref registry.Ref, deletion string) finding.Finding {
+func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string) finding.Finding {
 	if deletion != "" {
 		return deletionFinding(kind, ref, deletion)
 	}
 	f := finding.Finding{Code: "erasure-unchecked", Subject: ref.Name}
 	switch kind {
-	case "inbox":
+	case registry.Inbox:
 		f.Cause = fmt.Sprintf("erasures do not reach the tables that the handler of inbox %q writes", ref.Name)
 		f.Remedy = "delete the subject's values there"
-	case "relay":
+	case registry.Relay:
 		f.Cause = "erasures do not reach untagged values in published messages"
 		f.Remedy = "have the subscribers delete them; the outbox and the broker keep them until their retention ends"
-	case "window":
+	case windowKind:
 		f.Cause = fmt.Sprintf("erasures do not reach the data that OnFire of window %s has written", ref)
 		f.Remedy = "delete the subject's values there"
-	case "projection":
+	case registry.Projection:
 		f.Cause = fmt.Sprintf("the handlers of projection %s may have stored personal values that an erasure cannot trace", ref)
 		f.Remedy = "deploy it with Projection.OnForget, which may do nothing and is also called for earlier erasures"
 	default:
@@ -65,7 +68,8 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	if len(subjects) == 0 {
 		return nil
 	}
-	var subject, kind, deletion string
+	var subject, deletion string
+	var kind registry.Kind
 	var ref registry.Ref
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, "+registry.NumberSQL("version")+", k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
@@ -122,7 +126,8 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	if withCleartext > 0 {
 		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
-	var kind, deletion string
+	var deletion string
+	var kind registry.Kind
 	var ref registry.Ref
 	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT k.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {

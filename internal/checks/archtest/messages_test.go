@@ -56,6 +56,33 @@ func TestNoCodeParsesErrorTexts(t *testing.T) {
 	}
 }
 
+// storedConvention matches code that builds or decodes a stored name or note of a consumer, or lists kinds in SQL.
+var storedConvention = regexp.MustCompile(`["']saga-["'%]|["'%]-replies["']|'topic [%']|"topic "[^+ ]|` +
+	`["'](retired by|replaced by|blocked:|inline:|the switch failed:) ["'%]|abs\([\w.]*version\)|max\([\w.]+, -[\w.]*ersion\)|` +
+	`kind IN \('(projection|inline|saga|dispatcher|relay|inbox)'`)
+
+// notConvention matches comments, and the routes of the console.
+var notConvention = regexp.MustCompile(`(?m)^\s*//.*|link\("saga-"`)
+
+func TestStoredConventionsHaveOneDecoder(t *testing.T) {
+	t.Parallel()
+	for name, text := range readSources(t) {
+		dir := path.Dir(name)
+		if path.Ext(name) != ".go" || isTestSupport(dir) || dir == "internal/worker/registry" {
+			continue
+		}
+		for _, copied := range storedConvention.FindAllString(notConvention.ReplaceAllString(text, ""), -1) {
+			t.Errorf("%s has %s: use a function of internal/worker/registry", name, copied)
+		}
+	}
+	for _, code := range []string{`"saga-" + name + x`, `'saga-' || n.saga `, `LIKE '%-replies'`, `LIKE 'topic %'`, `CutPrefix(s, "topic ")`,
+		`HasPrefix(s, "retired by ")`, `abs(v.version)`, `max(v, -version)`, `kind IN ('relay', 'inbox')`} {
+		if !storedConvention.MatchString(code) {
+			t.Errorf("%s is not found", code)
+		}
+	}
+}
+
 // isTestSupport reports whether dir holds code that checks messages on behalf of tests.
 func isTestSupport(dir string) bool {
 	return strings.HasSuffix(dir, "test") || slices.ContainsFunc([]string{"bench", "integration", "cmd/dev", "internal/checks", "internal/testkit"},
