@@ -144,7 +144,10 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 		return nil, err
 	}
 	survey, _, err := c.survey(ctx, s, max(head-windowRows, 0), nil, false)
-	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), err
+	if err != nil {
+		return nil, err
+	}
+	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), nil
 }
 
 // checkShapes compares the types of s with the recorded and stored shapes. It returns the row to save, if any, and the
