@@ -214,10 +214,10 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 // has ever run.
 func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known bool, err error) {
 	found, err := s.readProgress(ctx, progress.Query{Names: []string{"outbox-relay"}, Lag: progress.Unsent})
-	if err != nil || len(found) == 0 || found[0].Kind != registry.Relay {
+	if err != nil || len(found) == 0 {
 		return h, false, err
 	}
-	relay := found[0]
+	relay := found[len(found)-1]   // the highest version
 	var oldest, wait time.Duration // the age of the oldest unsent message in any segment, and in segments without an owner
 	var absent, first int
 	for _, segment := range relay.Segments {

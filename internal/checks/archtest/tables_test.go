@@ -31,7 +31,7 @@ var tableRules = map[string]tableRule{
 		reads: "consumers events failed_commands letters migrations operations outbox processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "consumers erasures event_tags events failed_commands letters operations outbox outbox_tails projection_versions redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "erasures event_tags events failed_commands letters operations outbox outbox_tails redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {
 		reads: "operations outbox outcomes saga_commands",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction

@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -29,12 +29,12 @@ type NameKind struct {
 // The kinds of names. A type or category exists if it is stored, or if an application has declared it. A version is
 // written as "orders v1". A subject exists if it has or had a key.
 var (
-	ConsumerNames    = NameKind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
-	VersionNames     = NameKind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
-	ProjectionNames  = NameKind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE ` + registry.KindSQL("kind", registry.Kind.IsProjection), nil}
+	ConsumerNames    = NameKind{"consumer", "consumers", `SELECT consumer FROM (` + registry.RegisteredSQL() + `) c`, nil}
+	VersionNames     = NameKind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM (` + registry.RegisteredSQL() + `) c`, nil}
+	ProjectionNames  = NameKind{"projection", "projections", `SELECT consumer FROM (` + registry.RegisteredSQL(registry.Projection, registry.Inline) + `) c`, nil}
 	TenantNames      = NameKind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
 	LetterOwnerNames = NameKind{"tenant", "tenants", tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM {schema}.letters WHERE tenant <> ''`, nil}
-	TenantViewNames  = NameKind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
+	TenantViewNames  = NameKind{"per-tenant view", "per-tenant views", versions.PerTenantViewsSQL, nil}
 	GroupNames       = NameKind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
 	RedriveNames     = NameKind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
 	SagaPlanNames    = NameKind{"plan", "plans", `SELECT plan::text FROM {schema}.saga_plans`, nil}
@@ -53,10 +53,6 @@ var (
 	categoriesSQL = `
 SELECT substr(scope, 11) FROM {schema}.shapes WHERE scope LIKE 'aggregate %'
 UNION ALL SELECT $1 FROM {schema}.streams WHERE stream_id >= $1 || '-' AND stream_id < $1 || '.'`
-
-	tenantViewsSQL = `
-SELECT consumer FROM {schema}.consumers c JOIN {schema}.projection_versions v USING (consumer, version)
- WHERE v.role = 'active' AND starts_with(c.fingerprint, '` + control.PerTenantView + `')`
 
 	sagasSQL = registry.SagasSQL + ` UNION ALL SELECT saga FROM {schema}.sagas`
 

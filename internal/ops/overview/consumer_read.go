@@ -126,12 +126,10 @@ func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Cons
 			c.NoWorkerFor = c.absentFor
 		}
 	}
-	for _, l := range r.deadLetters {
-		if l.Consumer == p.Name && l.Version == p.Version {
-			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
-			c.retryingFor = r.age(l.Oldest)
-		}
-	}
+	blocked := p.Blocked()
+	c.DeadLetters = Backlog{Count: blocked.Parked, Age: r.age(blocked.ParkedSince)}
+	c.Retrying = blocked.Retrying
+	c.retryingFor = r.age(blocked.Since)
 	if c.DeadLetters.Count+c.Retrying > 0 {
 		if err := r.row(ctx, failureSQL, []any{p.Name, p.Version, c.DeadLetters.Count > 0}, &c.failure.messageType, &c.failure.text); err != nil {
 			return c, err

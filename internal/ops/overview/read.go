@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -54,7 +53,6 @@ type reader struct {
 	pool        *pgxpool.Pool
 	tx          pgx.Tx
 	projections []admin.Status
-	deadLetters []deadletter.ConsumerStatus
 }
 
 // Read uses one connection at a time and needs no write access. If a part other than the log and the consumers times
@@ -145,14 +143,7 @@ func (r *reader) runInSnapshot(ctx context.Context, steps []step) []step {
 // snapshotSQL also makes the later statements use ordered index scans, which stop at their limit.
 const snapshotSQL = `SELECT clock_timestamp(), ` + pgsql.IndexOrderSQL
 
-func (r *reader) readBuilds(ctx context.Context) error {
-	letters, err := deadletter.New(r.pool, deadletter.Config{Schema: r.Schema})
-	if err != nil {
-		return err
-	}
-	if r.deadLetters, err = letters.Status(ctx); err != nil {
-		return err
-	}
+func (r *reader) readBuilds(ctx context.Context) (err error) {
 	r.projections, err = admin.New(r.pool, r.Schema).List(ctx)
 	return err
 }

@@ -68,10 +68,11 @@ type Segment struct {
 	Newest int64
 }
 
-// Blocked counts blocked partition keys by their state. Since is when the oldest was blocked.
+// Blocked counts blocked partition keys by their state. Since is when the oldest was blocked, and ParkedSince when the
+// oldest parked one was.
 type Blocked struct {
 	Retrying, Parked, Draining int64
-	Since                      time.Time
+	Since, ParkedSince         time.Time
 }
 
 // Total returns the number of blocked keys.
@@ -84,6 +85,7 @@ func (c Consumer) Blocked() (all Blocked) {
 		all.Parked += s.Blocked.Parked
 		all.Draining += s.Blocked.Draining
 		all.Since = earliest(all.Since, s.Blocked.Since)
+		all.ParkedSince = earliest(all.ParkedSince, s.Blocked.ParkedSince)
 	}
 	return all
 }

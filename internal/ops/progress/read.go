@@ -62,7 +62,7 @@ func (q Query) Statement() (sql string, args []any) {
 		build = buildColumns
 		joins += ` LEFT JOIN {schema}.projection_versions v USING (consumer, version)`
 	}
-	blocked := `0::bigint, 0::bigint, 0::bigint, NULL::timestamptz`
+	blocked := `0::bigint, 0::bigint, 0::bigint, NULL::timestamptz, NULL::timestamptz`
 	if q.Blocked {
 		with = `WITH blocked AS MATERIALIZED (
   SELECT consumer, version, partition, state, count(*) AS n, min(since) AS since FROM {schema}.parked WHERE ` + selected + ` GROUP BY 1, 2, 3, 4)`
@@ -90,7 +90,7 @@ const (
 
 	blockedJoin = `, LATERAL (
     SELECT coalesce(sum(k.n) FILTER (WHERE k.state = 'retrying'), 0)::bigint, coalesce(sum(k.n) FILTER (WHERE k.state = 'parked'), 0)::bigint,
-           coalesce(sum(k.n) FILTER (WHERE k.state = 'draining'), 0)::bigint, min(k.since)
+           coalesce(sum(k.n) FILTER (WHERE k.state = 'draining'), 0)::bigint, min(k.since), min(k.since) FILTER (WHERE k.state = 'parked')
       FROM blocked k WHERE k.consumer = c.consumer AND k.version = c.version AND k.partition BETWEEN g.first_partition AND g.last_partition) b`
 )
 
@@ -104,7 +104,7 @@ func Collect(rows pgx.Rows) (all []Consumer, err error) {
 		&c.At, &c.Name, &c.Version, &c.Kind, &c.Source, &c.State, &c.Reason, &c.Since,
 		&c.Build.Role, &c.Build.Intent, &c.Build.Target, &c.Build.Deployed, &c.Build.SeenUntil, &c.Build.switchedAt,
 		&hasSegment, &s.Number, &s.FirstPartition, &s.LastPartition, &s.Checkpoint, &s.CommittedAt, &owner, &s.Leased, &s.ExpiresAt,
-		&s.Blocked.Retrying, &s.Blocked.Parked, &s.Blocked.Draining, &s.Blocked.Since, &s.Oldest, &s.Newest,
+		&s.Blocked.Retrying, &s.Blocked.Parked, &s.Blocked.Draining, &s.Blocked.Since, &s.Blocked.ParkedSince, &s.Oldest, &s.Newest,
 	), func() error {
 		if n := len(all); n == 0 || all[n-1].Name != c.Name || all[n-1].Version != c.Version {
 			all = append(all, c)
