@@ -122,8 +122,8 @@ const mayBePersonalSQL = `
  WHERE (substr(data, 1, 7) = decode('c1', 'hex') || 'DBPRIV'::bytea OR type = ANY ($1::text[]))
    AND ($2::bytea[] IS NULL OR EXISTS (SELECT FROM unnest($2::bytea[]) t WHERE position(t IN data) > 0))`
 
-const streamsSQL = `
-SELECT '` + shape.Event + `', type, stream_id, schema_version, tenant, data FROM {schema}.events WHERE type = ANY ($1::text[]) AND stream_id = ANY ($2::text[])`
+var streamsSQL = `
+SELECT '` + shape.Event + `', type, stream_id, schema_version, tenant, data FROM ` + eventlog.OfTypesSQL("e.*", "$1::text[]") + ` e WHERE stream_id = ANY ($2::text[])`
 
 // search collects the occurrences of each subject.
 type search struct {

@@ -132,7 +132,7 @@ func (r *reader) readStall(ctx context.Context) error {
 
 const storeSQL = `SELECT clock_timestamp(), greatest($1::bigint, ` + eventlog.PassedSQL + `), ` + eventlog.SkippedSQL
 
-var hiddenSQL = `SELECT least(` + eventlog.NextTimeSQL("$1", "") + `, ` + eventlog.NextRowTimeSQL("$1") + `)`
+var hiddenSQL = `SELECT least(` + eventlog.NextTimeSQL("$1", "") + `, ` + eventlog.NextRowsSQL("o.recorded_at", "$1", "1") + `)`
 
 // probeDatabase finds the conditions under which no process can write a report.
 func (r *reader) probeDatabase(ctx context.Context) error {

@@ -33,9 +33,9 @@ func PartitionRowsSQL(columns, partition, after, limit string) string {
   ORDER BY o.first_position LIMIT ` + limit + `)`
 }
 
-// NextRowTimeSQL is the time of the first outbox row that starts after a position, or NULL.
-func NextRowTimeSQL(after string) string {
-	return `(SELECT o.recorded_at FROM {schema}.outbox o WHERE o.first_position > ` + after + ` ORDER BY o.first_position LIMIT 1)`
+// NextRowsSQL is [PartitionRowsSQL] for all hash partitions.
+func NextRowsSQL(columns, after, limit string) string {
+	return `(SELECT ` + columns + ` FROM {schema}.outbox o WHERE o.first_position > ` + after + ` ORDER BY o.first_position LIMIT ` + limit + `)`
 }
 
 // ContentsSQL is a lateral subquery of the position, type and headers of each message of the outbox row o.

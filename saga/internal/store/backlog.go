@@ -44,13 +44,11 @@ func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, i
 
 var (
 	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments_of($1, 1) g WHERE g.segment = 0))`
+	dispatchedSQL = `coalesce((SELECT g.floor FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0), 0)`
 
 	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
 	backlogSQL = `
-WITH queued AS MATERIALIZED (
-  SELECT o.id, o.topic, o.key FROM {schema}.outbox o
-   WHERE o.first_position > coalesce((SELECT g.floor FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0), 0)
-   ORDER BY o.first_position LIMIT ` + maxBacklogMessages + `)
+WITH queued AS MATERIALIZED ` + eventlog.NextRowsSQL("o.id, o.topic, o.key", dispatchedSQL, maxBacklogMessages) + `
 SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
        OR coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) > ` + checkpointSQL + ` + ` + maxBacklogPositions + `
        OR ` + parking.HasBlockedSQL("$1", "1") + `
@@ -61,7 +59,6 @@ SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
 )
 
 var backlogEventsSQL = pagesize.SQL(eventlog.Columns, `
-SELECT e.* FROM {schema}.events e
- WHERE e.position > (SELECT `+checkpointSQL+`) AND e.position <= (SELECT `+checkpointSQL+` + `+maxBacklogPositions+`) 
-   AND `+upcast.SelectsSQL("$3::text[]")+`
+SELECT e.* FROM `+eventlog.RangeSQL("e.*", "(SELECT "+checkpointSQL+")", "(SELECT "+checkpointSQL+" + "+maxBacklogPositions+")")+` e
+ WHERE `+upcast.SelectsSQL("$3::text[]")+`
  ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -74,12 +75,8 @@ func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, e
 // FindEvent returns one of the given event types that occurs in the log, or "" if none does. It ignores moved events,
 // as sagas do. It may scan the whole log.
 func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found string, err error) {
-	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) AND flags & $2 = 0 LIMIT 1`),
-		types, int32(eventstore.FlagMoved)).Scan(&found)
-	if found == "" && ignoreNoRows(err) == nil { // a missing table partition might contain such an event
-		_, err = tx.Exec(ctx, s.sql(`SELECT {schema}.require_history()`))
-	}
-	return found, s.wrap("look for start events", ignoreNoRows(err))
+	found, err = eventlog.Reader{DB: tx, Schema: s.Schema}.FindType(ctx, types, eventstore.FlagMoved)
+	return found, s.wrap("look for start events", err)
 }
 
 // Announce records the newest of the versions, and the event types that any of them reads. If either is new, it fences
