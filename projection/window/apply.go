@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"time"
@@ -170,12 +171,17 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 		fire = func(row Row[S]) error { return p.callOnFire(ctx, tx, row) }
 	}
 	from := time.UnixMicro(p.clock.Watermark)
+	listed := len(p.clock.Origins.Listed)
 	changed, err := p.spec.run(&p.clock, p.stored, p.chunk, fire)
 	if err != nil {
 		return err
 	}
-	state, err := json.Marshal(p.clock)
-	if err := errors.Join(err, p.rows.write(b, p.rowSQL, p.tenant, changed.put, changed.removed), p.late.write(b, p.lateSQL, p.tenant, changed.late, nil)); err != nil {
+	err = errors.Join(p.rows.write(b, p.rowSQL, p.tenant, changed.put, changed.removed), p.late.write(b, p.lateSQL, p.tenant, changed.late, nil))
+	if err == nil && p.clock.Origins.hasOutgrown(listed) {
+		err = p.shortenOrigins(ctx, tx, b, from)
+	}
+	state, encodeErr := json.Marshal(p.clock)
+	if err := errors.Join(err, encodeErr); err != nil {
 		return err
 	}
 	p.queue(b, p.saveClock, string(state))
@@ -287,26 +293,53 @@ func (a *applier[S]) readDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after
 	return page, err
 }
 
-// callOnFireForDue sends b and calls OnFire for the open windows that end in (from, to].
-func (p *plan[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) (err error) {
-	var page []Row[S]
-	for after := (Row[S]{End: from.Add(time.Microsecond)}); ; after = page[duePage-1] {
-		if page, err = p.readDue(ctx, tx, b, after, to, []string{}); err != nil {
-			return err
-		}
-		for _, row := range page {
-			if p.moved && p.clock.onlyMoved(row.Key, row.Start, row.End) {
-				continue
+// openRows sends b and yields the open windows that end in (from, to].
+func (a *applier[S]) openRows(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) iter.Seq2[Row[S], error] {
+	return func(yield func(Row[S], error) bool) {
+		for after := (Row[S]{End: from.Add(time.Microsecond)}); ; {
+			page, err := a.readDue(ctx, tx, b, after, to, []string{})
+			if err != nil {
+				yield(after, err)
+				return
 			}
-			row.markFired()
-			if err := p.callOnFire(ctx, tx, row); err != nil {
-				return err
+			for _, after = range page {
+				if !yield(after, nil) {
+					return
+				}
 			}
-		}
-		if len(page) < duePage {
-			return nil
+			if len(page) < duePage {
+				return
+			}
 		}
 	}
+}
+
+// callOnFireForDue sends b and calls OnFire for the open windows that end in (from, to].
+func (p *plan[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) error {
+	for row, err := range p.openRows(ctx, tx, b, from, to) {
+		if err == nil && (!p.moved || p.clock.Origins.isLive(row.Key, row.Start)) {
+			row.markFired()
+			err = p.callOnFire(ctx, tx, row)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// shortenOrigins sends b, and makes the clock list the other kind of window if that list is shorter.
+func (p *plan[S]) shortenOrigins(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from time.Time) error {
+	current := p.clock.Origins
+	other := origins{ListsLive: !current.ListsLive}
+	for row, err := range p.openRows(ctx, tx, b, from, endOfTime) {
+		if err != nil || len(other.Listed) >= len(current.Listed) {
+			return err
+		}
+		other.set(row.Key, row.Start, row.End, current.isLive(row.Key, row.Start))
+	}
+	p.clock.Origins = other
+	return nil
 }
 
 // callOnFire calls OnFire with the context and transaction that a handler would get.

@@ -4,6 +4,8 @@ import (
 	"hash/crc32"
 	"slices"
 	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 // maxSkew is how far a producer's clock may be ahead of the store's.
@@ -16,10 +18,7 @@ type clock struct {
 	Candidate reading     `json:"candidate,omitzero"` // a jump that the next event must confirm
 	Segments  []segment   `json:"segments,omitempty"`
 	Imports   []keyImport `json:"imports,omitempty"` // at most importKeys, the latest last
-	// Moved has the end of each open window that only moved events have changed, by a checksum of its key and start.
-	// Beyond movedRows such windows, all those that end by MovedThrough count as such.
-	Moved        map[uint32]int64 `json:"moved,omitempty"`
-	MovedThrough int64            `json:"moved_through,omitempty"`
+	Origins   origins     `json:"origins,omitzero"`
 }
 
 // reading is an event time with the RecordedAt, position and segment of its event.
@@ -167,10 +166,16 @@ func (s *spec[S]) historyAge() int64 {
 	return s.MaxDelay.Microseconds() + s.Lateness.Microseconds() + time.Hour.Microseconds()
 }
 
+// followsNewer reports whether the log has e after an event that was recorded clearly later. An import has then joined
+// e to other traffic, even if e was appended in its source.
+func (c *clock) followsNewer(e *eventstore.RecordedEvent) bool {
+	return e.Position.Ordinal() > c.High.Position && e.RecordedAt.Add(maxSkew).UnixMicro() < c.High.Recorded
+}
+
 // isImport reports whether an item is part of an import, and may therefore change closed windows. An appended event can
 // be part of one only if HistoryAge is set.
 func (s *spec[S]) isImport(c *clock, it *item[S]) bool {
-	if s.HistoryAge == 0 && !it.imported {
+	if s.HistoryAge == 0 && !it.imported && !c.followsNewer(it.event) {
 		return false
 	}
 	recorded := max(it.event.RecordedAt.UnixMicro(), c.High.Recorded) // a subscription can deliver old events after new ones

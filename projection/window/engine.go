@@ -91,10 +91,10 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 	g := s.newEngine(c)
 	g.fire = fire
 	s.warnAbout(items)
-	c.forgetFired()
+	c.Origins.forgetThrough(c.Watermark)
 	for _, row := range stored {
 		if e := (&entry[S]{Row: row, stored: true}); g.rows[e.id()] == nil {
-			e.live = row.Status == Open && !c.onlyMoved(row.Key, row.Start, row.End)
+			e.live = row.Status == Open && c.Origins.isLive(row.Key, row.Start)
 			g.insert(e)
 		}
 	}
@@ -112,7 +112,9 @@ func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[
 			if fire == nil || g.moved && !e.live { // saves the caller a second write
 				g.markIfDue(e)
 			}
-			c.setOnlyMoved(e.Key, e.Start, e.End, e.Status == Open && !e.live)
+			if e.Status == Open {
+				c.Origins.set(e.Key, e.Start, e.End, e.live)
+			}
 			g.changes.put = append(g.changes.put, e.Row)
 		}
 	}
@@ -204,8 +206,11 @@ func (g *engine[S]) update(e *entry[S], it *item[S]) (err error) {
 	}
 	e.live = !g.moved || e.live && e.Status == Open
 	e.Status, e.changed = Open, true
-	if g.importing && g.firesOnce() && g.expired(e.End.UnixMicro()) {
+	switch corrects := g.importing && g.expired(e.End.UnixMicro()); {
+	case corrects && g.firesOnce():
 		g.correctWithoutFiring(e, it)
+	case corrects && g.moved && g.fire != nil:
+		g.warnOnce(it, "window: imported history changes closed windows without calling OnFire, although HistoryAge is set: import with RunEffects if OnFire must get it")
 	}
 	return g.fireIfDue(e)
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 const hourSeconds, daySeconds = 3600, 86400
@@ -130,6 +132,12 @@ func TestHistoryCallsOnFireOnlyWithHistoryAge(t *testing.T) {
 		}
 		if explicit, warned := play(time.Hour); warned || len(explicit.Fired) <= len(final.Fired) {
 			t.Errorf("seed %d with HistoryAge: warned %t, fired %d times", seed, warned, len(explicit.Fired))
+		}
+		for i := range log.events {
+			log.events[i].Flags = eventstore.FlagMoved
+		}
+		if _, warned := play(time.Hour); !warned {
+			t.Errorf("seed %d with HistoryAge: no warning of the moved history", seed)
 		}
 	}
 }

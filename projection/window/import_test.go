@@ -1,6 +1,9 @@
 package window_test
 
 import (
+	"bytes"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -8,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/transfer"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
@@ -64,4 +68,79 @@ func TestImportFiresASessionWithLiveEvents(t *testing.T) {
 	token := w.append("a", at("live", 101))
 	livetest.Check(t, w.runner(projection.Config{BatchSize: 1}, view).CatchUp(w.ctx, token))
 	expect(t, "messages", w.messages("clicks"), "mixed1=3")
+}
+
+func manyClicks(prefix string, n int, second int64) (clicks []click) {
+	for i := range n {
+		clicks = append(clicks, click{Key: fmt.Sprint(prefix, i, "@"), Second: second})
+	}
+	return clicks
+}
+
+func TestImportTellsManyWindowsApart(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	view := window.New(publishing("clicks", nil))
+	w := newFixture(t, view)
+	runner := w.runner(projection.Config{BatchSize: 2000}, view)
+	closeAt := func(second int64) {
+		w.importClicks(click{Key: "old", Second: second}, click{Key: "old", Second: second})
+		livetest.Check(t, runner.CatchUp(w.ctx, w.append("a", click{Key: "next", Second: second})))
+	}
+	w.append("a", click{Key: "plumless", Second: 1}, click{Key: "old0@", Second: 1})
+	w.importClicks(click{Key: "buckeroo", Second: 2}) // has the CRC-32 of "plumless"
+	w.importClicks(manyClicks("old", 10_100, 2)...)
+	livetest.Check(t, runner.CatchUp(w.ctx, w.append("a", click{Key: "later", Second: 3})))
+	if size := livetest.QueryValue[int](t, w.pool, "SELECT length(state::text) FROM clicks_v1._clock"); size > 1000 {
+		t.Errorf("with three live windows, the clock has %d bytes", size)
+	}
+	closeAt(16)
+	expect(t, "messages", w.messages("clicks"), "later0=1 old0@0=2 plumless0=1")
+
+	w.importClicks(manyClicks("old", 1100, 17)...)
+	w.append("a", manyClicks("live", 2500, 18)...)
+	closeAt(26)
+	expect(t, "live windows", strings.Count(w.messages("clicks"), "live"), 2500)
+	expect(t, "imported windows", strings.Count(w.messages("clicks"), "old"), 1)
+}
+
+func TestTransferKeepsLateEventsLate(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	view := window.New(counting("clicks"))
+	database := func(w *fixture) transfer.Database {
+		return transfer.Database{Pool: w.pool, Store: w.store, Schema: "daybook", Progress: func(string, int64, int64) {}}
+	}
+	rows := func(w *fixture) string {
+		token := w.flush(view)
+		livetest.Check(t, w.runner(projection.Config{}, view).CatchUp(w.ctx, token))
+		return rowsOf(w, view, token)
+	}
+	source := newFixture(t, view)
+	source.store = livetest.Store(t, source.pool, postgres.Config{Clock: func() time.Time { return time.Now().Add(-24 * time.Hour) }})
+	source.append("a", clicksAt(1, 2, 500, 501, 3)...) // the last is late
+	source.importClicks(clicksAt(14)...)
+	var file bytes.Buffer
+	_, err := database(source).Export(source.ctx, &file)
+	livetest.Check(t, err)
+	const want = "0=2 10=1 500=2"
+	expect(t, "the source", rows(source), want)
+
+	for _, c := range []struct {
+		runSagas bool
+		live     []click
+		want     string
+	}{
+		{want: want},
+		{runSagas: true, want: want},
+		{live: []click{{Key: "live", Second: 9000}, {Key: "live", Second: 9001}}, want: "0=3 10=1 500=2"}, // after newer traffic, all are history
+	} {
+		target := newFixture(t, view)
+		if c.live != nil {
+			target.append("live", c.live...)
+		}
+		_, err = database(target).Import(target.ctx, bytes.NewReader(file.Bytes()), transfer.ImportOptions{RunSagas: c.runSagas})
+		livetest.Check(t, err)
+		expect(t, fmt.Sprint(c), rows(target), c.want)
+	}
 }

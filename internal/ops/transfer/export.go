@@ -147,7 +147,7 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 		} else if !d.includes(tenants, tenancy.Of(&e.EventData)) {
 			continue
 		}
-		line, err := encodeEvent(e.RecordedEvent, e.state)
+		line, err := encodeEvent(e)
 		if err != nil {
 			return result, fmt.Errorf("stream %q version %d: %w", e.Stream, e.Version, err)
 		}

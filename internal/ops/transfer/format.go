@@ -15,7 +15,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -61,6 +60,7 @@ type event struct {
 	Flags         int32             `json:"flags,omitempty"`
 	Closes        bool              `json:"closes,omitempty"`
 	StartsPeriod  bool              `json:"starts_period,omitempty"`
+	Imported      bool              `json:"imported,omitempty"` // the source had imported the event too
 	ContentType   string            `json:"content_type"`
 	Base64        []byte            `json:"data_base64,omitzero"`
 	Data          json.RawMessage   `json:"-"` // encoding/json would reformat it
@@ -79,7 +79,7 @@ type record struct {
 type header struct {
 	Format int       `json:"format"`
 	Epoch  uuid.UUID `json:"epoch"`
-	// Lifecycle means that the events say whether they close their stream or start a period. Earlier releases omit it.
+	// Lifecycle means that the events have Closes, StartsPeriod and Imported where those apply. Earlier releases omit it.
 	Lifecycle bool `json:"lifecycle,omitempty"`
 	// Tenants means that the store has tenants. Tenant is set if the file has only that one.
 	Tenants bool   `json:"tenants,omitempty"`
@@ -117,13 +117,13 @@ func isJSON(contentType string) bool {
 }
 
 // encodeEvent returns the line of e. A JSON payload is embedded byte for byte if a line can hold it that way.
-func encodeEvent(e eventstore.RecordedEvent, stream streamState) ([]byte, error) {
+func encodeEvent(e exportedEvent) ([]byte, error) {
 	m := e.Metadata
 	line := event{
 		Stream: e.Stream.String(), Version: int64(e.Version), ID: e.ID, Type: e.Type, SchemaVersion: e.SchemaVersion,
 		RecordedAt: e.RecordedAt, Position: e.Position.Ordinal(), Tenant: m.Tenant, CorrelationID: m.CorrelationID,
 		CausationID: m.CausationID, Actor: m.Actor, Headers: m.Headers, Flags: int32(e.Flags), ContentType: e.ContentType,
-		Base64: pgsql.NotNull(e.Data), Closes: stream.closedAt == e.Version, StartsPeriod: stream.periodAt == e.Version,
+		Base64: pgsql.NotNull(e.Data), Closes: e.state.closedAt == e.Version, StartsPeriod: e.state.periodAt == e.Version, Imported: e.imported,
 	}
 	if e.PartitionKey != line.Stream {
 		line.PartitionKey = e.PartitionKey

@@ -174,13 +174,13 @@ func (im *importer) storeEvents(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		lifecycle, err := im.lifecycle(ctx, after, after+pageSize)
+		marks, err := im.marks(ctx, after, after+pageSize)
 		if err != nil {
 			return err
 		}
 		after += pageSize
 		seen := make(map[uuid.UUID]bool, len(page))
-		stored, err := im.Store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+		stored, err := im.Store.Import(eventlog.WithSource(ctx, &marks.imports), func(yield func(eventstore.RecordedEvent, error) bool) {
 			for _, e := range page {
 				if e.ID == uuid.Nil {
 					e.ID = derivedID(e)
@@ -190,7 +190,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: lifecycle})
+		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle})
 		im.result.Imported += stored.Imported
 		im.result.Skipped += stored.Skipped
 		if err != nil {

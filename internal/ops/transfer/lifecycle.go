@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -21,19 +22,23 @@ type streamState struct{ closedAt, periodAt eventstore.Version }
 
 type exportedEvent struct {
 	eventstore.RecordedEvent
-	state streamState
+	state    streamState
+	imported bool
 }
 
-// withStreams adds the state of its stream to each event. It reads the state after the event, so that it sees what the
-// event's append has changed.
+// withStreams adds to each event the state of its stream, and whether it was imported. It reads both after the event, so
+// that it sees what the event's transaction has changed.
 func (d Database) withStreams(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[exportedEvent, error] {
 	return func(yield func(exportedEvent, error) bool) {
 		var held []eventstore.RecordedEvent
 		var size int
 		flush := func() bool {
-			states, err := d.streamStates(ctx, held)
+			if len(held) == 0 {
+				return true
+			}
+			states, imports, err := d.streamStates(ctx, held)
 			for _, e := range held {
-				if !yield(exportedEvent{e, states[e.Stream.String()]}, err) || err != nil {
+				if !yield(exportedEvent{e, states[e.Stream.String()], imports.Contains(&e)}, err) || err != nil {
 					return false
 				}
 			}
@@ -59,8 +64,8 @@ func (d Database) withStreams(ctx context.Context, events iter.Seq2[eventstore.R
 	}
 }
 
-// streamStates returns the streams of events that are closed or have a period.
-func (d Database) streamStates(ctx context.Context, events []eventstore.RecordedEvent) (map[string]streamState, error) {
+// streamStates returns the streams of events that are closed or have a period, and the imports among events.
+func (d Database) streamStates(ctx context.Context, events []eventstore.RecordedEvent) (map[string]streamState, eventlog.Imports, error) {
 	names := make([]string, len(events))
 	for i, e := range events {
 		names[i] = e.Stream.String()
@@ -68,31 +73,49 @@ func (d Database) streamStates(ctx context.Context, events []eventstore.Recorded
 	var name string
 	var state streamState
 	states := map[string]streamState{}
-	rows, _ := pgsql.Maintenance(d.Pool).Query(ctx, d.sql(`
+	var imports eventlog.Imports
+	b := &pgx.Batch{}
+	imports.Load(b, d.Schema, events[0].Position.Ordinal(), events[len(events)-1].Position.Ordinal())
+	b.Queue(d.sql(`
 SELECT s.stream_id, CASE WHEN s.closed THEN s.version ELSE 0 END, s.truncated_before
   FROM unnest($1::text[]) AS u(stream_id), LATERAL (SELECT * FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s
- WHERE s.closed OR s.truncated_before > 0`), names)
-	_, err := pgx.ForEachRow(rows, []any{&name, &state.closedAt, &state.periodAt}, func() error {
-		states[name] = state
-		return nil
+ WHERE s.closed OR s.truncated_before > 0`), names).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&name, &state.closedAt, &state.periodAt}, func() error {
+			states[name] = state
+			return nil
+		})
+		return err
 	})
-	return states, err
+	err := pgsql.Maintenance(d.Pool).SendBatch(ctx, b).Close()
+	return states, imports, err
 }
 
-// lifecycle returns the Lifecycle of an import of the lines (after, through]. An event's position must be its line.
-func (im *importer) lifecycle(ctx context.Context, after, through int64) (func(eventstore.RecordedEvent) (closes, startsPeriod bool), error) {
+// pageMarks has what the lines of a page say about their events beside the columns of the log. A line's number serves
+// as the position of its event.
+type pageMarks struct {
+	closing, opening map[int64]bool
+	imports          eventlog.Imports // those of the source
+}
+
+// marks reads the marks of the lines (after, through]. If the file does not say which events its source had imported,
+// all count as such.
+func (im *importer) marks(ctx context.Context, after, through int64) (*pageMarks, error) {
 	var line int64
-	var marks struct{ closes, startsPeriod bool }
-	closing := map[int64]bool{}
-	opening := map[int64]bool{}
+	var closes, startsPeriod, imported bool
+	m := &pageMarks{closing: map[int64]bool{}, opening: map[int64]bool{}}
 	rows, _ := im.conn.Query(ctx, `
-SELECT position, closes, starts_period FROM lines WHERE position > $1 AND position <= $2 AND (closes OR starts_period)`, after, through)
-	_, err := pgx.ForEachRow(rows, []any{&line, &marks.closes, &marks.startsPeriod}, func() error {
-		closing[line] = marks.closes
-		opening[line] = marks.startsPeriod
+SELECT position, closes, starts_period, imported FROM lines WHERE position > $1 AND position <= $2 AND kind = 'event' ORDER BY 1`, after, through)
+	_, err := pgx.ForEachRow(rows, []any{&line, &closes, &startsPeriod, &imported}, func() error {
+		m.closing[line] = closes
+		m.opening[line] = startsPeriod
+		if imported || !im.isExport || im.lacksLifecycle {
+			m.imports.Add(line)
+		}
 		return nil
 	})
-	return func(e eventstore.RecordedEvent) (bool, bool) {
-		return closing[e.Position.Ordinal()], opening[e.Position.Ordinal()]
-	}, err
+	return m, err
+}
+
+func (m *pageMarks) lifecycle(e eventstore.RecordedEvent) (closes, startsPeriod bool) {
+	return m.closing[e.Position.Ordinal()], m.opening[e.Position.Ordinal()]
 }

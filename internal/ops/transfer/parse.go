@@ -117,6 +117,8 @@ func (l *line) field(name string) (target any, want string) {
 		return &l.Closes, "true or false, without quotes"
 	case "starts_period":
 		return &l.StartsPeriod, "true or false, without quotes"
+	case "imported":
+		return &l.Imported, "true or false, without quotes"
 	case "content_type":
 		return &l.ContentType, text
 	case "data":

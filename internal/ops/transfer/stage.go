@@ -38,10 +38,10 @@ CREATE TEMP TABLE lines (
   stream_id text COLLATE "C", version bigint, id uuid, recorded_at timestamptz, type text COLLATE "C", schema_version int, flags int,
   partition_key text COLLATE "C", content_type text COLLATE "C", tenant text COLLATE "C", correlation_id text COLLATE "C",
   causation_id text COLLATE "C", actor text COLLATE "C", headers bytea, encrypted text[] COLLATE "C", cleartext text[] COLLATE "C",
-  closes boolean, starts_period boolean)`
+  closes boolean, starts_period boolean, imported boolean)`
 
 const stageColumns = `position kind subject data stream_id tenant type actor version id recorded_at schema_version flags partition_key
-content_type correlation_id causation_id headers encrypted cleartext closes starts_period`
+content_type correlation_id causation_id headers encrypted cleartext closes starts_period imported`
 
 // input is the state of reading a file.
 type input struct {
@@ -217,6 +217,6 @@ func (in *input) addEvent(e event) (row []any, _ error) {
 	return []any{
 		in.line, "event", nil, data, e.Stream, e.Tenant, e.Type, e.Actor, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
 		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,
-		e.CorrelationID, e.CausationID, pgsql.NotNull(headers), personal.Subjects(data), cleartext, e.Closes, e.StartsPeriod,
+		e.CorrelationID, e.CausationID, pgsql.NotNull(headers), personal.Subjects(data), cleartext, e.Closes, e.StartsPeriod, e.Imported,
 	}, err
 }

@@ -34,6 +34,12 @@ func (im *Imports) Load(b *pgx.Batch, schema string, from, to int64) {
 	})
 }
 
+// Add lists a position as imported. Positions must ascend.
+func (im *Imports) Add(position int64) {
+	im.first = append(im.first, position)
+	im.last = append(im.last, position)
+}
+
 // Contains reports whether e was imported.
 func (im *Imports) Contains(e *eventstore.RecordedEvent) bool {
 	position := e.Position.Ordinal()
@@ -55,7 +61,7 @@ SELECT min(p), max(p) FROM (SELECT p, p - row_number() OVER (ORDER BY p) AS run 
 
 type sourceKey struct{}
 
-// WithSource returns a context for an import that moves events between stores. An event then counts as imported only if
+// WithSource returns a context for an import that knows the imports of its source store. An event then counts as imported only if
 // it did in its source, so that windows get the same rows in both stores.
 func WithSource(ctx context.Context, source *Imports) context.Context {
 	return context.WithValue(ctx, sourceKey{}, source)
