@@ -5,7 +5,9 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
@@ -50,6 +52,7 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 	t.Cleanup(app.Close)
 	reactor := saga.NewReactor("pay", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
 	apptest.WithSagas(saga.FromBeginning(apptest.Checkout), reactor)(app)
+	app.EventTable("events", 1)
 	app.Relay(apptest.NewRecorder())
 	app.Project(mailer("mails", false, &broken))
 	livetest.Check(t, app.Migrate(ctx))
@@ -83,6 +86,22 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 	s.wantColumn(`SELECT key FROM daybook.outbox WHERE topic = 'mails' ORDER BY 1`, live...)
 	s.wantColumn(`SELECT key FROM daybook.sagas ORDER BY 1`, live...)
 	s.wantColumn(`SELECT DISTINCT right(key, 4) FROM daybook.outbox WHERE topic = 'commands' ORDER BY 1`, "copy", "ive1", "ive2", "sked")
+	s.wantColumn(`SELECT aggregate_id FROM readmodels.events WHERE type = 'order.placed' ORDER BY 1`, "asked", "before", "between", "copy", "live1", "live2", "redriven")
+
+	// A new version replays everything. Once it is active, it still tells imported events from new ones.
+	next := projection.Projection{Name: "mails", Version: 2, Events: apptest.Events, Handlers: []projection.Handler{
+		projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
+			return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mails", Key: e.Stream.ID, Type: "mail"})
+		}),
+	}}
+	newer := apptest.New(t, s.pool, func(app *daybook.App) { app.Project(next) }, daybook.Projections)
+	livetest.Check(t, newer.Migrate(ctx))
+	apptest.Start(t, newer)
+	livetest.Until(t, s.pool, "version 2 is active", `SELECT EXISTS (SELECT FROM daybook.projection_versions WHERE consumer = 'mails' AND version = 2 AND role = 'active')`)
+	s.run(placed("later"), "import", "-")
+	apptest.PlaceOrder(t, app, "live3")
+	livetest.Check(t, apptest.WaitIdle(t, newer))
+	s.wantColumn(`SELECT key FROM daybook.outbox WHERE topic = 'mails' ORDER BY 1`, append(live, "live3")...)
 }
 
 func TestImportRepeatsNoEffectInHooks(t *testing.T) {
@@ -93,7 +112,11 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 	inline := mailer("inline", true, new(atomic.Bool))
 	livetest.Check(t, projection.Install(ctx, s.pool, inline))
 	hook := func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
-		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "hook", Key: events[0].Stream.ID, Type: "mail"})
+		var mails []outbox.Message
+		for _, e := range events {
+			mails = append(mails, outbox.Message{Topic: "hook", Key: e.Stream.ID, Type: "mail"})
+		}
+		return outbox.Enqueue(ctx, tx, mails...)
 	}
 	store := livetest.Store(t, s.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(inline), hook}})
 	old := livetest.Store(t, source.pool, postgres.Config{})
@@ -108,6 +131,23 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 		_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", "live"), eventstore.NoStream, e.EventData))
 		livetest.Check(t, err)
 	}
-	s.wantColumn(`SELECT id || ' ' || replaying FROM public.seen ORDER BY 1`, "live false", "old true")
-	s.wantColumn(`SELECT topic || ' ' || key FROM daybook.outbox ORDER BY 1`, "hook live", "inline live")
+
+	// One transaction stores events with and without the flag.
+	data, err := apptest.Events.Encode(apptest.Placed{Cents: 1})
+	livetest.Check(t, err)
+	_, err = store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+		for _, id := range []string{"a", "b", "c"} {
+			data.ID = uuid.New()
+			data.Flags = eventstore.FlagMoved
+			if id == "b" {
+				data.Flags = 0
+			}
+			if !yield(eventstore.RecordedEvent{EventData: data, Stream: eventstore.NewStreamID("order", id), Version: 1, RecordedAt: time.Now()}, nil) {
+				return
+			}
+		}
+	}, postgres.ImportConfig{RunEffects: true})
+	livetest.Check(t, err)
+	s.wantColumn(`SELECT id || ' ' || replaying FROM public.seen ORDER BY 1`, "a true", "b false", "c true", "live false", "old true")
+	s.wantColumn(`SELECT topic || ' ' || key FROM daybook.outbox ORDER BY 1`, "hook b", "hook live", "inline b", "inline live")
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
@@ -16,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // ImportConfig configures [Store.Import]. The zero value works.
@@ -52,6 +55,7 @@ type ImportResult struct {
 // The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and hooks and handlers
 // run as in a replay. Sagas and reactors skip them, also those that are installed later. Import logs a warning if any
 // are installed. The application's next start checks all imported payloads against its event types.
+// In a store without tenants, Import refuses such events while a process of release b12a9cb runs a consumer.
 // Personal fields are encrypted only in payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose
 // keys must be open in this process.
 //
@@ -83,7 +87,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		warn()
 	}
 	for chunk, err := range importer.Chunks(ctx, events, hasTenants) {
-		if !allMoved(chunk) {
+		if slices.ContainsFunc(chunk, func(e eventstore.RecordedEvent) bool { return !isMoved(e) }) {
 			warn()
 		}
 		var written []eventstore.RecordedEvent
@@ -111,9 +115,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	return result, nil
 }
 
-func allMoved(events []eventstore.RecordedEvent) bool {
-	return !slices.ContainsFunc(events, func(e eventstore.RecordedEvent) bool { return !tenancy.Moved(&e.EventData) })
-}
+func isMoved(e eventstore.RecordedEvent) bool { return tenancy.Moved(&e.EventData) }
 
 // warnOfImport logs the consumers that will react to the history, or will miss it.
 func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
@@ -151,14 +153,13 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 		}
 		return nil, nil
 	}
-	hookCtx := ctx
-	if allMoved(written) {
-		hookCtx = replay.Mark(ctx)
-	}
-	for _, hook := range s.cfg.Hooks {
-		if err := hook(hookCtx, tx, written); err != nil {
-			return nil, err
+	if tenancy.Of(&written[0].EventData) == "" && slices.ContainsFunc(written, isMoved) {
+		if err := report.RefuseOlderConsumers(ctx, tx, s.cfg.Schema); err != nil {
+			return nil, mapError(err)
 		}
+	}
+	if err := s.runImportHooks(ctx, tx, written); err != nil {
+		return nil, err
 	}
 	if err := shapecheck.MarkImported(ctx, tx, s.cfg.Schema, written); err != nil {
 		return nil, mapError(err)
@@ -168,4 +169,26 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	}
 	s.announceAppend(written[len(written)-1].Position.Ordinal())
 	return written, nil
+}
+
+// runImportHooks calls the hooks for each run of moved events, as in a replay, and for each run of other events.
+func (s *Store) runImportHooks(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	for len(events) > 0 {
+		moved := isMoved(events[0])
+		n := 1
+		for n < len(events) && isMoved(events[n]) == moved {
+			n++
+		}
+		hookCtx := ctx
+		if moved {
+			hookCtx = replay.Mark(ctx)
+		}
+		for _, hook := range s.cfg.Hooks {
+			if err := hook(hookCtx, tx, events[:n:n]); err != nil {
+				return err
+			}
+		}
+		events = events[n:]
+	}
+	return nil
 }

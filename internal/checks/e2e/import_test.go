@@ -2,12 +2,18 @@ package e2e_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/daybooktest"
@@ -18,7 +24,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
 )
 
 // importValues imports each value as the only event of a new stream.
@@ -115,5 +125,90 @@ func TestRunChecksImportedPayloads(t *testing.T) {
 	importValues(t, store, "fine", finePaid[paidAmount](), paidAmount{1})
 	if err := app.Run(t.Context(), app.WaitIdle); !errors.Is(err, daybook.ErrIncompatibleChange) {
 		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestImportRepeatsNoEffectThroughABroker(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
+	type state struct{ Order string }
+	shipped := saga.KeyOf(func(e saga.Event[apptest.Shipped]) string { return e.Stream.ID })
+	delivery := saga.Define(saga.Process[state]{
+		Name: "delivery", Version: 1, Events: apptest.Events,
+		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
+		Steps: []saga.Step[state]{{
+			Name: "pay", Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
+			Succeeded: []saga.Answer[state]{saga.OnKey(shipped, func(s state, _ saga.Event[apptest.Shipped]) state { return s })},
+		}},
+	})
+	var broken atomic.Bool
+	mail := projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
+		if broken.Load() {
+			return errors.New("no template")
+		}
+		projection.Queue(ctx, `INSERT INTO public.seen VALUES ('handler', $1, $2)`, e.Stream.ID, projection.Replaying(ctx))
+		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mails", Key: e.Stream.ID, Type: "mail"})
+	})
+	app := daybooktest.Start(t, daybook.Config{MaxConns: apptest.FewConns, Projections: projection.Config{Attempts: 1}}, func(app *daybook.App) {
+		apptest.WithSagas(delivery)(app)
+		app.Project(projection.Projection{Name: "mails", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{mail}})
+		app.Publish("orders", channel)
+		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "orders"})
+		app.Inbox(channel, inbox.Config{Name: "inbox", Topic: "orders"}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			_, err := tx.Exec(ctx, `INSERT INTO public.seen SELECT 'inbox', $1, $2 WHERE $3 = 'order.placed'`, m.Stream.ID, m.Flags&eventstore.FlagMoved != 0, m.Type)
+			return err
+		})
+	})
+	livetest.Exec(t, app.Pool, `CREATE TABLE public.seen (consumer text, id text, moved boolean)`)
+	store, err := app.Open(t.Context())
+	livetest.Check(t, err)
+	headers := map[string]string{} // more than the limit, as an earlier release could store
+	for i := range 1500 {
+		headers["h"+strconv.Itoa(i)] = "x"
+	}
+	load := func(id string, version eventstore.Version, payload any, cfg postgres.ImportConfig) {
+		data, err := apptest.Events.Encode(payload)
+		data.ID = uuid.New()
+		data.Metadata.Headers = headers
+		e := eventstore.RecordedEvent{EventData: data, Stream: eventstore.NewStreamID("order", id), Version: version, Position: eventstore.PositionAt(1), RecordedAt: time.Now()}
+		_, err = store.Import(t.Context(), func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, err) }, cfg)
+		livetest.Check(t, err)
+	}
+	published := postgres.ImportConfig{Publish: true}
+	asked := postgres.ImportConfig{Publish: true, RunEffects: true}
+	apptest.PlaceOrder(t, app.App, "live")
+	app.Settle(t)
+
+	broken.Store(true)
+	load("published", 1, apptest.Placed{Cents: 1}, published)
+	load("asked", 1, apptest.Placed{Cents: 1}, asked)
+	livetest.Until(t, app.Pool, "both events are parked", `SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'`)
+	broken.Store(false)
+	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	livetest.Check(t, err)
+	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "mails"}), deadletter.Options{Actor: "ann", Reason: "test"})
+	livetest.Check(t, err)
+	livetest.Until(t, app.Pool, "the keys are released", `SELECT NOT EXISTS (SELECT FROM daybook.parked)`)
+	load("silent", 1, apptest.Placed{Cents: 1}, postgres.ImportConfig{})
+	app.Settle(t)
+
+	// Two running instances wait for these events.
+	load("live", 3, apptest.Shipped{}, published)
+	load("asked", 3, apptest.Shipped{}, asked)
+	app.Settle(t)
+	livetest.Until(t, app.Pool, "the inbox has three orders", `SELECT count(*) >= 3 FROM public.seen WHERE consumer = 'inbox'`)
+	const seen = "asked false, live false, published true"
+	for sql, want := range map[string]string{
+		`SELECT id || ' ' || moved FROM public.seen WHERE consumer = 'inbox'`: seen,
+		// The handler gets the unpublished event only if it reads that part of the log.
+		`SELECT id || ' ' || moved FROM public.seen WHERE consumer = 'handler' AND (id, moved) <> ('silent', true)`: seen,
+		`SELECT key FROM daybook.outbox WHERE topic = 'mails'`:                                                      "asked, live",
+		`SELECT key || ' ' || state FROM daybook.sagas`:                                                             "asked completed, live running",
+	} {
+		if got := strings.Join(livetest.QueryColumn[string](t, app.Pool, sql+" ORDER BY 1"), ", "); got != want {
+			t.Errorf("%s: got %q, want %q", sql, got, want)
+		}
 	}
 }

@@ -206,7 +206,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	if changed || stopped || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
 		host, _ := os.Hostname()
 		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), buildid.Current(), version()
-		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, d.workers
+		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, withFormat(d.workers)
 	} else {
 		d.workers = nil
 	}
@@ -216,6 +216,20 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	encoded, _ := json.Marshal(row) // these types always encode
 	d.JSON = string(encoded)
 	return d
+}
+
+// storedWorker is an element of the column workers. Release b12a9cb wrote no format.
+type storedWorker struct {
+	Worker
+	Format int `json:"format"`
+}
+
+func withFormat(workers []Worker) []storedWorker {
+	stored := make([]storedWorker, len(workers))
+	for i, w := range workers {
+		stored[i] = storedWorker{w, 2}
+	}
+	return stored
 }
 
 // Missing is the result of a report that found no row to renew, or was not written.
