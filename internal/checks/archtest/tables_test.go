@@ -28,7 +28,7 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers events failed_commands letters migrations operations outbox processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas",
+		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "erasures event_tags events failed_commands letters operations outbox outbox_tails redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
@@ -80,7 +80,7 @@ var tableRules = map[string]tableRule{
 	"projection/admin":            {reads: "projection_checks"},
 	"projection/internal/standby": {reads: "epochs"},
 	"saga/admin":                  {reads: "operations outbox_tails saga_commands saga_history saga_inputs saga_plan_items saga_plans sagas timers"},
-	"saga/internal/store":         {reads: "events operations outbox"},
+	"saga/internal/store":         {reads: "operations"},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn saga_commands saga_history sagas segments timers",
 		calls: "turn_outcomes", // simulates the expiry of idempotency keys
