@@ -18,7 +18,7 @@ func (r *request) commands() commandadmin.Admin {
 
 // omitCommands lets a page that also shows other things work without the grants on commands. It returns other errors.
 func (r *request) omitCommands(err error) error {
-	if pgsql.Is(err, pgsql.InsufficientPrivilege) || pgsql.IsMissing(err) {
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		r.notice, err = "Commands are left out. "+classify(err).Title+". "+classify(err).Text, nil
 	}
 	return err

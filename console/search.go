@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -62,21 +61,21 @@ type nameMatch struct{ Kind, Name, URL string }
 // searchNames finds the projections, sagas and schedules whose name contains text, ignoring case.
 func searchNames(ctx context.Context, r *request, text string) (found []nameMatch, err error) {
 	versions, err := admin.New(r.pool, r.schema).List(ctx)
-	if err != nil && !pgsql.IsMissing(err) {
+	if err != nil {
 		return nil, err
 	}
 	for _, v := range versions {
 		found = append(found, nameMatch{"projection", v.Name, link("projection", "name", v.Name)})
 	}
 	sagas, err := sagaadmin.Names(ctx, r.pool, sagaadmin.InSchema(r.schema))
-	if err != nil && !pgsql.IsMissing(err) {
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range sagas {
 		found = append(found, nameMatch{"saga", name, link("sagas", "saga", name)})
 	}
 	jobs, err := scheduleNames(ctx, r)
-	if err != nil && !pgsql.IsMissing(err) {
+	if err != nil {
 		return nil, err
 	}
 	found, text = append(found, jobs...), strings.ToLower(text)

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -17,7 +16,8 @@ func (r *request) tenant() string { return strings.TrimSpace(r.param("tenant")) 
 func withTenants(next pageFunc) pageFunc {
 	return func(ctx context.Context, r *request) (_ page, err error) {
 		table, name := tenantsql.Table{DB: r.pool, Schema: r.schema}, r.tenant()
-		if r.hasTenants, _, err = table.Mode(ctx); err != nil && !pgsql.Is(err, "42703") { // an older schema lacks the column
+		r.hasTenants, err = tenantsql.HasTenants(ctx, r.pool, r.schema)
+		if err != nil {
 			return page{}, err
 		} else if name == "" {
 			return next(ctx, r)

@@ -157,9 +157,6 @@ SELECT s.content_type, s.data, ARRAY(
 // HasPersonalData reports whether the store has ever encrypted a personal value.
 func (r Reader) HasPersonalData(ctx context.Context) (bool, error) {
 	found, err := pgx.CollectOneRow(r.query(ctx, `SELECT EXISTS (SELECT FROM {schema}.subject_keys WHERE had_key)`), pgx.RowTo[bool])
-	if pgsql.IsMissing(err) {
-		return false, nil
-	}
 	return found, wrap("the subjects", err)
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -140,7 +139,8 @@ func (r Reader) Related(ctx context.Context, streams []Stream, keys ...string) (
 		keys = append(keys, s.ID, id, s.PartitionKey, asSagaKey(s.ID), asSagaKey(s.PartitionKey))
 	}
 	m.Streams, keys = streams, distinct(keys)
-	if m.Sagas, err = collect[Saga]("sagas", r.query(ctx, sagasByKeySQL, keys, maxMatches)); err != nil && !pgsql.IsMissing(err) {
+	m.Sagas, err = collect[Saga]("sagas", r.query(ctx, sagasByKeySQL, keys, maxMatches))
+	if err != nil {
 		return m, err
 	}
 	m.DeadLetters, err = collect[DeadLetter]("dead letters", r.query(ctx, deadLettersByKeySQL, keys, maxMatches))

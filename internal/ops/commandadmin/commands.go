@@ -171,10 +171,10 @@ type Failures struct {
 	Newest Command
 }
 
-// Failures returns the zero value if the schema is too old to keep failed commands.
+// Failures summarizes the failed commands that are kept.
 func (a Admin) Failures(ctx context.Context) (Failures, error) {
 	found, err := bulk.Collect(a.query(ctx, failuresSQL), func(f *Failures) []any { return append(f.Newest.scanTargets(), &f.Count, &f.Oldest) })
-	if err != nil && !pgsql.IsMissing(err) {
+	if err != nil {
 		return Failures{}, fmt.Errorf("count failed commands: %w", err)
 	} else if len(found) == 0 {
 		return Failures{}, nil

@@ -20,15 +20,11 @@ type retryingCommands struct {
 	accepted, since     time.Time // of the oldest
 }
 
-// readRetrying finds nothing on a schema before version 20.
 func (r *reader) readRetrying(ctx context.Context) (err error) {
 	rows, _ := r.pool.Query(ctx, pgsql.Expand(r.withoutPaused(retryingSQL), r.Schema), maxCounted)
 	r.retrying, err = bulk.Collect(rows, func(c *retryingCommands) []any {
 		return []any{&c.commandType, &c.reason, &c.count, &c.failures, &c.accepted, &c.since}
 	})
-	if pgsql.Is(err, "42703") { // undefined column
-		return nil
-	}
 	return err
 }
 

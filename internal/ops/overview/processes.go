@@ -56,7 +56,6 @@ func causeOf(f *report.Failure) cause {
 	return c
 }
 
-// readProcesses finds nothing on a schema before version 21.
 func (r *reader) readProcesses(ctx context.Context) error {
 	all, err := report.Read(ctx, r.pool, r.Schema)
 	r.Processes = pgsql.NotNull(all)
@@ -82,13 +81,13 @@ func (r *Reading) missingWorkerRemedy() string {
 		"`daybook grants --role ROLE`. %s", strings.Join(r.deniedRoles, " or "), startWorkers)
 }
 
-// tolerate drops the error of a query on tables that the schema or the role's grants predate.
+// tolerate drops the error of a query on tables that are missing, or that the role's grants predate.
 func (r *reader) tolerate(err error, tables ...string) error {
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		for _, table := range tables {
 			r.denied = append(r.denied, r.Schema+"."+table)
 		}
-	} else if !pgsql.IsMissing(err) && !pgsql.Is(err, "42703") { // undefined column
+	} else if !pgsql.IsMissing(err) {
 		return err
 	}
 	return nil
