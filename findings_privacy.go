@@ -58,12 +58,12 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 
 // textKeysSQL lists the unique indexes of active read models that have exactly one text column. It returns no rows
 // until a subject has been forgotten.
-const textKeysSQL = `
+var textKeysSQL = `
 SELECT v.consumer, c.oid::regclass::text, min(a.attname::text),
        bool_and(coalesce(v.fields, '{}') = '{}' AND c.relname::text COLLATE "C" <> v.consumer || '_v' || v.version),
-       (SELECT count(*) FROM {schema}.erasures e WHERE e.events > 0 AND e.completed_at IS NOT NULL AND v.consumer = ANY (e.projections || e.readers))
+       ` + versions.AppliedErasuresSQL("v.consumer") + `
   FROM ` + versions.ModelTablesSQL + `
   JOIN pg_index i ON i.indrelid = c.oid AND i.indisunique AND i.indpred IS NULL
   JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = ANY (i.indkey) JOIN pg_type t ON t.oid = a.atttypid AND t.typcategory = 'S'
- WHERE v.role = 'active' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)
+ WHERE v.role = 'active' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND ` + versions.EventsErasedSQL + `
  GROUP BY v.consumer, c.oid, i.indexrelid HAVING count(*) = 1 ORDER BY 1, 2, 3`

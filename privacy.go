@@ -193,7 +193,7 @@ func (a *App) Erasures() *erasure.Erasures { return erasure.New(a.pool, a.cfg.Sc
 // finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
 func (a *App) finishErasures(ctx context.Context, r *runtime) (work string, _ error) {
 	var pending bool // checked first, so that an App without erasures needs no connection for them
-	const sql = "SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL)"
+	const sql = "SELECT EXISTS (" + versions.PendingErasuresSQL + ")"
 	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&pending); !pending {
 		return "", err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -191,7 +192,7 @@ func (r *reader) readErasures(ctx context.Context) error {
 // readDeletion reads the work that the oldest unfinished deletion of a stream waits for.
 func (r *reader) readDeletion(ctx context.Context) (err error) {
 	var pending bool // checked first, because the full status reads pg_locks
-	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NULL AND "+control.IsDeletionSQL+")", r.Schema)).
+	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM ("+versions.PendingErasuresSQL+") e WHERE "+control.IsDeletionSQL+")", r.Schema)).
 		Scan(&pending); pending {
 		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(ctx)
 	}
@@ -199,5 +200,5 @@ func (r *reader) readDeletion(ctx context.Context) (err error) {
 }
 
 const erasuresSQL = `
-SELECT count(*), min(requested_at), EXISTS (SELECT FROM {schema}.erasures)
-  FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`
+SELECT count(*), min(requested_at), ` + versions.EverErasedSQL + `
+  FROM (` + versions.PendingErasuresSQL + ` ORDER BY number LIMIT $1) e`

@@ -104,7 +104,7 @@ UNION ALL
   WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) AND {served} ORDER BY job LIMIT $1)
 UNION ALL
 SELECT 'erasure', m.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
-  FROM (SELECT subject, requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e,
+  FROM (` + versions.PendingErasuresSQL + ` ORDER BY number LIMIT $1) e,
        LATERAL (` + versions.ErasureErrorsSQL("e.subject") + `) m
  GROUP BY m.consumer`
 

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -40,9 +39,7 @@ func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, n
 	}
 	now.build = b.Generation.String()
 	var erasing bool
-	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, s.Ref.Store),
-		s.Personal).Scan(&now.erasures, &erasing)
+	now.erasures, erasing, err = versions.CountErasures(ctx, db, s.Ref.Store, s.Personal)
 	now.ready = b.Complete && !b.HasPending && !lacksFold && !erasing
 	return b, now, err
 }

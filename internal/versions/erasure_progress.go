@@ -1,0 +1,34 @@
+package versions
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// The owner of the table erasures is a public package, which exports nothing for Daybook's own use. Other packages ask
+// here how far the erasures of the read models have come.
+const (
+	// PendingErasuresSQL selects the erasures and deletions that are not complete.
+	PendingErasuresSQL = `SELECT subject, number, requested_at FROM {schema}.erasures WHERE completed_at IS NULL`
+	// EverErasedSQL is true once an erasure or a deletion has been requested.
+	EverErasedSQL = `EXISTS (SELECT FROM {schema}.erasures)`
+	// EventsErasedSQL is true once an erasure has found a subject in an event.
+	EventsErasedSQL = `EXISTS (SELECT FROM {schema}.erasures WHERE events > 0)`
+)
+
+// AppliedErasuresSQL counts the completed erasures that have changed the events of a projection, or of those that it
+// reads. projection is an SQL expression.
+func AppliedErasuresSQL(projection string) string {
+	return `(SELECT count(*) FROM {schema}.erasures e WHERE e.events > 0 AND e.completed_at IS NOT NULL AND ` + projection + ` = ANY (e.projections || e.readers))`
+}
+
+// CountErasures counts the deletions that have begun to change views, and with personal also all other erasures. It
+// reports whether one of them is pending.
+func CountErasures(ctx context.Context, db pgsql.DB, store string, personal bool) (count int64, pending bool, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand(`
+SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, store),
+		personal).Scan(&count, &pending)
+	return count, pending, err
+}
