@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 
 // Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
 // builds against a replay.
-func (lazyStore) Build() string { return buildid.Current() }
+func (lazyStore) Build() string { return report.BuildID() }
 
 // ReportStale stores a finding when a load has discarded stale snapshots. The load may run in a process that has no
 // audits.
@@ -59,11 +59,11 @@ func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fi
 	var changed bool
 	for _, r := range a.wiring.aggregates {
 		f, known := a.staleFinding(r.category), builds[r.category]
-		if slices.Contains(known, buildid.Current()) {
+		if slices.Contains(known, report.BuildID()) {
 			found = append(found, f...)
 		} else if _, discovered := a.loggedFindings.Load(f[0].ID()); discovered {
 			found, changed = append(found, f...), true
-			builds[r.category] = append(known[max(len(known)+1-maxStaleBuilds, 0):], buildid.Current())
+			builds[r.category] = append(known[max(len(known)+1-maxStaleBuilds, 0):], report.BuildID())
 		}
 	}
 	if err != nil || !changed {

@@ -9,10 +9,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -55,7 +55,7 @@ func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	}
 	if r.pool != nil && pool == r.pool.Background && len(subjects) > 0 { // every start runs the audit, and with it the folds
 		notes := crash.Notes{Pool: r.pool, Ref: registry.Ref{Store: a.cfg.Schema, Name: "view audit"}, Log: a.cfg.Logger}
-		end, ok := notes.BeginOptional(ctx, crash.IDOf([]byte(buildid.Current())))
+		end, ok := notes.BeginOptional(ctx, crash.IDOf([]byte(report.BuildID())))
 		if !ok {
 			return nil, errors.New("skipped the audit of views: two audits by this build are still running, or their processes died")
 		}

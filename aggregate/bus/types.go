@@ -9,12 +9,12 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
 // CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
@@ -114,7 +114,7 @@ type route struct {
 	goType reflect.Type
 	codec  eventstore.Codec
 	routing
-	info       routeinfo.Info
+	info       stage.Route
 	withoutKey bool
 	chain      *upcast.Chain
 	logger     *slog.Logger
@@ -127,7 +127,7 @@ type route struct {
 func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
-		handle: handle, chain: t.chain, info: routeinfo.Info{Pure: addressing.ofAggregate, Limit: (*routeinfo.Limit)(t.config.limit)},
+		handle: handle, chain: t.chain, info: stage.Route{Pure: addressing.ofAggregate, Limit: (*stage.Limit)(t.config.limit)},
 		validate: func(payload any) error {
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
@@ -41,7 +41,7 @@ func (d *Dispatcher) handResultToSaga(ctx context.Context, e *entry, res result)
 		return false
 	}
 	receive := route.Load()
-	return receive != nil && (*receive)(ctx, routeinfo.Result{
+	return receive != nil && (*receive)(ctx, stage.Result{
 		Command: e.command.ID, ContentType: res.contentType, Data: res.value, Headers: e.command.Metadata.Headers,
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // waitPoll is how often the leader checks for events that cannot wake it: a simulated clock that has advanced, and an
@@ -19,7 +19,7 @@ const waitPoll = 10 * time.Millisecond
 // limiter enforces one bus.Limit. The leader offers a limited command only if it cannot run it, so the limit holds
 // across processes unless they run different code.
 type limiter struct {
-	*routeinfo.Limit
+	*stage.Limit
 	ready   []*keyQueue // keys whose first command waits only for this limit and a worker, sorted by rank
 	running int
 	next    time.Time // no attempt starts earlier
@@ -27,7 +27,7 @@ type limiter struct {
 
 // limiters holds the limiters of a leader or a claimant.
 type limiters struct {
-	all      map[*routeinfo.Limit]*limiter
+	all      map[*stage.Limit]*limiter
 	tookOver time.Time // when the lease passed from an earlier leader, or zero
 }
 
@@ -36,7 +36,7 @@ func (w *workers) limiterFor(in *limiters, commandType string) *limiter {
 	limit := w.bus.RouteInfo(commandType).Limit
 	if limit != nil && in.all[limit] == nil {
 		if in.all == nil {
-			in.all = map[*routeinfo.Limit]*limiter{}
+			in.all = map[*stage.Limit]*limiter{}
 		}
 		in.all[limit] = &limiter{Limit: limit}
 		in.all[limit].pace(in.tookOver)

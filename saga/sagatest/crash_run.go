@@ -19,11 +19,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -194,7 +194,7 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 func (r *crashRun) handResultsToManager(b *bus.Bus) {
 	for _, name := range b.Types() {
 		if route := b.RouteInfo(name).Receiver; route != nil {
-			route.Store(new(routeinfo.Receiver(func(ctx context.Context, result routeinfo.Result) bool {
+			route.Store(new(stage.Receiver(func(ctx context.Context, result stage.Result) bool {
 				receive := r.managerBus.Load().RouteInfo(name).Receiver.Load() // the manager has sent the command, so it has a bus
 				return receive != nil && (*receive)(ctx, result)
 			})))

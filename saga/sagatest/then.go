@@ -9,9 +9,9 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/daybook-go/daybook/internal/evolution/wording"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -171,7 +171,7 @@ var reworded string
 
 // containsText reports whether message contains text, in its current wording or in that of an earlier release.
 func containsText(message, text string) bool {
-	return strings.Contains(message, text) || strings.Contains(wording.Parse(reworded).Released(message), text)
+	return strings.Contains(message, text) || strings.Contains(retry.ParseWording(reworded).Released(message), text)
 }
 
 // StateOf returns the saga's state, for checks of your own. S must be the state type of the definition.

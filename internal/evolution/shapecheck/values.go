@@ -9,11 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 const (
@@ -95,7 +95,7 @@ func (c Checker) checkValues(ctx context.Context, s Scope, scan valueScan) (v va
 	if err != nil {
 		return v, err
 	}
-	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(buildid.Current()+s.fingerprint(s.Entries(), c.Ignore))))
+	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(report.BuildID()+s.fingerprint(s.Entries(), c.Ignore))))
 	i := slices.Index(passed.Builds, build)
 	// A build that has passed before may start although it cannot read a value. A later build may have stored that value,
 	// and a rollback must stay possible.

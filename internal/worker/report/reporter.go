@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -205,7 +204,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	row := map[string]any{"id": r.ID, "seconds": lostAfter.Seconds(), "now": time.Now()}
 	if changed || stopped || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
 		host, _ := os.Hostname()
-		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), buildid.Current(), version()
+		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), BuildID(), version()
 		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, withFormat(d.workers)
 	} else {
 		d.workers = nil

@@ -12,7 +12,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/wording"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -23,7 +22,7 @@ const maxHashedBytes = 4096
 var rewordedText string
 
 // reworded keeps Daybook's own errors in their groups when their wording changes.
-var reworded = wording.Parse(rewordedText)
+var reworded = ParseWording(rewordedText)
 
 // Fingerprint returns 16 hexadecimal digits that group failures with the same cause. It hashes the handler, the kind,
 // the type names and SQLSTATEs in err's chain, and the texts of the innermost errors. The texts of wrapping errors are

@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/wording"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // The fingerprints are those that release c481233 computes for the same failures.
@@ -27,7 +27,7 @@ func TestRewordedErrorsKeepTheirFingerprints(t *testing.T) {
 
 func TestReleasedWordingKeepsVariableParts(t *testing.T) {
 	t.Parallel()
-	table := wording.Parse("# comment\r\nkey %q has no row %d\t%q lacks %d rows\r\n%s failed to decode\t%s is unreadable\n")
+	table := retry.ParseWording("# comment\r\nkey %q has no row %d\t%q lacks %d rows\r\n%s failed to decode\t%s is unreadable\n")
 	for message, want := range map[string]string{
 		`load: key "a" has no row 7`: `load: "a" lacks 7 rows`,
 		"Order failed to decode: x":  "Order is unreadable: x",

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Executor executes staged commands.
@@ -17,7 +17,7 @@ type Executor struct {
 	// Store is nil if appends cannot share a transaction.
 	Store
 	// Route describes a command type.
-	Route func(commandType string) routeinfo.Info
+	Route func(commandType string) stage.Route
 	// Dispatch passes a command to the bus, as a dispatcher would.
 	Dispatch func(ctx context.Context, c Command)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -30,7 +30,7 @@ type resultReceiver struct {
 }
 
 type resultOffer struct {
-	routeinfo.Result
+	stage.Result
 	committed chan bool
 }
 
@@ -41,7 +41,7 @@ func (sg *Saga) receiveResults(ctx context.Context) {
 	if sg.executor == nil {
 		return
 	}
-	receiver := routeinfo.Receiver(r.receive)
+	receiver := stage.Receiver(r.receive)
 	for _, v := range sg.versions {
 		for _, call := range v.Calls {
 			if route := sg.executor.Route(call.Type).Receiver; route != nil {
@@ -64,8 +64,8 @@ func (sg *Saga) receiveResults(ctx context.Context) {
 	}
 }
 
-// receive implements [routeinfo.Receiver].
-func (r *resultReceiver) receive(ctx context.Context, result routeinfo.Result) bool {
+// receive implements [stage.Receiver].
+func (r *resultReceiver) receive(ctx context.Context, result stage.Result) bool {
 	timeout := r.pool.Load().Latency.Extend(resultTimeout)
 	if began := r.began.Load(); began != nil && time.Since(*began) > timeout {
 		return false

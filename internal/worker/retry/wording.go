@@ -1,23 +1,22 @@
-// Package wording translates error messages that have been reworded back to their text in earlier releases. Code that
-// hashes or matches a message uses it to get the same result in every release.
-package wording
+package retry
 
 import (
 	"regexp"
 	"strings"
 )
 
-// Table lists reworded phrases.
-type Table []phrase
+// Wording translates error messages that have been reworded back to their text in earlier releases. Code that hashes or
+// matches a message uses it to get the same result in every release.
+type Wording []phrase
 
 // phrase holds the current and the earlier text of a message, each split at its formatting verbs.
 type phrase struct{ current, released []string }
 
 var verb = regexp.MustCompile(`%[a-zA-Z]`)
 
-// Parse reads lines that hold a current phrase, a tab and the released phrase. Formatting verbs, such as %s, mark the
-// variable parts, which both phrases must have in the same order. Lines without a tab are comments.
-func Parse(text string) (t Table) {
+// ParseWording reads lines that hold a current phrase, a tab and the released phrase. Formatting verbs, such as %s, mark
+// the variable parts, which both phrases must have in the same order. Lines without a tab are comments.
+func ParseWording(text string) (t Wording) {
 	for line := range strings.Lines(text) {
 		if current, released, ok := strings.Cut(strings.TrimRight(line, "\r\n"), "\t"); ok {
 			t = append(t, phrase{verb.Split(current, -1), verb.Split(released, -1)})
@@ -27,7 +26,7 @@ func Parse(text string) (t Table) {
 }
 
 // Released returns message as earlier releases worded it. It replaces the first occurrence of each phrase in the table.
-func (t Table) Released(message string) string {
+func (t Wording) Released(message string) string {
 	for _, p := range t {
 		message = p.restore(message)
 	}
