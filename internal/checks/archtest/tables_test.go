@@ -22,7 +22,7 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	".": {reads: "erasures operations"},
+	".": {reads: "operations"},
 	"eventstore/postgres": {
 		reads: "projection_versions",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
@@ -56,7 +56,7 @@ var tableRules = map[string]tableRule{
 	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
-	"internal/ops/overview":         {reads: "erasures operations placements saga_commands saga_names sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
@@ -65,7 +65,6 @@ var tableRules = map[string]tableRule{
 	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
-	"internal/ops/viewcheck":        {reads: "erasures"},
 	"outbox": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
