@@ -63,7 +63,7 @@ func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 	return true, err
 }
 
-// pollRequests serves the requests once the leader has had unfinished commands for requestPoll.
+// pollRequests serves the requests, and looks for deleted tenants, once the leader has had unfinished commands for requestPoll.
 func (l *leader) pollRequests() {
 	l.mu.Lock()
 	idle := l.queues.count+len(l.queues.shares.All) == 0 || l.stopping()
@@ -76,6 +76,9 @@ func (l *leader) pollRequests() {
 	case time.Now().After(l.nextRequests):
 		if err := l.serveRequests(); err != nil {
 			l.log.Debug("dispatcher: serving requests failed; will retry", "error", err.Error())
+		}
+		if err := l.releaseDeleted(); err != nil {
+			l.log.Debug("dispatcher: looking for deleted tenants failed; will retry", "error", err.Error())
 		}
 		l.nextRequests = time.Now().Add(requestPoll)
 	}

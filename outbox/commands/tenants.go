@@ -146,6 +146,42 @@ func (l *leader) pollPaused() error {
 	return l.readPaused()
 }
 
+// releaseDeleted ends the waits of the commands whose tenants are deleted, so that the workers drop them. Otherwise they
+// would hold the checkpoint until their retries are due, or use up the turns of a limit.
+func (l *leader) releaseDeleted() error {
+	q := &l.queues
+	waiting := map[string]bool{}
+	l.mu.Lock()
+	for _, k := range q.keys {
+		if k.tenant != "" && (!k.due.IsZero() || k.line != nil && k.line != &q.ready && k.line != &q.paused) {
+			waiting[k.tenant] = true
+		}
+	}
+	l.mu.Unlock()
+	if len(waiting) == 0 {
+		return nil
+	}
+	var deleted []string
+	if err := l.query(l.work, l.db, collectInto(&deleted), deletedTenantsSQL, slices.Collect(maps.Keys(waiting))); err != nil {
+		return fmt.Errorf("commands: read the deleted tenants: %w", err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range q.keys {
+		if !slices.Contains(deleted, k.tenant) {
+			continue
+		}
+		for _, e := range k.entries {
+			e.recheck = true
+		}
+		if k.line != &q.ready && q.unlist(k) {
+			q.enqueue(k)
+		}
+	}
+	l.schedule()
+	return nil
+}
+
 // requeue copies the unfinished commands of a suspended tenant to the end of the outbox, and forgets the originals.
 // Otherwise a long suspension would hold the checkpoint, until the outbox's retention declares the dispatcher lost.
 func (l *leader) requeue(s *fair.Share) error {
@@ -223,6 +259,8 @@ const unfinishedCondition = `e.topic = 'commands' AND e.data IS NOT NULL
 
 var (
 	pausedTenantsSQL = tenantsql.InStateSQL(tenancy.Suspended, tenancy.Leaving, tenancy.Arriving)
+
+	deletedTenantsSQL = `SELECT name FROM (` + tenantsql.InStateSQL(tenancy.Deleting, tenancy.Deleted) + `) t WHERE name = ANY ($1::text[])`
 
 	// lockSuspendedSQL delays a resumption, so that no new command overtakes the copies.
 	lockSuspendedSQL = `SELECT FROM (` + tenantsql.InStateSQL(tenancy.Suspended) + `) t WHERE name = $1 FOR SHARE`
