@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -114,7 +115,9 @@ func (im *importer) storeTenants(ctx context.Context) error {
 			return fmt.Errorf("turn tenants on: %w", cmp.Or(err, errors.New("the store is no longer empty: import into a new store")))
 		}
 	}
-	return im.changeTenants(ctx, tenancy.Unknown, tenantsql.StateSQL("l.tenant")+` = ''`)
+	// A shard takes a name only through the directory, so it leaves out the tenants that have left or were deleted.
+	return im.changeTenants(ctx, tenancy.Unknown,
+		tenantsql.StateSQL("l.tenant")+` = '' AND NOT (l.type IN ('left', 'deleted') AND `+placement.IsShardSQL+`)`)
 }
 
 func (im *importer) suspendTenants(ctx context.Context) error {
