@@ -1,0 +1,59 @@
+package operations
+
+import (
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+// acceptedFindings are the risks that the shop takes on purpose. With Config.Strict, any other fails a start or an erasure.
+var acceptedFindings = []string{
+	"tag-omitted:note:account.carried", "tenants-share-table:statements",
+	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
+	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",
+}
+
+// audits has a verification of a view, and reads what Daybook's own checks say about the tenant's store.
+var audits = feature{
+	name: "audits",
+	fill: func(t *tenant) {
+		if t == t.tenants[0] {
+			t.must(t.shop().projections().StartVerify(t.Context(), "balances"))
+		}
+	},
+	read: func(t *tenant) {
+		s := t.shop()
+		defects, err := s.store(t).Check(t.Context(), 10)
+		t.note("defects", defects, err)
+	},
+	proceed: func(t *tenant) {
+		s := t.shop()
+		found, err := s.Findings(t.Context())
+		t.must(err)
+		for _, f := range found {
+			if !f.Accepted {
+				t.note("finding "+f.ID(), "reported", nil)
+			}
+		}
+		reading, err := overview.Read(t.Context(), s.pool, "")
+		t.must(err)
+		var critical []string
+		for _, p := range reading.Problems {
+			if p.Severity == overview.Critical {
+				critical = append(critical, p.Summary)
+			}
+		}
+		t.note("critical problems", strings.Join(critical, "; "), nil)
+		t.verifyBalances()
+	},
+}
+
+func (t *tenant) verifyBalances() {
+	report, err := t.shop().projections().Verify(t.Context(), "balances", nil)
+	t.note("rows that differ from a replay", report.Different, err)
+}
+
+func (s *shop) projections() *admin.Projections {
+	return admin.New(s.pool, "").As("operator", "ticket 5")
+}

@@ -1,0 +1,107 @@
+package operations
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/outbox/commands"
+)
+
+// Task is a queued command that calls another service. If that rejects it, the error quotes the command.
+type Task struct {
+	Name   string
+	Person string `privacy:"subject"`
+	Email  string `privacy:"personal"`
+}
+
+func (s *shop) handleTask(ctx context.Context, _ string, task Task) (bus.Reply, error) {
+	commands.Progress(ctx, 0.5, "calling "+task.Email)
+	if !s.outside.rejects(task.Name) {
+		s.outside.record(tenantOf(ctx), "task "+task.Name, task.Email)
+		return bus.Reply{}, nil
+	}
+	err := fmt.Errorf("cannot reach %s", task.Email)
+	if strings.HasPrefix(task.Name, "bad for now") {
+		return bus.Reply{}, bus.RetryAfter(time.Hour, err)
+	}
+	return bus.Reply{}, bus.Permanent(err)
+}
+
+// failedCommands has a command that has failed, and one that an operator has dismissed.
+var failedCommands = feature{
+	name:     "failed commands",
+	register: func(s *shop) { daybook.Handle(s.App, "task", s.handleTask, bus.WithoutKey()) },
+	fill: func(t *tenant) {
+		t.enqueueTask("bad task")
+		t.enqueueTask("bad and dismissed")
+		t.catchUp()
+		_, err := t.commandAdmin().Cancel(t.Context(), t.commands["bad and dismissed"], "operator", "ticket 3")
+		t.must(err)
+	},
+	read: func(t *tenant) {
+		t.noteOperation("bad task")
+		t.noteOperation("bad and dismissed")
+	},
+	finish: func(t *tenant) { t.retryTask("bad task") },
+}
+
+// queuedCommands has a finished command with an idempotency key, and one that waits for its next attempt.
+var queuedCommands = feature{
+	name: "queued commands",
+	fill: func(t *tenant) {
+		t.enqueueTask("bad for now")
+		id, err := t.enqueueKeyed()
+		t.must(err)
+		t.commands["keyed"] = id
+	},
+	read: func(t *tenant) {
+		t.noteOperation("bad for now")
+		t.noteOperation("keyed")
+	},
+	finish: func(t *tenant) { t.retryTask("bad for now") },
+	proceed: func(t *tenant) {
+		id, err := t.enqueueKeyed()
+		t.note("the same key gives the same operation", id == t.commands["keyed"], err)
+	},
+}
+
+const taskScope = "tasks"
+
+func (t *tenant) enqueueTask(name string) {
+	id, err := t.shop().Enqueue(t.ctx(), t.mark(name), Task{t.mark(name), "ann", t.email("ann")}, bus.InScope(taskScope))
+	t.must(err)
+	t.commands[name] = id
+}
+
+func (t *tenant) enqueueKeyed() (uuid.UUID, error) {
+	return t.shop().Enqueue(t.ctx(), "keyed4", t.newDeposit("keyed4", "keyed and queued"), bus.InScope(taskScope), bus.WithKey(t.mark("queued")))
+}
+
+func (t *tenant) noteOperation(name string) {
+	op, err := t.shop().Queue().Operation(t.ctx(), taskScope, t.commands[name])
+	t.note("state of "+name, fmt.Sprint(op.State, " at version ", op.Version), err)
+	if op.Reason != "" {
+		t.note("error of "+name, op.Reason, nil)
+	}
+}
+
+func (t *tenant) retryTask(name string) {
+	t.outside.repair(t.mark(name))
+	_, err := t.commandAdmin().Retry(t.Context(), t.commands[name], "operator", "ticket 3")
+	t.note("retry accepted", err == nil, nil)
+	if err == nil {
+		livetest.Until(t, t.shop().pool, "the command ends", "SELECT finished_at IS NOT NULL FROM daybook.operations WHERE id = $1", t.commands[name])
+	}
+}
+
+func (t *tenant) commandAdmin() commandadmin.Admin {
+	return commandadmin.Admin{DB: t.shop().pool, Schema: "daybook"}
+}
