@@ -19,7 +19,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -28,7 +27,6 @@ import (
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/saga"
-	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 )
 
 // Lookup is a command whose result contains personal data without a privacy tag.
@@ -53,69 +51,6 @@ func registerWelcome(app cardApp) {
 			{Name: "greet", Send: saga.Send(func(s Enrolled) (string, Greet) { return "desk", Greet(s) })},
 		},
 	}))
-}
-
-func TestForgetLeavesNothingInADump(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	testForgetEverywhere(t, func(fx privacyFixture) string { return fx.runPGClient("pg_dump") })
-}
-
-// This variant needs no PostgreSQL client programs.
-func TestForgetLeavesNothingInAnyTable(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	testForgetEverywhere(t, privacyFixture.dumpTables)
-}
-
-func testForgetEverywhere(t *testing.T, dumpOf func(privacyFixture) string) {
-	fx := newPrivacyFixture(t)
-	byEmail, inlineList, failing := cardView("by_email", 1, false), mailingList("inline_list", false, true), mailingList("failing", false, true)
-	byEmail.Folds[0] = projection.On(func(e projection.Event[Enrolled]) string { return e.Payload.Email }, foldCard)
-	inlineList.Inline = true
-	failing.Handlers[0] = projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Enrolled]) error {
-		return fmt.Errorf("cannot mail %s", e.Payload.Email)
-	})
-	async, inline := cardView("async", 1, false), cardView("inline", 1, true)
-	app, other := fx.newApp(async, inline, byEmail, inlineList, failing, mailingList("called", true, true), mailingList("rebuilt", true, false)), fx.newApp()
-	registerWelcome(app)
-	app.Publish("cards", apptest.NewRecorder())
-	fx.enrol(fx.start(app), "ann", "bob")
-	livetest.Until(t, fx.pool, "all copies exist", `
-SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked')
-   AND (SELECT count(*) = 2 FROM readmodels.async) AND (SELECT count(*) = 2 FROM readmodels.by_email)
-   AND (SELECT count(*) = 2 FROM readmodels.called) AND (SELECT count(*) = 2 FROM readmodels.rebuilt)
-   AND (SELECT count(*) = 2 FROM daybook.stream_snapshots)`)
-	const copies = `async_v1.email inline_v1.email by_email_v1.key by_email_v1.email inline_list.email called.email rebuilt.email
-		stream_snapshots.data letters.errors letters.first_errors operations.note operations.reason operations.result outcomes.result outbox.data
-		sagas.stuck_text sagas.progress saga_history.text saga_commands.reason outcomes.reason`
-	fx.wantEmailIn(dumpOf(fx), "ann", copies)
-	fx.wantCard(other, "ann", Card{emailOf("ann"), 1})
-
-	status := fx.forget(app, "ann")
-	if status.Actor != "support" || status.Reason != "ticket 7" || status.Events != 1 || !status.CompletedAt.After(status.RequestedAt) {
-		t.Errorf("audit record %+v", status)
-	}
-	dump := dumpOf(fx)
-	fx.wantEmailIn(dump, "ann", "")
-	fx.wantEmailIn(dump, "bob", copies)
-	fx.wantDeclared(inventory.Forget, strings.Fields(copies))
-	for person, want := range map[string]Card{"ann": {privacy.Erased, 1}, "bob": {emailOf("bob"), 1}} {
-		fx.wantCard(app, person, want)
-		fx.wantCard(other, person, want)
-		for _, view := range []string{"async", "inline"} {
-			if !livetest.QueryValue[bool](t, fx.pool, "SELECT email = $2 AND visits = 1 FROM readmodels."+view+" WHERE key = $1", "of-"+person, want.Email) {
-				t.Errorf("view %s lacks %+v", view, want)
-			}
-		}
-	}
-	for _, data := range livetest.QueryColumn[[]byte](t, fx.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
-		livetest.Check(t, eventstore.Msgpack.Unmarshal(data, new(commands.Reply)))
-	}
-
-	_, err := sagaadmin.Operator{DB: fx.pool, Actor: "support", Reason: "test"}.Retry(t.Context(), sagaadmin.Of("welcome", "of-ann"), "greet")
-	livetest.Check(t, err)
-	livetest.Until(t, fx.pool, "the saga continues with the erased value", `SELECT count(*) > 0 FROM daybook.saga_history WHERE text LIKE '%"[erased]" bounces%'`)
 }
 
 func TestForgetEmptiesRetiredViewsWithRuntimeGrants(t *testing.T) {

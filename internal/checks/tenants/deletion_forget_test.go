@@ -51,14 +51,14 @@ var (
 	deletionType   = aggregate.Define("member", deletionMember.Evolve, deletionEvents)
 )
 
-func deletionApp(t *testing.T, pool *pgxpool.Pool) (*daybook.App, *aggregate.Repository[deletionMember, deletionJoined]) {
+func newKeyset(t *testing.T) privacy.KMS {
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
-	return deletionAppWith(t, pool, keyset)
+	return privacy.LocalKeyset(keyset)
 }
 
-func deletionAppWith(t *testing.T, pool *pgxpool.Pool, keyset string) (*daybook.App, *aggregate.Repository[deletionMember, deletionJoined]) {
-	app := daybook.New(pool, daybook.Config{Tenants: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
+func deletionApp(t *testing.T, pool *pgxpool.Pool) (*daybook.App, *aggregate.Repository[deletionMember, deletionJoined]) {
+	app := daybook.New(pool, daybook.Config{Tenants: true, Privacy: privacy.Config{KMS: newKeyset(t)}})
 	t.Cleanup(app.Close)
 	members := daybook.Aggregate(app, deletionType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))
 	daybook.Command(app, "member.join", members, deletionJoin.Decide)

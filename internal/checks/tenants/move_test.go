@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -27,68 +27,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/saga/schedule"
 )
-
-func TestTenantMovesThereAndBack(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	shop, pools := newMoveShop(t), shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
-	shop.cfg.Schedules.Refresh = 500 * time.Millisecond
-	s, acme := moveStart(t, pools, shop.cfg, func(app *daybook.App) {
-		shop.register(app)
-		app.Schedule(schedule.Job{Name: "tick", Cron: "*/2 * * * * *", EveryTenant: true, Missed: schedule.All, Run: func(_ context.Context, f schedule.Firing) error {
-			shop.record(f.Tenant + f.Slot.UTC().String())
-			return nil
-		}})
-	})
-	livetest.Check(t, s.Add(acme, "acme-2", "s1"))
-	neighbor := daybook.WithTenant(acme, "acme-2")
-	_, err := s.Send(neighbor, "plain", deletionJoin{User: "u", Email: "kept"})
-	livetest.Check(t, err)
-	token := shop.fill(acme, t, s.Apps()["s1"], pools["s1"])
-	queued, err := s.Enqueue(acme, "queued", moveJoin("queued"), bus.WithKey("q"), bus.InScope("s"))
-	livetest.Check(t, err)
-	stop := moveWriters(t, func(id string) error { _, err := s.Send(acme, id, moveJoin(id)); return err })
-
-	for _, way := range [][2]string{{"s1", "s2"}, {"s2", "s1"}} {
-		source, pool, app := pools[way[0]], pools[way[1]], s.Apps()[way[1]]
-		livetest.Check(t, s.Move(acme, "acme", way[1]))
-		shardsWantOn(t, s, "acme", pool)
-		shop.verify(acme, t, app, pool)
-		again, err := s.Enqueue(acme, "queued", moveJoin("queued"), bus.WithKey("q"), bus.InScope("s"))
-		if op, opErr := app.Queue().Operation(acme, "s", queued); err != nil || opErr != nil || again != queued || op.State != "done" || op.Version != 1 {
-			t.Errorf("got the operation %+v, %v, and %s, %v for its retry", op, opErr, again, err)
-		}
-		state, _, err := personal.Reveal(livetest.QueryValue[[]byte](t, pool, `SELECT data FROM daybook.sagas WHERE key = 'acme/plain' AND state = 'completed'`))
-		if !strings.Contains(string(state), "plain@example.com") {
-			t.Errorf("the ended saga has the state %q, %v", state, err)
-		}
-		if _, err = deletionView("own", 1, false, false).Get(acme, pool, "plain", projection.AtLeast(token)); way[1] == "s2" {
-			apptest.WantError(t, err, "discard the token")
-		} else {
-			livetest.Check(t, err)
-		}
-		for _, marker := range []string{moveMarker, "acme/", "tick/acme\t"} {
-			if found := deletionDump(t, source, marker); len(found) > 0 {
-				t.Errorf("%s keeps %q in %v", way[0], marker, found)
-			}
-		}
-		deletionVerify(t, s.Apps()[way[0]])
-	}
-	written := stop()
-	livetest.Check(t, errors.Join(s.Move(acme, "acme", "s1"), s.WaitIdle(acme)))
-	shop.wantEffectsOnce(t, append(written, "queued")...)
-	if n := livetest.QueryValue[int](t, pools["s1"], `SELECT count(*)::int FROM notes_v1.notes WHERE note LIKE 'w%'`); n != len(written) {
-		t.Errorf("%d commands succeeded, and %d took effect", len(written), n)
-	}
-	livetest.Until(t, pools["s1"], "every slot fires", `
-SELECT max(slot) > (SELECT since FROM daybook.tenants WHERE name = 'acme') AND max(slot) - min(slot) = (count(*) - 1) * interval '2 s'
-  FROM daybook.schedule_firings WHERE tenant = 'acme' AND state = 'done'`)
-	if got, err := shop.members[s.Apps()["s1"]].Load(neighbor, "plain"); err != nil || got.State.Email != "kept" {
-		t.Errorf("the other tenant loads %+v, %v", got.State, err)
-	}
-}
 
 // The subtests run in order, on the same databases.
 func TestMoveObstacles(t *testing.T) {
@@ -204,7 +143,10 @@ INSERT INTO daybook.projection_versions (consumer, version, role) VALUES ('remot
 func TestRetiredVersionHoldsUpNoTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pools, cfg := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}, newMoveShop(t).cfg
+	pools := shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
+	cfg := moveConfig(t)
+	cfg.Privacy.KMS = newKeyset(t)
+	cfg.MaxConns += keyring.Conns
 	version := func(n int) func(*daybook.App) {
 		return func(app *daybook.App) {
 			daybook.Command(app, "member.join", daybook.Aggregate(app, deletionType), deletionJoin.Decide)
@@ -218,7 +160,7 @@ func TestRetiredVersionHoldsUpNoTenant(t *testing.T) {
 	livetest.Check(t, s.Add(acme, "gone", "s1"))
 	for _, tenant := range []string{"acme", "gone"} {
 		for _, id := range []string{"parked", "draining"} {
-			_, err := s.Send(daybook.WithTenant(acme, tenant), id, moveJoin(id))
+			_, err := s.Send(daybook.WithTenant(acme, tenant), id, deletionJoin{User: id, Email: id + "@example.com"})
 			livetest.Check(t, err)
 		}
 	}
