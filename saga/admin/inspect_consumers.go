@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -148,7 +149,7 @@ func (r *inspection) matchDeadLetters() {
 	}
 	var correlated []deadLetter
 	for _, l := range r.allDeadLetters {
-		if r.hasTenants && !strings.HasPrefix(r.row.key, l.tenant+"/") {
+		if r.hasTenants && (l.tenant == "" || !tenancy.Owns(l.tenant, r.row.key)) {
 			continue
 		}
 		l.blocks = caused[l.causation] || !r.ended() && (l.partitionKey == r.row.key || l.streamKey == r.row.key)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -34,8 +35,8 @@ func (e *Erasures) recordRemoval(ctx context.Context, tx pgx.Tx, r Request, reap
 	var allowed bool
 	var before tenancy.State
 	if err := tx.QueryRow(ctx, e.sql(`
-SELECT has_function_privilege($2::text, 'EXECUTE'), `+tenantsql.LockedStateSQL("$1", "FOR UPDATE")),
-		r.Tenant, e.sql("{schema}.remove_tenant(text, text)")).Scan(&allowed, &before); err != nil || !allowed {
+SELECT `+string(inventory.RemoveTenants)+`, `+tenantsql.LockedStateSQL("$1", "FOR UPDATE")),
+		r.Tenant).Scan(&allowed, &before); err != nil || !allowed {
 		return false, cmp.Or(err, errors.New("this database role may not remove a tenant: apply `daybook grants`"))
 	}
 	change := tenantsql.Change{From: []tenancy.State{tenancy.Suspended}, To: tenancy.Deleting, Actor: r.Actor, Reason: r.Reason}

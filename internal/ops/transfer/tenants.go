@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -102,7 +103,7 @@ func (im *importer) checkEnable(ctx context.Context) error {
 	if !im.enable {
 		return nil
 	}
-	if allowed, err := tenantsql.MayEnable(ctx, im.Pool, im.Schema); err != nil || allowed {
+	if allowed, err := inventory.EnableTenants.Held(ctx, im.Pool, im.Schema); err != nil || allowed {
 		return err
 	}
 	return errors.New("the file has tenants, and this database role may not turn them on: import as the store's owner, or first call App.Migrate with Config.Tenants")

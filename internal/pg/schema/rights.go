@@ -7,7 +7,7 @@ import (
 )
 
 // Right is a privilege that a role can lack and still do its other work. Its grants may be those of an earlier release,
-// or written by hand. A Right is an SQL condition, which is false if the schema lacks the object.
+// or written by hand. A Right is an SQL condition. Unless noted, it is not true if the schema lacks the object.
 type Right string
 
 const (
@@ -35,6 +35,11 @@ const (
 	// An older schema makes this question fail, because an erasure must not complete there.
 	EraseAllCopies Right = `has_column_privilege('{schema}.erasures'::text, 'readers', 'UPDATE')
    AND has_function_privilege('{schema}.erase_all_copies(text[])'::text, 'EXECUTE')`
+
+	// EnableTenants lets an import turn tenants on. An older schema makes the question fail.
+	EnableTenants Right = `has_function_privilege('{schema}.enable_tenants()'::text, 'EXECUTE')`
+	// RemoveTenants lets an operator delete a tenant. An older schema makes the question fail.
+	RemoveTenants Right = `has_function_privilege('{schema}.remove_tenant(text, text)'::text, 'EXECUTE')`
 )
 
 // Held reports whether the role of db has the right in the schema store. It reads the catalog in one statement, so it

@@ -59,12 +59,6 @@ func Enable(ctx context.Context, db pgsql.Conn, schema string) (enabled bool, er
 	return enabled, err
 }
 
-// MayEnable reports whether the database role may call [Enable].
-func MayEnable(ctx context.Context, db pgsql.DB, schema string) (allowed bool, err error) {
-	err = db.QueryRow(ctx, `SELECT has_function_privilege($1::text, 'EXECUTE')`, pgsql.Expand("{schema}.enable_tenants()", schema)).Scan(&allowed)
-	return allowed, err
-}
-
 // Change is a transition of a tenant's state.
 type Change struct {
 	// From lists the states in which the change applies. With [tenancy.Unknown], it can add the tenant.
