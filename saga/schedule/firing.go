@@ -104,9 +104,7 @@ func (f Firing) wrapError(op string, err error) error {
 func isLost(err error) bool { return errors.Is(err, ErrLost) || timers.IsLost(err) }
 
 func (e *execution) save(ctx context.Context, tx pgx.Tx, progress []byte) error {
-	if progress == nil {
-		progress = []byte{}
-	}
+	progress = pgsql.NotNull(progress)
 	if err := e.lockTimer(ctx, tx); err != nil {
 		return err
 	}

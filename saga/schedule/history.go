@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
@@ -75,12 +76,9 @@ func History(ctx context.Context, db DB, job string, options ...Option) ([]Recor
 	if err != nil {
 		return nil, fmt.Errorf("schedule: history of %s: %w", job, err)
 	}
-	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Record, error) {
-		r := Record{Job: job}
-		var started, ended *time.Time
-		err := row.Scan(&r.Tenant, &r.Slot, &r.State, &r.Attempts, &r.Failures, &r.Error, &r.Owner, &started, &ended)
-		r.Slot, r.StartedAt, r.EndedAt = r.Slot.UTC(), utc(started), utc(ended)
-		return r, err
+	list, err := bulk.Collect(rows, func(r *Record) []any {
+		r.Job = job
+		return []any{&r.Tenant, &r.Slot, &r.State, &r.Attempts, &r.Failures, &r.Error, &r.Owner, &r.StartedAt, &r.EndedAt}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("schedule: history of %s: %w", job, err)
@@ -115,24 +113,13 @@ func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
-	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Schedule, error) {
-		var s Schedule
-		var last *time.Time
-		err := row.Scan(&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &last, &s.Seen, &s.Orphaned, &s.Open)
-		s.Next, s.Last, s.Seen = s.Next.UTC(), utc(last), s.Seen.UTC()
-		return s, err
+	list, err := bulk.Collect(rows, func(s *Schedule) []any {
+		return []any{&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &s.Last, &s.Seen, &s.Orphaned, &s.Open}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
 	return list, nil
-}
-
-func utc(t *time.Time) time.Time {
-	if t == nil {
-		return time.Time{}
-	}
-	return t.UTC()
 }
 
 var (
@@ -192,12 +179,11 @@ func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	}
 	var t Trouble
 	var job *string // NULL in the single row that is returned if no schedule is troubled
-	var seen, failed *time.Time
 	var all int
-	columns := []any{&s.Schedules, &s.Late, &s.Failed, &all, &job, &t.Tenant, &t.Late, &t.Open, &seen, &t.Orphaned, &failed, &t.Error}
+	columns := bulk.Into(&s.Schedules, &s.Late, &s.Failed, &all, &job, &t.Tenant, &t.Late, &t.Open, &t.Seen, &t.Orphaned, &t.Failed, &t.Error)
 	_, err = pgx.ForEachRow(rows, columns, func() error {
 		if job != nil {
-			t.Job, t.Seen, t.Failed = *job, utc(seen), utc(failed)
+			t.Job = *job
 			s.Troubled = append(s.Troubled, t)
 		}
 		return nil
