@@ -23,16 +23,12 @@ type DeadLetter struct {
 	// State is "retrying" or "parked" while the dead letter is open. After that it is "applied", "discarded",
 	// "behind" or "taken over".
 	State string
-	Kind  eventstore.FailureKind // of the last failure
 	// Attempts counts all failures. Round counts those since the key was blocked or last redriven.
 	Attempts, Round int
-	Fingerprint     string
 	// Errors is the error chain of the last failure, outermost first. FirstErrors is that of the first failure.
-	Errors, FirstErrors         []string
-	FirstFailedAt, LastFailedAt time.Time
-	Handler, Program            string
-	ClosedAt                    time.Time // zero while it is open
-	ClosedBy, Reason            string
+	Errors, FirstErrors []string
+	// ClosedAt guards [Owner.Reopen], whose caller sets it.
+	ClosedAt time.Time
 }
 
 // ReadDeadLetter reads the open dead letter of a key. It returns [ErrNotOpen] if there is none.
@@ -48,8 +44,7 @@ func ReadDeadLetter(ctx context.Context, q pgsql.DB, o Owner, k Key) (DeadLetter
 }
 
 // DeadLetterColumns is the select list for [ScanDeadLetter]. The table letters must have the alias l.
-const DeadLetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round, l.fingerprint,
-       l.errors, l.first_errors, l.first_failed_at, l.last_failed_at, l.handler, l.program, l.closed_at, l.closed_by, l.reason,
+const DeadLetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.position, l.state, l.attempts, l.round, l.errors, l.first_errors,
        l.id, l.stream_id, l.stream_version, l.type, l.schema_version, l.flags, l.content_type, l.tenant, l.correlation_id,
        l.causation_id, l.actor, l.headers, l.data, l.recorded_at`
 
@@ -57,20 +52,11 @@ const DeadLetterColumns = `l.letter, l.topic, l.sequence, l.partition, l.positio
 func ScanDeadLetter(row pgx.Row) (DeadLetter, error) {
 	var l DeadLetter
 	var m message
-	var kind string
-	var closed *time.Time
 	err := row.Scan(append([]any{
-		&l.ID, &l.Topic, &l.PartitionKey, &l.Partition, &m.position, &l.State, &kind, &l.Attempts, &l.Round, &l.Fingerprint,
-		&l.Errors, &l.FirstErrors, &l.FirstFailedAt, &l.LastFailedAt, &l.Handler, &l.Program, &closed, &l.ClosedBy, &l.Reason,
+		&l.ID, &l.Topic, &l.PartitionKey, &l.Partition, &m.position, &l.State, &l.Attempts, &l.Round, &l.Errors, &l.FirstErrors,
 	}, m.targets()...)...)
 	if err != nil {
 		return DeadLetter{}, err
-	}
-	if kind == eventstore.Permanent.String() {
-		l.Kind = eventstore.Permanent
-	}
-	if closed != nil {
-		l.ClosedAt = *closed
 	}
 	l.Message, err = m.event(l.Partition, l.PartitionKey)
 	return l, err
