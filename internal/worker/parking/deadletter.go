@@ -64,35 +64,25 @@ func ScanDeadLetter(row pgx.Row) (DeadLetter, error) {
 
 // message is the scan target for a stored message: its position and the columns from id to recorded_at.
 type message struct {
-	position, version                                               int64
-	id                                                              *uuid.UUID
-	schemaVersion, flags                                            int32
-	stream, typ, contentType, tenant, correlation, causation, actor string
-	headers, data                                                   []byte
-	recorded                                                        time.Time
+	eventstore.RecordedEvent // the columns that need no conversion
+	position                 int64
+	stream                   string
+	headers                  []byte
 }
 
 func (m *message) targets() []any {
 	return []any{
-		&m.id, &m.stream, &m.version, &m.typ, &m.schemaVersion, &m.flags, &m.contentType, &m.tenant, &m.correlation,
-		&m.causation, &m.actor, &m.headers, &m.data, &m.recorded,
+		&m.ID, &m.stream, &m.Version, &m.Type, &m.SchemaVersion, &m.Flags, &m.ContentType, &m.Metadata.Tenant, &m.Metadata.CorrelationID,
+		&m.Metadata.CausationID, &m.Metadata.Actor, &m.headers, &m.Data, &m.RecordedAt,
 	}
 }
 
 func (m *message) event(partition int, key string) (eventstore.RecordedEvent, error) {
-	e := eventstore.RecordedEvent{
-		EventData: eventstore.EventData{
-			Type: m.typ, SchemaVersion: int(m.schemaVersion), ContentType: m.contentType, Data: m.data, Flags: eventstore.Flags(m.flags),
-			Metadata: eventstore.Metadata{
-				Tenant: m.tenant, CorrelationID: m.correlation, CausationID: m.causation, Actor: m.actor,
-			},
-		},
-		Version: eventstore.Version(m.version), Position: eventstore.PositionAt(m.position), Partition: partition, PartitionKey: key,
-		RecordedAt: m.recorded.UTC(),
-	}
-	if m.id != nil {
-		e.ID = *m.id
-	}
+	e := m.RecordedEvent
+	e.Position = eventstore.PositionAt(m.position)
+	e.Partition = partition
+	e.PartitionKey = key
+	e.RecordedAt = e.RecordedAt.UTC()
 	var err error
 	if e.Metadata.Headers, err = eventstore.DecodeHeaders(m.headers); err != nil {
 		return e, fmt.Errorf("headers of the message at position %s: %w", e.Position, err)
