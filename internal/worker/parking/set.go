@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -126,16 +127,10 @@ func (s *Set) Counts() Counts {
 	if s.oldestStale {
 		s.oldestStale, s.counts.Oldest = false, time.Time{}
 		for _, e := range s.byKey {
-			s.noteSince(e.Since)
+			s.counts.Oldest = backoff.Earliest(s.counts.Oldest, e.Since)
 		}
 	}
 	return s.counts
-}
-
-func (s *Set) noteSince(since time.Time) {
-	if s.counts.Oldest.IsZero() || since.Before(s.counts.Oldest) {
-		s.counts.Oldest = since
-	}
 }
 
 // put adds or updates a key. A draining key becomes due at now.
@@ -149,7 +144,7 @@ func (s *Set) put(key BlockedKey, now time.Time) *entry {
 		s.byPartition[key.Partition]++
 		s.partitions = nil
 		if !s.oldestStale {
-			s.noteSince(key.Since)
+			s.counts.Oldest = backoff.Earliest(s.counts.Oldest, key.Since)
 		}
 	}
 	e.BlockedKey = key
@@ -251,9 +246,7 @@ func (c Counts) Summary() string {
 
 // Add returns the sum of c and d.
 func (c Counts) Add(d Counts) Counts {
-	if c.Oldest.IsZero() || !d.Oldest.IsZero() && d.Oldest.Before(c.Oldest) {
-		c.Oldest = d.Oldest
-	}
+	c.Oldest = backoff.Earliest(c.Oldest, d.Oldest)
 	c.Retrying, c.Parked, c.Draining = c.Retrying+d.Retrying, c.Parked+d.Parked, c.Draining+d.Draining
 	return c
 }
