@@ -173,7 +173,7 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 	if f == nil {
 		c.addError("", "pass a function", "CallOn has no function")
 	}
-	m := &reactorMachine{name: name, catalog: events, callType: "saga." + name}
+	m := &reactorMachine{reader: reader{name: name, version: 1, catalog: events}, callType: "saga." + name}
 	if c.checkEvent("", "f", reflect.TypeFor[E]()) {
 		eventType, _ := events.TypeName(reflect.TypeFor[E]())
 		m.types = []string{eventType}

@@ -14,13 +14,18 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
+// reader is the part that machines share with reactors: the identity of a definition, and the events that it reads.
+type reader struct {
+	name    string
+	version int
+	catalog *eventstore.Catalog
+	types   []string // sorted
+}
+
 // baseMachine is the common part of all machines. It has no type parameters; closures hold the typed code.
 type baseMachine struct {
-	name      string
-	version   int
+	reader
 	kind      string
-	catalog   *eventstore.Catalog
-	types     []string                // the event types that the machine reads, sorted
 	starts    map[string]startPlan    // by event type
 	keys      map[string][]untypedKey // by event type
 	answers   map[string]bool         // the event types that are routed by causation ID
@@ -33,14 +38,14 @@ type startPlan struct {
 	begin func(any, *eventstore.RecordedEvent) (any, error)
 }
 
-func (m *baseMachine) Name() string    { return m.name }
-func (m *baseMachine) Version() int    { return m.version }
-func (m *baseMachine) Kind() string    { return m.kind }
-func (m *baseMachine) Types() []string { return m.types }
+func (m *reader) Name() string      { return m.name }
+func (m *reader) Version() int      { return m.version }
+func (m *baseMachine) Kind() string { return m.kind }
+func (m *reader) Types() []string   { return m.types }
 
-func (m *baseMachine) Catalog() *eventstore.Catalog { return m.catalog }
+func (m *reader) Catalog() *eventstore.Catalog { return m.catalog }
 
-func (m *baseMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
+func (m *reader) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
 
 func (m *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
 	start, ok := m.starts[e.Type]
@@ -132,7 +137,7 @@ func (m *baseMachine) Restore(i *flow.Instance, data []byte, contentType string,
 // newBaseMachine returns the common part of a machine. Call collectTypes after adding its answers and keys.
 func newBaseMachine[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) baseMachine {
 	m := baseMachine{
-		name: name, version: version, kind: kind, catalog: catalog,
+		reader: reader{name: name, version: version, catalog: catalog}, kind: kind,
 		starts: map[string]startPlan{}, keys: map[string][]untypedKey{}, answers: map[string]bool{},
 	}
 	for _, on := range start.on {
@@ -146,7 +151,7 @@ func newBaseMachine[S any](name string, version int, kind string, catalog *event
 }
 
 // typeName returns the stored name of an event type, and whether the catalog has the type.
-func (m *baseMachine) typeName(event reflect.Type) (string, bool) {
+func (m *reader) typeName(event reflect.Type) (string, bool) {
 	if m.catalog == nil || event == nil {
 		return "", false
 	}

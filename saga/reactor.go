@@ -21,13 +21,10 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 	if len(when) == 0 {
 		c.addError("", "pass When or WhenEach", "the reactor has no triggers")
 	}
-	m := &reactorMachine{name: name, catalog: events, when: map[string][]Trigger{}}
+	m := &reactorMachine{reader: reader{name: name, version: 1, catalog: events}, when: map[string][]Trigger{}}
 	for _, t := range when {
 		c.checkTrigger("when", t)
-		if events == nil || t.event == nil {
-			continue
-		}
-		if eventType, ok := events.TypeName(t.event); ok {
+		if eventType, ok := m.typeName(t.event); ok {
 			m.when[eventType] = append(m.when[eventType], t)
 		}
 	}
@@ -36,20 +33,10 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 }
 
 type reactorMachine struct {
-	name     string
-	catalog  *eventstore.Catalog
-	types    []string
+	reader
 	when     map[string][]Trigger
 	callType string // set instead of when by CallOn
 }
-
-func (m *reactorMachine) Name() string    { return m.name }
-func (m *reactorMachine) Version() int    { return 1 }
-func (m *reactorMachine) Types() []string { return m.types }
-
-func (m *reactorMachine) Catalog() *eventstore.Catalog { return m.catalog }
-
-func (m *reactorMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
 
 func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, part flow.EventPart) ([]flow.Command, error) {
 	e := part.Event
