@@ -64,13 +64,7 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 		return nil, nil
 	}
 	earliest := func(at *time.Time, s *Step) *time.Time {
-		since := s.SentAt
-		if since.IsZero() { // an early answer failed the step before its command was sent
-			since = s.BeganAt
-		}
-		if since.IsZero() {
-			since = i.StartedAt
-		}
+		since := cmp.Or(s.SentAt, s.BeganAt, i.StartedAt) // an early answer can fail the step before its command is sent
 		if at == nil || since.Before(*at) {
 			return &since
 		}

@@ -269,9 +269,7 @@ func (r *inspection) describeWait(active []StepInfo) (string, time.Time) {
 	if r.row.stuckStep != "" && !r.row.stuckSince.IsZero() { // a later change, such as a pause, does not restart the wait
 		since = r.row.stuckSince
 	}
-	if since.IsZero() {
-		since = r.row.changedAt
-	}
+	since = cmp.Or(since, r.row.changedAt)
 	text := r.row.awaits
 	switch {
 	case text != "":
