@@ -157,7 +157,7 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	s.UndoAttempts += t.attemptsUsed()
 	s.Text = text
 	if r := t.m.undoRetry; t.failedPermanently() || !r.Forever && s.UndoAttempts >= cmp.Or(r.Attempts, defaultUndoAttempts) {
-		// Package admin matches this stored text.
+		// Package flow decodes this stored text.
 		return t.giveUpUndo(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
 	}
 	s.State = flow.UndoLater
@@ -196,7 +196,7 @@ func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 		return t.undoNext()
 	}
 	reason := cmp.Or(t.i.Extra[reasonExtra+step.name], flow.DeadLetter)
-	// Package admin matches this stored text.
+	// Package flow decodes this stored text.
 	t.markStuck(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
 	return nil
 }

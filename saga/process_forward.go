@@ -200,7 +200,7 @@ func (t *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 	s.Text = text
 	if !t.mayRetry(step, s.Attempts) {
 		if s.Attempts > 1 {
-			// Packages admin and overview match this stored text.
+			// Package flow decodes this stored text.
 			text = fmt.Sprintf("failed %d times, at last: %s", s.Attempts, text)
 		}
 		return t.refuse(step, s, text)

@@ -21,7 +21,6 @@ func (t *transition) onEvent() error {
 	step, answer, ok := t.findAnswer(e.Type)
 	if !ok {
 		if _, starts := t.m.starts[e.Type]; starts {
-			// Package overview matches this stored text.
 			t.ignore("", flow.RunningPrefix+e.Type)
 		} else {
 			t.ignore(t.in.Origin.Step, "not an expected answer: "+e.Type)

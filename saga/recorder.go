@@ -178,7 +178,7 @@ func (r *recorder) updateStuck() {
 	r.i.UpdateStuck(r.in, r.fx)
 }
 
-// replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
+// replyText formats a reply as "state (code): reason". [flow.RefusalOf] decodes this stored text.
 func replyText(r *flow.Reply) string {
 	text := string(r.State)
 	if r.Code != "" {
