@@ -55,6 +55,10 @@ func TestHealthReportsMissingRelay(t *testing.T) {
 	if h := store.Health(t.Context()); len(h.Parts) != 0 {
 		t.Errorf("before any relay has run: got %+v, want no parts", h)
 	}
+	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind, state) VALUES ('outbox-relay', 3, 'inbox', 'stopped')`)
+	if h := store.Health(t.Context()); len(h.Parts) != 0 {
+		t.Errorf("an inbox has the relay's name: got %+v, want no parts", h)
+	}
 	mustExec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('outbox-relay', 2, 'relay')`)
 	mustExec(t, pool, `INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition)
 		SELECT 'outbox-relay', 2, i, i * 16, i * 16 + 15 FROM generate_series(0, 3) i`)
@@ -78,6 +82,7 @@ func TestHealthReportsMissingRelay(t *testing.T) {
 	if h := health(); !h.Ready || !strings.Contains(h.Reason, "has waited for 1h0m") {
 		t.Errorf("segment has an owner: got %+v, want ready", h)
 	}
+	mustExec(t, pool, `DELETE FROM daybook.consumers WHERE kind = 'inbox'`)
 	st, err := store.Status(t.Context())
 	if err != nil || len(st.Consumers) != 4 {
 		t.Fatalf("got %+v, %v, want 4 segments", st, err)

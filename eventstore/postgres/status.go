@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -214,6 +215,7 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 // has ever run.
 func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known bool, err error) {
 	found, err := s.readProgress(ctx, progress.Query{Names: []string{"outbox-relay"}, Lag: progress.Unsent})
+	found = slices.DeleteFunc(found, func(c progress.Consumer) bool { return c.Kind != registry.Relay })
 	if err != nil || len(found) == 0 {
 		return h, false, err
 	}
