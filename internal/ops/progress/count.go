@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -115,7 +116,7 @@ func (k Counter) estimate(ctx context.Context, sql string, c Consumer, s Segment
 			if part.scanned == limit {
 				part.Count = k.extrapolate(part, end)
 			}
-			all = Backlog{all.Count + part.Count, earliest(all.Oldest, part.Oldest), all.Estimated || part.Count > 0}
+			all = Backlog{all.Count + part.Count, backoff.Earliest(all.Oldest, part.Oldest), all.Estimated || part.Count > 0}
 			return err
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -84,8 +85,8 @@ func (c Consumer) Blocked() (all Blocked) {
 		all.Retrying += s.Blocked.Retrying
 		all.Parked += s.Blocked.Parked
 		all.Draining += s.Blocked.Draining
-		all.Since = earliest(all.Since, s.Blocked.Since)
-		all.ParkedSince = earliest(all.ParkedSince, s.Blocked.ParkedSince)
+		all.Since = backoff.Earliest(all.Since, s.Blocked.Since)
+		all.ParkedSince = backoff.Earliest(all.ParkedSince, s.Blocked.ParkedSince)
 	}
 	return all
 }
@@ -155,11 +156,3 @@ func (c Consumer) noWorkerSince(s Segment) time.Time {
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
-
-// earliest ignores a zero time.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
