@@ -101,8 +101,5 @@ func TopicOfSQL(source string) string {
 	return "substr(" + source + ", length('" + topicPrefix + "') + 1)"
 }
 
-// ReadsLog reports whether source is the whole log, or may still become it.
-func ReadsLog(source string) bool { return source == "" || source == AnySource }
-
-// ReadsLogSQL is the counterpart of [ReadsLog].
+// ReadsLogSQL is true if source is the whole log, or may still become it.
 func ReadsLogSQL(source string) string { return "(" + source + " IN ('', '" + AnySource + "'))" }

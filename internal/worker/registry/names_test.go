@@ -96,7 +96,7 @@ func TestGoAndSQLDecodeAlike(t *testing.T) {
 		for _, source := range []string{"", "any", "topic any", "topical"} {
 			_, isTopic := registry.TopicOf(source)
 			holds(t, source, registry.ReadsTopicSQL("consumer"), isTopic)
-			holds(t, source, registry.ReadsLogSQL("consumer"), registry.ReadsLog(source))
+			holds(t, source, registry.ReadsLogSQL("consumer"), source == "" || source == "any")
 		}
 	})
 	t.Run("notes", func(t *testing.T) {
