@@ -119,7 +119,7 @@ func (w *fixture) receiveResult(id uuid.UUID, at time.Time) {
 func (w *fixture) addTimer(name, does string, due time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at, does, set_at) VALUES ($1, $2, $3, $3, $4, $5)`,
-		store.TimerQueue("checkout"), store.TimerName(flow.Ref{Saga: "checkout", Key: "812", Run: 1}, name), due, does, noon)
+		store.TimerQueue("checkout"), flow.TimerName(flow.Ref{Saga: "checkout", Key: "812", Run: 1}, name), due, does, noon)
 }
 
 // addConsumer registers a consumer with one segment, whose lease expires at until.

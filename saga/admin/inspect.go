@@ -107,7 +107,7 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 
 func (r *inspection) queueFacts(b *pgx.Batch) {
 	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands).Query(r.scanCommands)
-	names := timers.Prefix(store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
+	names := timers.Prefix(flow.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
 	b.Queue(r.sql(timersSQL), store.TimerQueue(r.row.saga), names.First, names.End, maxTimers).Query(r.scanTimers)
 }
 
@@ -184,7 +184,7 @@ SELECT h.entry, h.at, h.kind, h.step, h.text, h.event, coalesce(nullif(h.positio
  WHERE h.saga = $1 AND h.key = $2 AND h.run = $3 ORDER BY h.entry DESC LIMIT $4`
 
 func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
-	prefix := store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run})
+	prefix := flow.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run})
 	r.timers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t TimerInfo, err error) {
 		err = row.Scan(bulk.Into(&t.Name, &t.DueAt, &t.visible, &t.Does, &t.SetAt, &t.Attempts, &t.Owner, &t.Error, &t.id)...)
 		t.Name = strings.TrimPrefix(t.Name, prefix)

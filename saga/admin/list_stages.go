@@ -166,7 +166,7 @@ SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
 			}
 			rows, _ := l.tx.Query(ctx, l.sql(sql), store.TimerQueue(l.filter.Saga), cmp.Or(at.At, from(l)), to(l), afterValue, limit)
 			return l.scanCandidates(rows, limit, &at, []any{&at.Name, &at.At, &at.Number}, func() (candidate, bool) {
-				ref, timer, ok := store.ParseTimer(l.filter.Saga, at.Name)
+				ref, timer, ok := flow.ParseTimer(l.filter.Saga, at.Name)
 				return candidate{instanceID: instanceID{ref.Key, ref.Run}, timer: timer}, ok
 			})
 		},

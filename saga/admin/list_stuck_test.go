@@ -66,7 +66,7 @@ func (w *mixedFixture) finishCommand(id uuid.UUID, received bool) {
 func (w *mixedFixture) setTimer(key, name string, due, visible time.Time, attempts int, text string) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at, attempts, error) VALUES ($1, $2, $3, $4, $5, $6)`,
-		store.TimerQueue("checkout"), store.TimerName(flow.Ref{Saga: "checkout", Key: key, Run: 1}, name), due, visible, attempts, text)
+		store.TimerQueue("checkout"), flow.TimerName(flow.Ref{Saga: "checkout", Key: key, Run: 1}, name), due, visible, attempts, text)
 }
 
 // addHealthy adds n instances whose commands were executed and whose deadlines are far away.

@@ -3,8 +3,6 @@ package overview
 import (
 	"context"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -145,15 +143,12 @@ func ListOverdueTimers(ctx context.Context, pool *pgxpool.Pool, schema string, l
 	return timers, nil
 }
 
-// splitTimerName parses the stored form "length of key:key:run:name".
+// splitTimerName returns the whole name if it is not that of an instance's timer.
 func splitTimerName(stored string) (key, name string) {
-	length, rest, _ := strings.Cut(stored, ":")
-	n, err := strconv.Atoi(length)
-	if err != nil || n < 0 || n >= len(rest) {
-		return "", stored
+	if ref, name, ok := flow.ParseTimer("", stored); ok {
+		return ref.Key, name
 	}
-	_, name, _ = strings.Cut(rest[n+1:], ":")
-	return rest[:n], name
+	return "", stored
 }
 
 var overdueTimersSQL = `

@@ -56,7 +56,7 @@ func (sg *Saga) fire(ctx context.Context, due []timers.Timer) error {
 // parseTimer splits a stored timer name into the instance and the timer's name within it. The ID is zero if the name is
 // malformed.
 func (sg *Saga) parseTimer(timer timers.Timer) (store.ID, string) {
-	if ref, name, ok := store.ParseTimer(sg.name, timer.Name); ok {
+	if ref, name, ok := flow.ParseTimer(sg.name, timer.Name); ok {
 		return store.ID{Key: ref.Key, Run: ref.Run}, name
 	}
 	return store.ID{}, ""

@@ -234,7 +234,7 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 			cancel = append(cancel, inst.allTimers())
 		}
 		for name, timer := range inst.timers {
-			name = store.TimerName(inst.Header.Ref, name)
+			name = flow.TimerName(inst.Header.Ref, name)
 			if timer == nil {
 				if !inst.New {
 					cancel = append(cancel, timers.Named(name))
@@ -259,7 +259,7 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 }
 
 func (inst *instance) allTimers() timers.Range {
-	return timers.Prefix(store.TimerPrefix(inst.Header.Ref))
+	return timers.Prefix(flow.TimerPrefix(inst.Header.Ref))
 }
 
 func (t *txn) enqueue(ctx context.Context, tx pgx.Tx) error {

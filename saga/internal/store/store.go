@@ -8,14 +8,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -124,29 +121,6 @@ const (
 
 // TimerQueue returns the name of a saga's timer queue.
 func TimerQueue(saga string) string { return "saga:" + saga }
-
-// TimerPrefix returns the prefix that is unique to one run's timer names. Its format is stored, and must not change.
-func TimerPrefix(ref flow.Ref) string {
-	return strconv.Itoa(len(ref.Key)) + ":" + ref.Key + ":" + strconv.Itoa(ref.Run) + ":"
-}
-
-// TimerName returns the name of an instance's timer within its saga's queue.
-func TimerName(ref flow.Ref, name string) string { return TimerPrefix(ref) + name }
-
-// ParseTimer reverses [TimerName].
-func ParseTimer(saga, text string) (ref flow.Ref, name string, ok bool) {
-	length, rest, ok := strings.Cut(text, ":")
-	n, err := strconv.Atoi(length)
-	if !ok || err != nil || n < 0 || len(rest) < n+1 || rest[n] != ':' {
-		return ref, "", false
-	}
-	run, name, ok := strings.Cut(rest[n+1:], ":")
-	ref = flow.Ref{Saga: saga, Key: rest[:n]}
-	if ref.Run, err = strconv.Atoi(run); err != nil || !ok {
-		return ref, "", false
-	}
-	return ref, name, true
-}
 
 // PlanArguments is the stored form of an action's arguments.
 type PlanArguments struct {
