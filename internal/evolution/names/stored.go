@@ -134,7 +134,7 @@ var (
 	keysSQL = `SELECT clock_timestamp(), t.turn, EXISTS (SELECT FROM {schema}.outcomes) FROM {schema}.outcome_turn t`
 
 	// namesSQL lists the stored names. A topic counts as undeclared if its last message is not an event, because a route
-	// would have published an event.
+	// would have published an event. So does a topic whose last message was deleted, which may have been of either kind.
 	namesSQL = `
 WITH leases AS (
   SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(` + registry.Retired.SQL("g.owner") + `) AS retired
@@ -157,7 +157,7 @@ SELECT 'job', j.job,
        ARRAY[(array_agg(j.expression || ' ' || j.zone ORDER BY j.seen_at DESC))[1]], false
   FROM {schema}.schedules j GROUP BY j.job
 UNION ALL
-SELECT 'topic', t.topic, 'idle', NULL, ` + eventlog.AtSQL("true", "t.position") + ` IS NULL AND NOT {schema}.position_deleted(t.position)
+SELECT 'topic', t.topic, 'idle', NULL, ` + eventlog.AtSQL("true", "t.position") + ` IS NULL
   FROM (SELECT topic, max(position) AS position FROM {schema}.outbox_tails GROUP BY topic) t
 UNION ALL
 SELECT 'group', s.group_name,
