@@ -29,13 +29,7 @@ var audits = feature{
 	},
 	proceed: func(t *tenant) {
 		s := t.shop()
-		found, err := s.Findings(t.Context())
-		t.must(err)
-		for _, f := range found {
-			if !f.Accepted {
-				t.note("finding "+f.ID(), "reported", nil)
-			}
-		}
+		t.noteFindings()
 		reading, err := overview.Read(t.Context(), s.pool, "")
 		t.must(err)
 		var critical []string
@@ -47,6 +41,16 @@ var audits = feature{
 		t.note("critical problems", strings.Join(critical, "; "), nil)
 		t.verifyBalances()
 	},
+}
+
+func (t *tenant) noteFindings() {
+	found, err := t.shop().Findings(t.Context())
+	t.must(err)
+	for _, f := range found {
+		if !f.Accepted {
+			t.note("finding "+f.ID(), "reported", nil)
+		}
+	}
 }
 
 func (t *tenant) verifyBalances() {

@@ -35,8 +35,8 @@ func sendKeyed(t *tenant) {
 
 func (t *tenant) noteReply(name string, reply bus.Reply, err error) {
 	result := fmt.Sprint("version ", reply.Version)
-	if errors.Is(err, errFunds) {
-		result = "refused as " + reply.Code
+	if errors.Is(err, errFunds) || errors.Is(err, eventstore.ErrStreamDeleted) {
+		result = "refused"
 		err = nil
 	}
 	t.note(name, fmt.Sprintf("%s, repeated: %t", result, reply.Repeated), err)

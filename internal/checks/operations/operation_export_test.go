@@ -35,7 +35,7 @@ var exportAndImport = operation{
 			})
 		}
 		topics := newBroker(t.outside) // a new store needs new topics
-		if len(copies) == 1 { // a second shard may be empty, and would install the handler
+		if len(copies) == 1 {          // a second shard may be empty, and would install the handler
 			t.noteInlineRefusal(copies, topics)
 		}
 		t.release.asyncContacts = true

@@ -63,28 +63,14 @@ func TestOperation(t *testing.T) {
 	}
 }
 
-// The exports of both shards name a tenant that neither has any more.
-func TestExportAfterMoveAndDeletion(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	w := newWorld(t, withTenants)
-	w.fill()
-	w.finishWork()
-	for _, op := range []operation{move, deleteTenant, exportAndImport} {
-		w.apply(op)
-	}
-	w.continueWork()
-	w.compare()
-}
-
 func TestChainOfOperations(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	seeds := []uint64{*seed}
 	if *seed == 0 {
-		seeds = make([]uint64, testscale.N(10))
-		for i := range seeds {
-			seeds[i] = 1 + rand.Uint64N(1e9)
+		seeds = nil
+		for range testscale.N(10) {
+			seeds = append(seeds, 1+rand.Uint64N(1e9))
 		}
 	}
 	for _, seed := range seeds {

@@ -1,11 +1,14 @@
 package operations
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -13,12 +16,15 @@ import (
 // that wait for a retry, and it waits for schedules and inboxes.
 func (w *world) catchUp() {
 	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), livetest.Timeout)
+	defer cancel()
 	for _, s := range w.shops {
-		var work string
-		livetest.Eventually(w, "the workers catch up", func() bool {
-			work = w.dueWork(s)
-			return work == ""
-		}, func() string { return work })
+		poll := backoff.Exponential{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond} // each look costs several queries
+		for work := w.dueWork(s); work != ""; work = w.dueWork(s) {
+			if !poll.Sleep(ctx) {
+				w.Fatalf("%s: the workers do not catch up: %s", w.section, work)
+			}
+		}
 	}
 }
 
