@@ -236,9 +236,14 @@ func TestShapesDoNotPassOverMissingHistory(t *testing.T) {
 	f.write(finePaid[paidAmount](), paidAmount{2})
 	livetest.Exec(t, f.pool, `ALTER TABLE daybook.events DETACH PARTITION daybook.events_1`)
 	f.deploy(finePaid[paidNoted]())
-	apptest.WantError(t, f.check(finePaid[paidAmount]()), "events_1")
+	f.deploy(finePaid[paidAmount]()) // no event that can be read has the field
+	f.deploy(finePaid[paidAmount]())
 	livetest.Exec(t, f.pool, fmt.Sprintf(`ALTER TABLE daybook.events ATTACH PARTITION daybook.events_1 FOR VALUES FROM (1) TO (%d)`, next))
 	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
+	f.deploy(finePaid[paidAmount](eventstore.DropField(1, "Note")))
+	if shapes := f.recordedShapes(); strings.Contains(shapes, "unread") {
+		t.Errorf("every start would read the events again: %s", shapes)
+	}
 }
 
 func TestShapesCoverAnAppendInFlight(t *testing.T) {

@@ -156,6 +156,13 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	if r.imported, err = c.importedAfter(ctx, s, r.Position); err != nil {
 		return nil, nil, err
 	}
+	if r.Unread && !r.imported {
+		missing, err := c.lacksHistory(ctx, r.Position)
+		if err != nil {
+			return nil, nil, err
+		}
+		r.imported = !missing
+	}
 	entries := s.Entries()
 	release := s.fingerprint(entries, c.Ignore)
 	// A release that has passed before gets only a light check. The exception is the latest release after an import,
@@ -186,9 +193,22 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	if err != nil {
 		return nil, nil, err
 	}
-	survey, end, err := c.survey(ctx, s, r.Position, suspected, fromStart || r.imported || len(suspected) > 0)
+	// Missing events prove nothing, so they do not prevent the start. The first check after their return reads them.
+	var missing bool
+	if s.Kind == shape.Event {
+		missing, err = c.lacksHistory(ctx, r.Position)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	all := fromStart || r.imported || len(suspected) > 0
+	survey, end, err := c.survey(ctx, s, r.Position, suspected, all)
 	if err != nil {
 		return nil, nil, err
+	}
+	r.Unread = missing && (all || r.Unread)
+	if missing {
+		end = r.Position
 	}
 	problems := s.confirm(r, survey, suspected)
 	if problems, err = c.addLiveRenames(ctx, s, problems, suspected); err != nil {

@@ -39,17 +39,7 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 		}
 	}
 	if s.Kind == shape.Event {
-		missing, err := c.missingHistory(ctx, after)
-		if err != nil {
-			return nil, 0, err
-		}
-		if missing != nil && len(suspected) > 0 { // only the missing events could show whether the change is harmless
-			return nil, 0, missing
-		}
 		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
-		if missing != nil {
-			end = after
-		}
 		return survey, end, err
 	}
 	if s.Kind == shape.Result {
@@ -58,14 +48,14 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 	return survey, 0, c.readLive(ctx, s, names, all, add)
 }
 
-// missingHistory returns the error that describes a missing table partition after a position, or nil. A scan must not
-// record such a range as covered, because no later check would read the events once they are back.
-func (c Checker) missingHistory(ctx context.Context, after int64) (*eventstore.HistoryError, error) {
+// lacksHistory reports whether a table partition after a position is missing. A scan must not record such a range as
+// covered, because no later check would read the events once they are back.
+func (c Checker) lacksHistory(ctx context.Context, after int64) (bool, error) {
 	err := eventlog.RequireHistory(ctx, c.DB, c.Schema, after, eventlog.Unbounded)
-	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {
-		return missing, nil
+	if errors.Is(err, eventstore.ErrHistory) {
+		return true, nil
 	}
-	return nil, err
+	return false, err
 }
 
 // surveyResults adds an opaque payload for each changed call whose result the saga has yet to read. The result may not

@@ -23,11 +23,13 @@ type record struct {
 	Stored   []shape.Entry `json:"stored"`   // shapes derived from the events up to Position
 	Position int64         `json:"position"`
 	Ignored  []string      `json:"ignored,omitempty"` // types that were accepted despite problems
+	// Unread is set if a check needed all events above Position, but a table partition was missing.
+	Unread bool `json:"unread,omitempty"`
 
 	Personal map[string][]string `json:"personal,omitempty"` // by type name, the fields that were ever tagged personal; erasures read this too
 
 	row      *Row
-	imported bool // an import has added events above Position
+	imported bool // an import has added events above Position, or the unread ones are back
 }
 
 // advance updates the record after a check. It adds the shapes that the code declares (entries) and the shapes that the

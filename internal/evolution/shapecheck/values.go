@@ -134,7 +134,7 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	if scan.fromStart {
 		after = 0
 	}
-	missing, err := c.missingHistory(ctx, after)
+	missing, err := c.lacksHistory(ctx, after)
 	if err != nil {
 		return nil, false, err
 	}
@@ -151,7 +151,7 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 		}
 	}
 	advance := func(end int64) {
-		if missing != nil {
+		if missing {
 			end = after
 		}
 		// Earlier positions stay, because another release may have selected them for a field that this one lacks.
