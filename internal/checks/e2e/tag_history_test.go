@@ -164,7 +164,11 @@ func TestTagsOfUnusedTypesAreReadyAtOnce(t *testing.T) {
 	for _, table := range []string{"daybook.events", current} {
 		livetest.Exec(t, pool, `ALTER TABLE `+table+` DISABLE TRIGGER require_tags`)
 		_, err = newClub(t, pool, nil, clubJoins(clubTeam), left).Open(t.Context())
-		apptest.WantError(t, err, "require_tags", "App.Migrate")
+		if table == current { // Migrate enables it, but the start does not depend on that
+			livetest.Check(t, err)
+		} else {
+			apptest.WantError(t, err, "require_tags", "App.Migrate")
+		}
 		livetest.Check(t, c.Migrate(t.Context()))
 		apptest.WantError(t, old.add("c", clubJoined{Team: "red"}), "daybook tags relax team")
 	}

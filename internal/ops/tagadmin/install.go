@@ -105,7 +105,8 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 		}
 		return errors.Join(errs...)
 	}
-	if lost, err := a.guardLost(ctx); err != nil {
+	// Only Install looks at the table partitions. A trigger that is disabled on one may never miss an append.
+	if lost, err := a.guardLost(ctx, eventlog.HasTriggerSQL(guardName)); err != nil {
 		return err
 	} else if lost {
 		return errors.New("the trigger require_tags on the events table is missing or disabled: call App.Migrate first")
@@ -113,10 +114,13 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 	return a.checkSample(ctx)
 }
 
-// guardLost reports enforced names without a guard, as after logical replication, which does not copy triggers.
-func (a Admin) guardLost(ctx context.Context) (lost bool, err error) {
+const guardName = `'require_tags'`
+
+// guardLost reports enforced names without a guard, as after logical replication, which does not copy triggers. guarded
+// is the SQL condition that the guard is in place.
+func (a Admin) guardLost(ctx context.Context, guarded string) (lost bool, err error) {
 	err = a.DB.QueryRow(ctx, a.sql(`
-SELECT EXISTS (SELECT FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL) AND NOT `+eventlog.TriggerFiresSQL("'require_tags'"))).Scan(&lost)
+SELECT EXISTS (SELECT FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL) AND NOT `+guarded)).Scan(&lost)
 	return lost, err
 }
 
@@ -125,7 +129,7 @@ func (a Admin) Install(ctx context.Context) error {
 	if !a.Declares() {
 		return nil
 	}
-	lost, err := a.guardLost(ctx)
+	lost, err := a.guardLost(ctx, eventlog.TriggerFiresSQL(guardName))
 	if lost {
 		err = a.change(ctx, func(tx pgx.Tx) error { return a.guard(ctx, tx, nil) })
 	}

@@ -80,6 +80,11 @@ const TypesSQL = `SELECT type FROM {schema}.events`
 // AppendingSQL is the condition that l, a row of pg_locks, belongs to a transaction that has written events.
 const AppendingSQL = `l.relation = '{schema}.events'::regclass AND l.mode = 'RowExclusiveLock'`
 
+// HasTriggerSQL is the condition that the events table has a trigger, and that it is not disabled there.
+func HasTriggerSQL(name string) string {
+	return `EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = '{schema}.events'::regclass AND g.tgname = ` + name + ` AND g.tgenabled <> 'D')`
+}
+
 // TriggerFiresSQL is the condition that a trigger exists and fires for every append. It checks each table partition,
 // because its copy of the trigger can be disabled separately.
 func TriggerFiresSQL(name string) string {
