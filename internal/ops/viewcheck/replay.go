@@ -103,7 +103,9 @@ SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR so
 	if err != nil {
 		return err
 	}
-	first, err := r.log(tx).Scan(ctx, r.nextRange(SampleRows))
+	q := r.nextRange(SampleRows)
+	q.Unchecked = true // the replay checks this range
+	first, err := r.log(tx).Scan(ctx, q)
 	if err != nil {
 		return err
 	}
