@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -55,7 +54,7 @@ func Maintenance(db DB) DB {
 	return Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 		conn, err := pool.Acquire(ctx)
 		if err != nil {
-			return failedBatch{err: err}
+			return pgx.FailedBatchResults(b, err)
 		}
 		release := func() {
 			if conn.Conn().PgConn().TxStatus() != 'I' {
@@ -66,7 +65,7 @@ func Maintenance(db DB) DB {
 		// The settings cannot be part of the batch: pgx prepares its statements first, and that already waits for locks.
 		if _, err := conn.Exec(ctx, begin); err != nil {
 			release()
-			return failedBatch{err: err}
+			return pgx.FailedBatchResults(b, err)
 		}
 		// The commit is part of it, so that a frozen process cannot keep the locks that the statements take.
 		all := &pgx.Batch{QueuedQueries: slices.Clone(b.QueuedQueries)}
@@ -74,28 +73,6 @@ func Maintenance(db DB) DB {
 		return OnClose(conn.SendBatch(ctx, all), release)
 	})
 }
-
-// failedBatch is the result of a batch that was not sent. It has only the methods that read results.
-type failedBatch struct {
-	pgx.BatchResults
-	err error
-}
-
-func (b failedBatch) Exec() (pgconn.CommandTag, error) { return pgconn.CommandTag{}, b.err }
-func (b failedBatch) Query() (pgx.Rows, error)         { return failedRows{err: b.err}, b.err }
-func (b failedBatch) QueryRow() pgx.Row                { return failedRows{err: b.err} }
-func (b failedBatch) Close() error                     { return b.err }
-
-type failedRows struct {
-	pgx.Rows
-	err error
-}
-
-func (r failedRows) Close()                        {}
-func (r failedRows) Err() error                    { return r.err }
-func (r failedRows) CommandTag() pgconn.CommandTag { return pgconn.CommandTag{} }
-func (r failedRows) Next() bool                    { return false }
-func (r failedRows) Scan(...any) error             { return r.err }
 
 const (
 	// timeoutSettings lists the settings that end a statement, a transaction or a session, for use with IN.

@@ -55,10 +55,7 @@ func FailCancelledWaits(cfg *pgxpool.Config) {
 			}
 		}
 	})
-	AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {
-		sql := fmt.Sprintf("SELECT %s WHERE pg_backend_pid() = %d", ShowSessionWarningsSQL, conn.PgConn().PID())
-		return conn.PgConn().Exec(ctx, sql).Close()
-	})
+	setIfDirect(cfg, ShowSessionWarningsSQL)
 }
 
 type failingReader struct{ err error }
