@@ -1,69 +1,27 @@
 package stored
 
 import (
-	"bytes"
-	"encoding/json"
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 
-	"github.com/vmihailenco/msgpack/v5"
-
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// splitFunc splits an encoded struct, map or list into its encoded fields or elements. It returns nil for other values.
-// For a struct, the keys of the result are the field names; for a map or list, callers must ignore the keys. The caller
-// must already have decoded data successfully, because a splitFunc does not limit depth or length.
-type splitFunc func(data []byte) map[string][]byte
-
-func splitFuncOf(codec eventstore.Codec) splitFunc {
-	if codec.ContentType() == eventstore.JSON.ContentType() {
-		return jsonMembers
-	}
-	return msgpackMembers
-}
-
-func jsonMembers(data []byte) map[string][]byte {
-	var object map[string]json.RawMessage
-	var list []json.RawMessage
-	if json.Unmarshal(data, &object) != nil && json.Unmarshal(data, &list) != nil || object == nil && list == nil {
+// membersOf splits an encoded struct, map or list into its encoded fields or elements. It returns nil for other values.
+// For a struct, the keys of the result are the field names; for a map or list, callers must ignore the keys. codec must
+// be a built-in one.
+func membersOf(codec upcast.Codec, data []byte) map[string][]byte {
+	form, list := codec.(shape.Splitter).Split(data)
+	if form != shape.Object && form != shape.Array {
 		return nil
 	}
 	members := map[string][]byte{}
-	for name, value := range object {
-		members[name] = value
-	}
-	for i, value := range list {
-		members[strconv.Itoa(i)] = value
-	}
-	return members
-}
-
-func msgpackMembers(data []byte) map[string][]byte {
-	d := msgpack.NewDecoder(bytes.NewReader(data))
-	n, err := d.DecodeArrayLen()
-	keyed := err != nil
-	if keyed {
-		d.Reset(bytes.NewReader(data))
-		n, err = d.DecodeMapLen()
-	}
-	if err != nil || n < 0 {
-		return nil
-	}
-	members := map[string][]byte{}
-	for i := range n {
-		name := strconv.Itoa(i)
-		if keyed {
-			if key, err := d.DecodeRaw(); err != nil || msgpack.Unmarshal(key, &name) != nil {
-				name = string(key)
-			}
-		}
-		if members[name], err = d.DecodeRaw(); err != nil {
-			return nil
-		}
+	for i, m := range list {
+		members[cmp.Or(m.Name, "#"+strconv.Itoa(i))] = m.Value
 	}
 	return members
 }
@@ -71,12 +29,11 @@ func msgpackMembers(data []byte) map[string][]byte {
 // findAbsent looks for fields of t, at any depth, that data lacks. An unknown stored field may have been renamed to one
 // of them. It stores the most likely one in e.Absent, and the likelihood in e.Evidence.
 func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data []byte) {
-	split := splitFuncOf(codec)
 	switch t.Kind() {
 	case reflect.Pointer:
 		e.findAbsent(codec, t.Elem(), data)
 	case reflect.Slice, reflect.Array, reflect.Map:
-		for _, member := range split(data) {
+		for _, member := range membersOf(codec, data) {
 			e.findAbsent(codec, t.Elem(), member)
 		}
 	case reflect.Struct:
@@ -84,7 +41,7 @@ func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data 
 		if len(fields) == 0 {
 			return
 		}
-		members := split(data)
+		members := membersOf(codec, data)
 		if members == nil {
 			return
 		}

@@ -75,7 +75,7 @@ func fieldAt(t reflect.Type, data []byte, path string) []byte {
 			return nil
 		}
 		owner, fields := eventstore.Msgpack.(upcast.FieldCodec).Fields(t)
-		t, data = nil, msgpackMembers(data)[name]
+		t, data = nil, membersOf(eventstore.Msgpack, data)[name]
 		if field, known := fields[name]; known {
 			t = owner.FieldByIndex(field.Index).Type
 		}
@@ -86,7 +86,7 @@ func fieldAt(t reflect.Type, data []byte, path string) []byte {
 // withField returns data with the field at path set to value. It changes nothing if the enclosing struct is nil or
 // omitted in data.
 func withField(data []byte, path string, value []byte) []byte {
-	members := msgpackMembers(data)
+	members := membersOf(eventstore.Msgpack, data)
 	name, rest, nested := strings.Cut(path, ".")
 	if members == nil || nested && members[name] == nil {
 		return data
