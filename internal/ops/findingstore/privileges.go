@@ -3,9 +3,7 @@ package findingstore
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -53,14 +51,6 @@ func withCurrentPrivileges(ctx context.Context, db pgsql.DB, schema string, list
 	if err != nil {
 		return nil, err
 	}
-	list = slices.DeleteFunc(list, func(s Stored) bool {
-		stillFound := slices.ContainsFunc(current, func(f finding.Finding) bool { return f.ID() == s.ID() })
-		return (s.Code == PrivilegeExcess || s.Code == privilegeMissing) && !stillFound
-	})
-	for _, f := range slices.Backward(current) {
-		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
-			list = slices.Insert(list, 0, Stored{f, "the database", Audit, time.Now()})
-		}
-	}
-	return list, nil
+	isOfPrivileges := func(code string) bool { return code == PrivilegeExcess || code == privilegeMissing }
+	return withCurrent(list, isOfPrivileges, current, "the database"), nil
 }

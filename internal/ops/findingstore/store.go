@@ -120,17 +120,22 @@ func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([
 	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		return nil, fmt.Errorf("list findings: %w", err)
 	}
-	if err == nil {
-		list = slices.DeleteFunc(list, func(s Stored) bool {
-			return strings.HasPrefix(s.Code, "erasure-") && !slices.ContainsFunc(ofErasures, func(f finding.Finding) bool { return f.ID() == s.ID() })
-		})
-	}
-	for _, f := range slices.Backward(ofErasures) {
+	wasChecked := func(code string) bool { return err == nil && strings.HasPrefix(code, "erasure-") }
+	return withCurrent(list, wasChecked, ofErasures, "completed erasures"), nil
+}
+
+// withCurrent puts the current findings of a check first, unless they are recorded. It removes the other recorded
+// findings whose codes the check covers.
+func withCurrent(list []Stored, covers func(code string) bool, current []finding.Finding, program string) []Stored {
+	list = slices.DeleteFunc(list, func(s Stored) bool {
+		return covers(s.Code) && !slices.ContainsFunc(current, func(f finding.Finding) bool { return f.ID() == s.ID() })
+	})
+	for _, f := range slices.Backward(current) {
 		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
-			list = slices.Insert(list, 0, Stored{f, "completed erasures", Audit, time.Now()})
+			list = slices.Insert(list, 0, Stored{f, program, Audit, time.Now()})
 		}
 	}
-	return list, nil
+	return list
 }
 
 // HistoryMissing is the code of the finding that a table partition of the log is detached or dropped.
