@@ -153,8 +153,7 @@ func (s *Store) publish(b batch) {
 	s.tags.claim(tagged.Claims)
 	s.applyLifecycle(b.writes)
 	if len(b.events) > 0 {
-		close(s.grown)
-		s.grown = make(chan struct{})
+		s.grown.Broadcast()
 	}
 }
 

@@ -208,9 +208,7 @@ func (l *Log) checkRead(ctx context.Context, after eventstore.Position, f events
 // Wait blocks until the log has an event beyond the position after. If ctx ends first, Wait returns its error.
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	for {
-		l.store.mu.Lock()
-		grown := l.store.grown
-		l.store.mu.Unlock()
+		grown := l.store.grown.After(l.store.grown.Generation())
 		if l.store.lastPosition().After(after) {
 			return nil
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -38,8 +39,8 @@ type Store struct {
 	// log holds all events in position order. It is append-only, so a slice taken under mu may be read without mu.
 	log     []eventstore.RecordedEvent
 	streams map[eventstore.StreamID]*stream
-	// grown is closed, and replaced, by each append that stores events.
-	grown     chan struct{}
+	// grown is broadcast by each append that stores events.
+	grown     backoff.Signal
 	locks     lockTable
 	outcomes  outcomeTable
 	tags      tagIndex
@@ -70,7 +71,6 @@ func New(config Config) *Store {
 		partitions: cmp.Or(config.Partitions, eventstore.DefaultPartitions),
 		epoch:      uuid.New(),
 		streams:    make(map[eventstore.StreamID]*stream),
-		grown:      make(chan struct{}),
 		locks:      make(lockTable),
 		outcomes:   outcomeTable{retention: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*storedOutcome)},
 		tags:       newTagIndex(),
