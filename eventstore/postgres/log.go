@@ -228,12 +228,12 @@ const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
 // pageSQL takes both bounds as parameters, so that a custom plan excludes the other table partitions. The preceding
 // statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the
 // connection has set it.
-var pageSQL = limitBytes("position", "$4::bigint", `
+var pageSQL = pagesize.SQL(eventlog.Columns, `
 SELECT `+eventlog.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
- ORDER BY e.position LIMIT $3`)
+ ORDER BY e.position LIMIT $3`, "position", pagesize.EventSize, "$4::bigint")
 
 var pageFilteredSQL, pageManyTypesSQL = eventindex.PageSQL(upcast.SelectsSQL), eventindex.PageSQL(upcast.SelectsHashedSQL)
 
@@ -266,9 +266,4 @@ func byteLimit(pageBytes int) int {
 func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
 	events, bytes, err := eventlog.Collect(rows, sizeHint)
 	return eventPage{events, bytes}, err
-}
-
-// limitBytes adds a byte limit to a query for eventlog.Columns; see [pagesize.SQL].
-func limitBytes[L int | string](order string, limit L, query string) string {
-	return pagesize.SQL(eventlog.Columns, query, order, pagesize.EventSize, limit)
 }
