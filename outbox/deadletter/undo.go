@@ -58,6 +58,9 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		if err := l.checkNoLaterMessage(ctx, tx, dl, src, &seen); err != nil {
 			return err
 		}
+		if err := l.checkPassed(ctx, tx, dl, src); err != nil {
+			return err
+		}
 		switch ok, requeued, err := l.owner(dl.Consumer, dl.Version).Reopen(ctx, tx, dl.stored(), o.by()); {
 		case err != nil:
 			return err
@@ -66,7 +69,7 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		case requeued > 0 && src.held: // the later dead letter's payload cannot be put back among the held messages
 			return refuse("undo", letter, "a later message of its key is now a dead letter: redrive or discard that one, and apply this one manually")
 		}
-		rebuilding, err := l.owner(dl.Consumer, -dl.Version).LeavesOut(ctx, tx, dl.ID)
+		rebuilding, err := l.owner(dl.Consumer, l.ref(dl).Shadow().Version).LeavesOut(ctx, tx, dl.ID)
 		if err != nil {
 			return err
 		}
@@ -82,6 +85,7 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 type source struct {
 	topic    string // the outbox topic; empty if the consumer reads the log
 	external bool   // the messages come from another store
+	replays  bool   // the consumer is a projection, which can start again from the beginning
 	held     bool   // queued messages are stored in the table held instead of being read again
 	// types are the message types that the consumer handles. It is empty if the consumer handles all types, or has not
 	// stored the list.
@@ -104,15 +108,29 @@ func (l *Letters) readSource(ctx context.Context, tx pgx.Tx, dl Letter) (source,
 		return source{external: true, held: true}, nil
 	case sourceName != "":
 		topic, _ := registry.TopicOf(sourceName)
-		return source{topic: topic, held: true, types: types}, nil
+		return source{topic: topic, replays: kind.IsProjection(), held: true, types: types}, nil
 	}
-	return source{types: types}, nil
+	return source{replays: kind.IsProjection(), types: types}, nil
 }
 
 var sourceSQL = `
 SELECT c.kind, c.source, coalesce(` + versions.TypesSQL("$1", "$2") + `,
          (SELECT n.types FROM {schema}.saga_names n WHERE c.kind = 'saga' AND c.consumer = ` + registry.SagaConsumerSQL("n.saga") + `), '{}')
   FROM (` + registry.InputSQL + `) c`
+
+// checkPassed refuses the undo while a projection that has started again is still before the message. Blocking the key
+// would then skip its earlier messages for good.
+func (l *Letters) checkPassed(ctx context.Context, tx pgx.Tx, dl Letter, src source) error {
+	if !src.replays || dl.Topic != "" {
+		return nil
+	}
+	var passed bool
+	err := tx.QueryRow(ctx, l.sql("SELECT "+registry.AppliedSQL("$1", "$2", "$3")+" >= $4"), dl.Consumer, dl.Version, dl.Partition, dl.Position.Ordinal()).Scan(&passed)
+	if err != nil || passed {
+		return err
+	}
+	return refuse("undo", dl.ID, "%s has started again from the beginning: try again when it has caught up", dl.Consumer)
+}
 
 // reachedSQL finds the position up to which all messages of a key were applied or discarded.
 var reachedSQL = `SELECT coalesce((SELECT p.first_position - 1 FROM (` + blockedKeySQL + `) p), ` + registry.AppliedSQL("$1", "$2", "$5") + `, 0)`
