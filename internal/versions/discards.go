@@ -22,7 +22,7 @@ func addFaithfulShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 		return err
 	}
 	shadow := active
-	shadow.Version = -active.Version
+	shadow.Ref = active.Shadow()
 	return shadow.deadLetters().InheritDiscards(ctx, tx, active.deadLetters())
 }
 
@@ -55,16 +55,40 @@ func repeatDiscards(ctx context.Context, pool *pgxpool.Pool, active, shadow Buil
 				return err
 			}
 		}
-		return nil
+		if registry.NoteOf(shadow.Problem) != registry.EventFailed {
+			return nil
+		}
+		return SetProblem(ctx, tx, shadow, "") // unblock stores it again if another event has failed
 	})
+}
+
+// shadowsAtDiscards returns the marked shadows that have failed on a discarded event, possibly before the erasure began.
+// They need no operator, because [repeatDiscards] lets them continue.
+func shadowsAtDiscards(ctx context.Context, db pgsql.DB, store string, marked []Unerased) (map[registry.Ref]bool, error) {
+	found := map[registry.Ref]bool{}
+	for _, u := range marked {
+		if !u.IsShadow() {
+			continue
+		}
+		shadow := Build{Ref: registry.Ref{Store: store, Name: u.Name, Version: u.Version}}
+		active := parking.Owner{Schema: store, Consumer: u.Name, Version: u.Number()}
+		letters, err := shadow.deadLetters().DiscardedIn(ctx, db, active)
+		if err != nil {
+			return nil, err
+		}
+		found[shadow.Ref] = len(letters) > 0
+	}
+	return found, nil
 }
 
 const erasureWaitsSQL = `
 SELECT EXISTS (SELECT FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject)
                 WHERE m.consumer = $1 AND m.version = $2 AND e.completed_at IS NULL)`
 
-// AddDiscards makes the installed versions and their shadows leave out events of a tenant that have yet to be stored.
-func AddDiscards(ctx context.Context, tx pgx.Tx, store, tenant string, discards []parking.Discard) error {
+// AddDiscards makes the installed versions and their shadows leave out events of a tenant that have yet to be stored. The
+// discards come from another store, whose builds are source. A version gets those of the same version there. The active
+// version also gets those of the source's active version, because the tenant must not wait for an operator if the two differ.
+func AddDiscards(ctx context.Context, tx pgx.Tx, store, tenant string, discards []parking.Discard, source []Build) error {
 	byName := map[string][]parking.Discard{}
 	for _, d := range discards {
 		byName[d.Consumer] = append(byName[d.Consumer], d)
@@ -75,12 +99,14 @@ func AddDiscards(ctx context.Context, tx pgx.Tx, store, tenant string, discards 
 		if err != nil {
 			return err
 		}
+		active, _ := ActiveOf(builds)
+		wasActive, _ := ActiveOf(Named(source, name))
 		for _, b := range builds {
 			if err := registry.Fence(ctx, tx, b.Ref); err != nil {
 				return err
 			}
 			for _, d := range byName[name] {
-				if d.Version == b.Number() {
+				if d.Version == b.Number() || d.Version == wasActive.Version && b.Number() == active.Version {
 					b.deadLetters().AddDiscard(batch, tenant, d)
 				}
 			}

@@ -189,7 +189,17 @@ SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AN
 	if err != nil || len(marked) == 0 {
 		return nil, err
 	}
+	// This comes before List, because repeatDiscards closes the dead letters and clears the problem together.
+	resuming, err := shadowsAtDiscards(ctx, db, store, marked)
+	if err != nil {
+		return nil, err
+	}
 	all, err := List(ctx, db, store)
+	for i, b := range all {
+		if resuming[b.Ref] && registry.NoteOf(b.Problem) == registry.EventFailed {
+			all[i].Problem = ""
+		}
+	}
 	for i, u := range marked {
 		marked[i].planNextStep(Named(all, u.Name))
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -25,6 +26,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
+	"github.com/daybook-go/daybook/projection/window"
 )
 
 type replied struct {
@@ -52,9 +54,11 @@ type forum struct {
 	view         projection.View[string, remarkRow]
 	fixed        atomic.Bool
 	rejected     atomic.Value // a further text that fails
+	cfg          daybook.Config
+	more         []projection.Definition // further projections that fail alike
 }
 
-func startForum(t *testing.T) *forum {
+func startForum(t *testing.T, changes ...func(*forum)) *forum {
 	f := &forum{pools: map[string]*pgxpool.Pool{}}
 	for _, shard := range []string{"s1", "s2"} {
 		f.pools[shard] = pgtest.New(t, pgtest.WithShortCaches())
@@ -64,10 +68,13 @@ func startForum(t *testing.T) *forum {
 	}}
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
-	cfg := oneAttempt()
-	cfg.Logger = slog.New(slog.DiscardHandler)
-	cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
-	f.Shards = daybook.NewShards(f.pools, cfg, f.register)
+	f.cfg = oneAttempt()
+	f.cfg.Logger = slog.New(slog.DiscardHandler)
+	f.cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
+	for _, change := range changes {
+		change(f)
+	}
+	f.Shards = daybook.NewShards(f.pools, f.cfg, f.register)
 	t.Cleanup(f.Close)
 	livetest.Check(t, f.Migrate(t.Context()))
 	for _, tenant := range []string{"acme", "globex"} {
@@ -94,6 +101,7 @@ func (f *forum) register(app *daybook.App) {
 	daybook.Command(app, "thread.remark", daybook.Aggregate(app, threadType), func(r remark, _ int) ([]replied, error) {
 		return []replied{replied(r)}, nil
 	})
+	app.Project(f.more...)
 	app.Project(f.view, projection.Projection{
 		Name: "remarks", Version: 1, Events: remarkEvents, Tables: []string{"remarks"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -124,10 +132,11 @@ func (f *forum) letters(t *testing.T) *deadletter.Letters {
 	return letters
 }
 
-// discard waits for a dead letter in the active version of both projections, and discards them.
+// discard waits for a dead letter in the active version of each projection, and discards them.
 func (f *forum) discard(t *testing.T) (discarded []deadletter.Letter) {
 	t.Helper()
-	livetest.Until(t, f.pools["s1"], "both projections have a dead letter", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked' AND version = 1")
+	livetest.Until(t, f.pools["s1"], "each projection has a dead letter",
+		"SELECT count(*) = (SELECT count(*) FROM daybook.projection_versions WHERE version = 1) FROM daybook.letters WHERE state = 'parked' AND version = 1")
 	page, err := f.letters(t).List(t.Context(), deadletter.Filter{})
 	livetest.Check(t, err)
 	discarded = slices.DeleteFunc(page.Letters, func(l deadletter.Letter) bool { return l.Version != 1 })
@@ -246,6 +255,110 @@ func TestDiscardWhileAnErasureRebuilds(t *testing.T) {
 	if row.Texts != "last" || err != nil {
 		t.Errorf("the thread with the later discard has %+v, %v, want only its last remark", row, err)
 	}
+}
+
+func TestDiscardOfAWindowAndOfSegments(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var counts *window.View[int]
+	f := startForum(t, func(f *forum) {
+		f.view.Segments = 4
+		counts = window.New(window.Config[int]{
+			Name: "counts", Version: 1, Events: remarkEvents, Windows: window.Tumbling(time.Hour),
+			Folds: []window.Fold[int]{window.On(
+				func(e projection.Event[replied]) (string, time.Time) { return e.Stream.ID, time.Unix(0, 0) },
+				func(n int, e projection.Event[replied]) (int, error) {
+					if f.fails(e.Payload) {
+						return 0, errors.New("cannot count")
+					}
+					return n + 1, nil
+				})},
+		})
+		f.more = append(f.more, counts)
+	})
+	want := func(after, shard string) {
+		t.Helper()
+		f.wantTexts(t, after, shard, "first last")
+		rows, _, err := counts.Find(f.acme, f.pools[shard], projection.Query{})
+		if len(rows) != 1 || rows[0].Value != 2 || err != nil {
+			t.Fatalf("after %s, the windows are %+v, %v, want one with 2 events", after, rows, err)
+		}
+	}
+	app := f.Apps()["s1"]
+	f.say(f.acme, t, "secret", "ann", "first", "bad", "last")
+	f.discard(t)
+	f.say(f.acme, t, "gone", "ann", "bad")
+	f.discard(t)
+	f.say(f.globex, t, "1", "bob", "hello")
+	_, err := app.DeleteStream(f.acme, threadType.Stream("gone"), "ops", "request")
+	livetest.Check(t, err)
+	want("the deletion of a stream with a discard", "s1")
+	livetest.Check(t, f.Move(f.acme, "acme", "s2"))
+	want("a move", "s2")
+}
+
+// A failure in a version that the source lacks would leave the tenant out of service.
+func TestDiscardReachesAnotherVersionOfTheTarget(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := startForum(t, func(f *forum) { f.view.Version = 2 })
+	target := f.Apps()["s2"]
+	source := &forum{pools: map[string]*pgxpool.Pool{"s1": pgtest.New(t, pgtest.WithShortCaches())}, view: f.view}
+	source.view.Version = 1
+	old := daybook.New(source.pools["s1"], f.cfg)
+	t.Cleanup(old.Close)
+	source.register(old)
+	apptest.Start(t, old)
+	for _, text := range []string{"first", "bad", "last"} {
+		_, err := old.Send(t.Context(), "secret", remark{Author: "ann", Email: "ann@example.com", Text: text})
+		livetest.Check(t, err)
+	}
+	source.discard(t)
+
+	livetest.Check(t, target.Tenants().Adopt(t.Context(), "initech", old))
+	f.acme = daybook.WithTenant(t.Context(), "initech")
+	f.wantTexts(t, "an adoption", "s2", "first last")
+	got := livetest.QueryColumn[string](t, f.pools["s2"], "SELECT concat_ws(' ', consumer, version, tenant, stream_id) FROM daybook.discards ORDER BY 1")
+	if want := []string{"remarks 1 initech thread-initech/secret", "threads 2 initech thread-initech/secret"}; !slices.Equal(got, want) {
+		t.Errorf("the target has the discards %q, want %q", got, want)
+	}
+}
+
+func TestErasureFinishesARebuildThatFailedOnADiscard(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := startForum(t)
+	f.say(f.acme, t, "secret", "ann", "first", "bad", "last")
+	f.say(f.globex, t, "1", "bob", "hello")
+	f.discard(t)
+	f.wantTexts(t, "the discard", "s1", "first last")
+	for _, name := range []string{"threads", "remarks"} {
+		livetest.Check(t, f.projections("s1").Rebuild(t.Context(), name))
+	}
+	livetest.Until(t, f.pools["s1"], "both rebuilds are blocked", "SELECT count(*) = 2 FROM daybook.projection_versions WHERE version = -1 AND problem <> ''")
+
+	_, err := f.Apps()["s1"].Forget(f.globex, "bob", "ops", "request")
+	livetest.Check(t, err)
+	f.wantTexts(t, "the erasure", "s1", "first last")
+}
+
+// An undo ahead of the checkpoint would block the key's earlier events, and never apply them.
+func TestUndoWhileAViewStartsAgain(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := startForum(t)
+	f.say(f.acme, t, "secret", "ann", "first", "bad")
+	letters := f.discard(t)
+	letter := letters[slices.IndexFunc(letters, func(l deadletter.Letter) bool { return l.Consumer == "threads" })].ID
+	f.wantTexts(t, "the discard", "s1", "first")
+	livetest.Check(t, f.projections("s1").Pause(t.Context(), "threads", 1))
+	livetest.Exec(t, f.pools["s1"], "DROP TABLE readmodels.threads_v1 CASCADE")
+	livetest.Check(t, projection.Install(t.Context(), f.pools["s1"], f.view))
+
+	apptest.WantError(t, f.letters(t).Undo(t.Context(), letter, discardBy), "caught up")
+	livetest.Check(t, f.projections("s1").Resume(t.Context(), "threads", 1))
+	f.wantTexts(t, "the restart", "s1", "first")
+	livetest.Check(t, f.letters(t).Undo(t.Context(), letter, discardBy))
 }
 
 // The grants of the previous release lack the table of discards. Such a role still discards and rebuilds.

@@ -56,7 +56,13 @@ func (c *copier) copyDiscards(ctx context.Context) error {
 			discards[i].Stream = tenancy.Key(c.to.Tenant, discards[i].Stream)
 		}
 	}
-	return c.to.transact(ctx, func(tx pgx.Tx) error { return versions.AddDiscards(ctx, tx, c.to.Schema, c.to.Tenant, discards) })
+	source, err := versions.List(ctx, pgsql.Maintenance(c.from.Pool), c.from.Schema)
+	if err != nil {
+		return err
+	}
+	return c.to.transact(ctx, func(tx pgx.Tx) error {
+		return versions.AddDiscards(ctx, tx, c.to.Schema, c.to.Tenant, discards, source)
+	})
 }
 
 // history returns the position of the tenant's last event, and the number of its events. It fails if any is missing.
