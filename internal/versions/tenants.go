@@ -60,42 +60,40 @@ SELECT array_agg(c.oid::regclass::text) FROM unnest($1::text[]) t JOIN pg_class 
 }
 
 // PurgeTenant deletes a tenant's rows from every version and shadow of every projection. No worker may still be able to
-// read the tenant's events. It returns the projections that may hold more of the tenant's data, which only a rebuild
-// removes: global views, and handler projections that have a table without the column tenant, or no Tables.
-func PurgeTenant(ctx context.Context, pool Beginner, db pgsql.DB, store, tenant string) (rebuild []string, _ error) {
+// read the tenant's events. Some projections may hold more of the tenant's data, which only a rebuild removes: global
+// views, and handler projections that have a table without the column tenant, or no Tables. [MarkDeletion] finds those.
+func PurgeTenant(ctx context.Context, pool Beginner, db pgsql.DB, store, tenant string) error {
 	all, err := List(ctx, db, store)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, first := range slices.CompactFunc(all, func(a, b Build) bool { return a.Name == b.Name }) {
 		err := Transact(ctx, pool, store, first.Name, func(tx pgx.Tx, builds []Build) error {
 			for _, b := range builds {
-				if complete, err := b.purge(ctx, tx, tenant); err != nil {
+				if err := b.purge(ctx, tx, tenant); err != nil {
 					return err
-				} else if !complete {
-					rebuild = append(rebuild, b.Name)
 				}
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, fmt.Errorf("delete the rows of tenant %q from projection %q: %w", tenant, first.Name, err)
+			return fmt.Errorf("delete the rows of tenant %q from projection %q: %w", tenant, first.Name, err)
 		}
 	}
-	return slices.Compact(rebuild), nil
+	return nil
 }
 
-func (b Build) purge(ctx context.Context, tx pgx.Tx, tenant string) (complete bool, _ error) {
-	tables, complete, err := b.tenantTables(ctx, tx)
+func (b Build) purge(ctx context.Context, tx pgx.Tx, tenant string) error {
+	tables, _, err := b.tenantTables(ctx, tx)
 	if err != nil || len(tables) == 0 {
-		return complete, err
+		return err
 	}
 	for i, table := range tables { // in one statement, because of foreign keys between the tables
 		tables[i] = fmt.Sprintf("d%d AS (DELETE FROM %s WHERE tenant::text = $1)", i, table)
 	}
 	if err := registry.Fence(ctx, tx, b.Ref); err != nil { // rejects a batch that has already read the events
-		return false, err
+		return err
 	}
 	_, err = tx.Exec(ctx, "WITH "+strings.Join(tables, ", ")+" SELECT", tenant)
-	return complete, err
+	return err
 }

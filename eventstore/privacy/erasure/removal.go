@@ -107,7 +107,7 @@ func (e *Erasures) purgeViews(ctx context.Context, awaited string) error {
 	for _, subject := range subjects {
 		r := Request{Subject: subject}
 		r.splitSubject(true)
-		_, err := versions.PurgeTenant(ctx, whilePurging{e, subject}, pgsql.Maintenance(e.pool), e.schema, r.Tenant)
+		err := versions.PurgeTenant(ctx, whilePurging{e, subject}, pgsql.Maintenance(e.pool), e.schema, r.Tenant)
 		if err == nil {
 			_, err = pgsql.Maintenance(e.pool).Exec(ctx, e.sql("UPDATE {schema}.erasures SET phase = 'copies' WHERE subject = $1 AND phase = 'views'"), subject)
 		}
