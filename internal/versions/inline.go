@@ -135,7 +135,7 @@ func inlineCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) 
 	var queued *int64
 	err := db.QueryRow(ctx, pgsql.Expand(`
 SELECT `+eventlog.PartitionsSQL+`, `+eventlog.EndSQL+`,
-       `+FirstQueuedSQL+``, b.Store), b.Name, b.Version).Scan(&partitions, &end, &queued)
+       `+FirstQueuedSQL, b.Store), b.Name, b.Version).Scan(&partitions, &end, &queued)
 	switch {
 	case !b.Complete:
 		end = b.Backfilled

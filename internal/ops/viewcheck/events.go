@@ -137,7 +137,7 @@ func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page
 func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
 	return eventlog.Reader{DB: db, Schema: w.Build.Store}.Scan(ctx, eventlog.Query{
 		After: after, Through: end, Types: w.readTypes(), Limit: pageEvents,
-		Where: `NOT ` + versions.IsQueuedSQL + ``,
+		Where: `NOT ` + versions.IsQueuedSQL,
 		Args:  []any{w.Build.Name, w.Build.Version},
 	})
 }
