@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projections "github.com/daybook-go/daybook/projection/admin"
 	sagas "github.com/daybook-go/daybook/saga/admin"
@@ -108,7 +109,7 @@ func redriveActivity(p deadletter.Plan) activity {
 		a.Result += fmt.Sprintf(", %d failed again", p.Failed)
 	}
 	switch a.Result += "."; {
-	case p.NoWorker:
+	case p.ETA == bulk.NoWorkerETA(p.Consumer, p.Version), p.ETA == bulk.NotInstalledETA(p.Consumer, p.Version):
 		a.State, a.Result = "waiting", a.Result+" "+waitsForWorker
 	case !p.Settled():
 		a.State = "running"

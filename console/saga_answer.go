@@ -15,7 +15,9 @@ var refusalPrefix = regexp.MustCompile(`^saga: answer .*?" run \d+: `)
 
 // advises reports whether a problem of the step is resolved by "daybook saga verb".
 func (v sagaView) advises(verb, step string) bool {
-	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return p.Step == step && slices.Contains(p.Actions, verb) })
+	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool {
+		return p.Step == step && slices.Contains(flow.ActionsIn(p.Commands), verb)
+	})
 }
 
 // awaitsResult reports whether the step's command was sent and has not succeeded yet.

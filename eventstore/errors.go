@@ -146,8 +146,6 @@ type HistoryError struct {
 	Reason string
 	// Remedy tells an operator how to recover.
 	Remedy string
-	// OfToken reports that a wait was given a token that this log cannot satisfy. The store itself may be sound.
-	OfToken bool
 }
 
 // Error returns the reason and the remedy.

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -97,15 +98,13 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 	case epoch != q.token.Epoch().String():
 		q.server.otherEpoch = true
 		return nil, nil, &eventstore.HistoryError{
-			Reason:  fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
-			Remedy:  "discard the token and read the current state",
-			OfToken: true,
+			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
+			Remedy: sentinel.RemedyOtherEpoch,
 		}
 	case lost:
 		return nil, nil, &eventstore.HistoryError{
-			Reason:  "the token's commit was lost in a failover or recovery",
-			Remedy:  "drop the token, read the current state and send the command again if it still applies",
-			OfToken: true,
+			Reason: "the token's commit was lost in a failover or recovery",
+			Remedy: sentinel.RemedyLostCommit,
 		}
 	case !q.exact && (!active || kind == ""):
 		*inactive = append(*inactive, q.projections[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
@@ -142,9 +141,8 @@ func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	}
 	if !exists {
 		return &eventstore.HistoryError{
-			Reason:  fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
-			Remedy:  "the write has not committed, or the log has lost commits: check the transaction and the database, then discard the token",
-			OfToken: true,
+			Reason: fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
+			Remedy: sentinel.RemedyBeyondLog,
 		}
 	}
 	return nil

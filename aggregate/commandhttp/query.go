@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // Read configures the route of a query that loads a T. Only Load is required. Its functions must be safe for concurrent
@@ -78,7 +79,7 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	defer cancel()
 	found, err := q.Load(ctx, r)
 	// Load may wait for the token itself. Any other HistoryError concerns the store, and is not the client's fault.
-	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && history.OfToken {
+	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && sentinel.IsTokenRemedy(history.Remedy) {
 		return waitProblem(err, want.token, a.cfg.Tokens)
 	}
 	if err != nil {

@@ -126,3 +126,17 @@ func (i *Instance) firstStuck(now time.Time) Stuck {
 	}
 	return Stuck{}
 }
+
+// ActionCommand, followed by a verb, starts the command line with which an operator acts on an instance.
+const ActionCommand = "daybook saga "
+
+// ActionsIn returns the verbs of the command lines that start with [ActionCommand].
+func ActionsIn(commands []string) (verbs []string) {
+	for _, command := range commands {
+		if rest, ok := strings.CutPrefix(command, ActionCommand); ok {
+			verb, _, _ := strings.Cut(rest, " ")
+			verbs = append(verbs, verb)
+		}
+	}
+	return verbs
+}

@@ -34,6 +34,18 @@ const (
 	CodeTaken  = "eventstore.taken"
 )
 
+// The remedies of an eventstore.HistoryError for a token that the log cannot satisfy.
+const (
+	RemedyOtherEpoch = "discard the token and read the current state"
+	RemedyLostCommit = "drop the token, read the current state and send the command again if it still applies"
+	RemedyBeyondLog  = "the write has not committed, or the log has lost commits: check the transaction and the database, then discard the token"
+)
+
+// IsTokenRemedy reports whether a HistoryError with this remedy concerns a token. The store itself may then be sound.
+func IsTokenRemedy(remedy string) bool {
+	return remedy == RemedyOtherEpoch || remedy == RemedyLostCommit || remedy == RemedyBeyondLog
+}
+
 // InlineRefusal is a declared refusal that came from an append, through an inline projection or another hook.
 type InlineRefusal struct {
 	Code string

@@ -3,7 +3,6 @@ package deadletter
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -43,8 +42,6 @@ type Plan struct {
 	// ETA is the estimated remaining time, such as "180 s" or "3 h", or the reason why the plan is waiting. It is empty
 	// once the plan is settled.
 	ETA string `json:"eta,omitempty"`
-	// NoWorker reports that dead letters are left, but no worker runs the consumer.
-	NoWorker bool `json:"-"`
 	// Failures are the first ten dead letters that failed again. [Letters.Plans] omits them.
 	Failures []Failure `json:"failures,omitempty"`
 }
@@ -117,29 +114,23 @@ func scanPlan(row pgx.Row) (Plan, error) {
 		&p.Items, &p.Succeeded, &p.Failed, &p.Skipped, &p.Trying, &p.CreatedAt, &p.EndedAt, &now, &segments, &owned)...)
 	if !p.Settled() {
 		p.ETA = p.eta(now, segments, owned)
-		p.NoWorker = owned == 0 && p.unfinished() > 0
 	}
 	return p, err
 }
 
-// unfinished returns the number of dead letters that a worker has yet to finish.
-func (p Plan) unfinished() int {
-	if p.Running() {
-		return p.Trying + p.Left()
-	}
-	return p.Trying
-}
-
 // eta estimates the remaining time from the plan's throughput so far, or from its rate if no item has finished.
 func (p Plan) eta(now time.Time, segments, owned int) string {
-	left := p.unfinished()
+	left := p.Trying
+	if p.Running() {
+		left += p.Left()
+	}
 	switch {
 	case left == 0:
 		return "0 s"
 	case segments == 0:
-		return fmt.Sprintf("never: %s v%d is no longer installed", p.Consumer, p.Version)
+		return bulk.NotInstalledETA(p.Consumer, p.Version)
 	case owned == 0:
-		return fmt.Sprintf("waits: no worker is running %s v%d", p.Consumer, p.Version)
+		return bulk.NoWorkerETA(p.Consumer, p.Version)
 	case left == p.Trying:
 		return "until the current retries end"
 	}

@@ -257,8 +257,8 @@ func TestExplainDeadLetters(t *testing.T) {
 	letter = w.addDeadLetter(relayName, 2, "commands", "42", "parked", "TakePayment", "", "too large", after(4))
 	e = w.explain(after(20))
 	w.wantSentence(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (15s), dead_letter: TakePayment, sent at 2026-01-02T12:00:05Z, cannot be published because of dead letter `+letter.String()+`.`)
-	if p := e.Problems[0]; p.Letter != letter || len(p.Actions) > 0 {
-		t.Errorf("the problem has the dead letter %s and the actions %q, want %s and none", p.Letter, p.Actions, letter)
+	if p := e.Problems[0]; p.Letter != letter {
+		t.Errorf("the problem has the dead letter %s, want %s", p.Letter, letter)
 	}
 	w.wantCommands(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())
 }

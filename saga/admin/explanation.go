@@ -91,9 +91,7 @@ type Problem struct {
 	// Remedy describes the fix. Commands are the CLI commands that apply it.
 	Remedy   string   `json:"remedy"`
 	Commands []string `json:"commands,omitempty"`
-	// Actions are the verbs of the `daybook saga` commands that would act on the instance, such as "retry".
-	Actions []string `json:"-"`
-	// Letter is the dead letter that causes the problem, or zero.
+	// Letter is the dead letter that causes the problem, or zero. Package deadletter can show and redrive it.
 	Letter uuid.UUID `json:"-"`
 }
 

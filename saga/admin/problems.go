@@ -44,9 +44,9 @@ func mainProblem(all []Problem) int {
 // cliCommand returns the command line that applies an action to the instance.
 func (r *inspection) cliCommand(verb, step string) string {
 	if step == "" {
-		return r.storeCommand("daybook saga "+verb+" %s %s --reason WHY", r.row.saga, r.row.key)
+		return r.storeCommand(flow.ActionCommand+verb+" %s %s --reason WHY", r.row.saga, r.row.key)
 	}
-	return r.storeCommand("daybook saga "+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
+	return r.storeCommand(flow.ActionCommand+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
 }
 
 // offered is an operator's action that a remedy names. step is empty if it acts on the whole instance.
@@ -62,7 +62,6 @@ func (r *inspection) offer(p *Problem, remedy string, actions ...offered) {
 			command += " --event " + flow.ResultAnswer + " --payload RESULT_JSON"
 		}
 		p.Commands = append(p.Commands, command)
-		p.Actions = append(p.Actions, a.verb)
 	}
 }
 
@@ -158,7 +157,7 @@ func (r *inspection) advise(p *Problem, remedy string, actions ...offered) {
 // restrictRemedy removes from a remedy the commands that the instance would refuse now, and says what must happen
 // first.
 func (r *inspection) restrictRemedy(p *Problem) {
-	if len(p.Actions) == 0 {
+	if len(flow.ActionsIn(p.Commands)) == 0 {
 		return
 	}
 	i := r.row
@@ -188,7 +187,6 @@ func (r *inspection) restrictRemedy(p *Problem) {
 		p.Remedy = precondition
 	}
 	p.Commands = instead
-	p.Actions = nil
 }
 
 func (r *inspection) step(name string) *flow.Step {

@@ -149,3 +149,13 @@ func (w Watch[P]) Wait(ctx context.Context, plan P) (P, error) {
 		plan = next
 	}
 }
+
+// NoWorkerETA is the ETA of a redrive while no worker runs its consumer.
+func NoWorkerETA(consumer string, version int) string {
+	return fmt.Sprintf("waits: no worker is running %s v%d", consumer, version)
+}
+
+// NotInstalledETA is the ETA of a redrive whose consumer has been removed.
+func NotInstalledETA(consumer string, version int) string {
+	return fmt.Sprintf("never: %s v%d is no longer installed", consumer, version)
+}
