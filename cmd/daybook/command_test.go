@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
@@ -127,7 +126,7 @@ func TestWorkerListShowsLastErrors(t *testing.T) {
 	now := time.Now()
 	failure := &report.Failure{Cause: report.MissingPrivilege, Object: "table events", Error: controlText, At: now.Add(-time.Minute)}
 	var out strings.Builder
-	livetest.Check(t, display.PrintProcesses(&out, []report.Process{{ID: "web/1/a", State: report.Alive, Workers: []report.Worker{
+	livetest.Check(t, printProcesses(&out, []report.Process{{ID: "web/1/a", State: report.Alive, Workers: []report.Worker{
 		{Kind: report.Append, FailingSince: now.Add(-time.Hour), LastError: failure},
 		{Kind: report.Consumer, Name: "orders", LastError: failure},
 	}}}, now))

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -81,7 +80,7 @@ operator acts.`,
 					page, err := letters.List(cmd.Context(), f)
 					return page.Letters, page.Next, err
 				})
-				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, display.PrintDeadLetters)
+				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, printDeadLetters)
 			})
 		},
 	}
@@ -109,7 +108,7 @@ GROUP column to --group to list, redrive or discard that group.`,
 			f.Limit, s.required = limit, sel.names()
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
-				return printResult(s, groups, err, display.PrintGroups)
+				return printResult(s, groups, err, printGroups)
 			})
 		},
 	}
@@ -142,9 +141,9 @@ in base64.`,
 				case raw != "":
 					return s.writeRaw(raw, d.Message.Data)
 				case s.json:
-					return printJSON(s.out, display.DetailJSON(d))
+					return printJSON(s.out, detailJSON(d))
 				}
-				return display.PrintDeadLetter(s.out, d, time.Now())
+				return printDeadLetter(s.out, d, time.Now())
 			})
 		},
 	}
@@ -157,8 +156,8 @@ in base64.`,
 // terminal, an unprintable payload is shown as a hex dump.
 func (s *settings) writeRaw(name string, data []byte) error {
 	if name == "-" {
-		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !display.IsPrintable(data) {
-			return display.PrintPayload(s.out, data)
+		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !isPrintable(data) {
+			return printPayload(s.out, data)
 		}
 		_, err := s.out.Write(data)
 		return err
@@ -183,7 +182,7 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
-				return printResult(s, status, err, display.PrintBlockedKeys)
+				return printResult(s, status, err, printBlockedKeys)
 			})
 		},
 	}

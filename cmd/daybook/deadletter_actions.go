@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -57,7 +56,7 @@ needs confirmation. The application's workers must be running.`,
 				if err != nil {
 					return err
 				}
-				printf(s.out, "plan %s: %s of %s %s\n", plan.ID, pluralize(plan.Items, "dead letter"), sanitize(plan.Consumer, 200), display.VersionLabel(plan.Version))
+				printf(s.out, "plan %s: %s of %s %s\n", plan.ID, pluralize(plan.Items, "dead letter"), sanitize(plan.Consumer, 200), versionLabel(plan.Version))
 				if !w.waits() {
 					return nil
 				}
@@ -82,14 +81,14 @@ func (s *settings) previewDeadLetters(ctx context.Context, letters *deadletter.L
 	if err != nil {
 		return 0, false, err
 	}
-	text := fmt.Sprintf("%s of %s %s, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), display.VersionLabel(p.Version), pluralize(p.Queued, "message"))
+	text := fmt.Sprintf("%s of %s %s, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), versionLabel(p.Version), pluralize(p.Queued, "message"))
 	if act.dryRun {
 		printf(s.out, "%s", text)
 		if p.NotFirst+p.Planned > 0 {
 			printf(s.out, "; %d are behind another dead letter, %d in running plans", p.NotFirst, p.Planned)
 		}
 		printLine(s.out)
-		if err := display.PrintDeadLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
+		if err := printDeadLetters(s.out, deadletter.Page{Letters: p.Examples}, time.Now()); err != nil {
 			return 0, false, err
 		}
 		printLine(s.out, "nothing was changed")
@@ -223,7 +222,7 @@ func redrivePlansCommand(s *settings) *cobra.Command {
 }
 
 func printRedrive(out io.Writer, p deadletter.Plan, _ time.Time) error {
-	printf(out, "plan %s of %s %s: %s\nby %s at %s: %s\n%s\n", p.ID, sanitize(p.Consumer, 200), display.VersionLabel(p.Version), sanitize(p.Selection, maxTextLength),
+	printf(out, "plan %s of %s %s: %s\nby %s at %s: %s\n%s\n", p.ID, sanitize(p.Consumer, 200), versionLabel(p.Version), sanitize(p.Selection, maxTextLength),
 		sanitize(p.Actor, 200), p.CreatedAt.Format(time.RFC3339), sanitize(orDash(p.Reason), maxTextLength), redriveProgress(p))
 	printRedriveFailures(out, p)
 	return nil
@@ -242,7 +241,7 @@ func printRedrives(out io.Writer, plans []deadletter.Plan, now time.Time) error 
 	}
 	w := newTable(out, "PLAN", "CONSUMER", "STATE", "DEAD LETTERS", "SUCCEEDED", "FAILED", "RETRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
 	for _, p := range plans {
-		printf(w, "%s\t%s %s\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Consumer, 60), display.VersionLabel(p.Version), p.State, p.Items, p.Succeeded, p.Failed,
+		printf(w, "%s\t%s %s\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\t%s\n", p.ID, sanitize(p.Consumer, 60), versionLabel(p.Version), p.State, p.Items, p.Succeeded, p.Failed,
 			p.Trying, p.Left(), orDash(p.ETA), formatAge(p.CreatedAt, now), sanitize(p.Actor, 60), sanitize(p.Selection, 80))
 	}
 	return w.Flush()

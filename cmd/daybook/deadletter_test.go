@@ -15,7 +15,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -341,7 +340,7 @@ func TestDeadLetterShowsEachErrorOnce(t *testing.T) {
 	var d deadletter.Detail
 	d.Errors = []string{"a fold panicked: nil map", "nil map", "a hidden cause"}
 	var out strings.Builder
-	if err := display.PrintDeadLetter(&out, d, time.Now()); err != nil || strings.Count(out.String(), "nil map") != 1 {
+	if err := printDeadLetter(&out, d, time.Now()); err != nil || strings.Count(out.String(), "nil map") != 1 {
 		t.Errorf("got %v, want the panic once:\n%s", err, &out)
 	}
 	wantContains(t, out.String(), "a fold panicked: nil map", "a hidden cause")

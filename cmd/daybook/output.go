@@ -8,17 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
-)
-
-// All output goes through package display, so that stored text cannot control the terminal or forge a row.
-var (
-	sanitize, printf, printLine          = display.Sanitize, display.Printf, display.PrintLine
-	printVerbatim, printError, printJSON = display.PrintVerbatim, display.PrintError, display.PrintJSON
-	newTable, newFieldList, labelFirst   = display.NewTable, display.NewFieldList, display.LabelFirst
-	formatAge, formatTime, formatDue     = display.FormatAge, display.FormatTime, display.FormatDue
-	orDash, formatList                   = display.OrDash, display.FormatList
 )
 
 // printResult prints the result of a successful call as JSON or as text, and returns the error of a failed one.
@@ -59,9 +48,3 @@ func (f *outputFormat) Set(value string) error {
 	*f = value == "json"
 	return nil
 }
-
-const maxTextLength = display.MaxTextLength
-
-func pluralize[N int | int64](n N, noun string) string { return display.Pluralize(n, noun) }
-
-func mapSlice[T any](items []T, text func(T) string) []string { return display.MapSlice(items, text) }

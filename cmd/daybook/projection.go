@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -167,7 +166,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			}
 			printf(c.errOut, "recomputed key %q\n", key)
 		}
-		bar := display.NewProgressBar(c.errOut)
+		bar := newProgressBar(c.errOut)
 		report, err := c.ops.Verify(ctx, c.name, bar.Update)
 		bar.Finish()
 		if c.tenant != "" && report.Different > int64(len(report.Differences)) {
@@ -229,7 +228,7 @@ func (c *projectionCLI) awaitBuild(ctx context.Context) error {
 	if !c.waits() {
 		return nil
 	}
-	bar := display.NewProgressBar(c.errOut)
+	bar := newProgressBar(c.errOut)
 	defer bar.Finish()
 	if err := c.ops.Wait(ctx, c.name, bar.Update); err != nil {
 		return fmt.Errorf("%w\na pending request stays stored: see `%s`, or run `%s`", err,

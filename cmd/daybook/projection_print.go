@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -20,7 +19,7 @@ func (s *settings) printProjections(out io.Writer, all []admin.Status, _ time.Ti
 	}
 	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
 	for _, status := range all {
-		rate, eta := display.RateAndETA(status)
+		rate, eta := rateAndETA(status)
 		if status.Throttle > 0 && status.Role != "active" {
 			rate += fmt.Sprintf(" (limit %d)", status.Throttle)
 		}

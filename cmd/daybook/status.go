@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -171,7 +170,7 @@ func (f *statusFlags) failure(r overview.Reading) error {
 }
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
-	display.PrintProblems(out, r.Reading)
+	printProblems(out, r.Reading)
 	return f.printState(out, r)
 }
 
@@ -185,5 +184,5 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 	if r.holder != nil {
 		printf(out, "held by     %s\n", r.holder)
 	}
-	return errors.Join(display.PrintConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Shard, r.Sagas, r.At), display.PrintSchedules(out, r.Schedules.Summary, r.At))
+	return errors.Join(printConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Shard, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))
 }

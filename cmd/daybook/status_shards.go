@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 )
@@ -49,7 +48,7 @@ func (f *statusFlags) showShards(ctx context.Context, s *settings) error {
 	report.Status, report.Summary = all.Headline()
 	report.Problems = all.Problems
 	err := printResult(s, report, nil, func(out io.Writer, r shardsReport, _ time.Time) (err error) {
-		display.PrintProblems(out, all)
+		printProblems(out, all)
 		for _, shard := range r.Shards {
 			err = cmp.Or(err, f.printState(out, shard))
 		}

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -163,7 +162,7 @@ func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 		}, 0, true)
 		livetest.Check(t, err)
 		var out strings.Builder
-		livetest.Check(t, display.PrintConsumers(&out, r, false))
+		livetest.Check(t, printConsumers(&out, r, false))
 		wantContains(t, out.String(), "LAG     OLDEST  CATCH-UP", "~36000  1m      3m")
 	})
 	pool := pgtest.New(t)

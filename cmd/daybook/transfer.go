@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -30,7 +29,7 @@ func (s *settings) withTransfer(ctx context.Context, f func(transfer.Database) e
 			return err
 		}
 		defer store.Close()
-		bar := display.NewProgressBar(s.errOut)
+		bar := newProgressBar(s.errOut)
 		defer bar.Finish()
 		return f(transfer.Database{Pool: pool, Store: store, Schema: s.schema, Progress: func(phase string, done, total int64) {
 			bar.Update(admin.Status{State: phase, Applied: done, Head: total})

@@ -1,10 +1,16 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -23,10 +29,43 @@ The last error of each worker follows the table. It may contain sensitive data.`
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				processes, err := report.Read(cmd.Context(), db, s.schema)
-				return printResult(s, pgsql.NotNull(processes), s.addRemedy(err), display.PrintProcesses)
+				return printResult(s, pgsql.NotNull(processes), s.addRemedy(err), printProcesses)
 			})
 		},
 	}
 	s.addOutputFlag(cmd)
 	return cmd
+}
+
+// printProcesses prints the processes and the last error of each worker.
+func printProcesses(out io.Writer, processes []report.Process, now time.Time) error {
+	if len(processes) == 0 {
+		_, err := printLine(out, "no process has reported")
+		return err
+	}
+	w := newTable(out, "PROCESS", "STATE", "BUILD", "ROLES", "AGE", "LAST SEEN", "LEASES")
+	for _, p := range processes {
+		leases := mapSlice(p.Leases, func(l report.Lease) string { return fmt.Sprintf("%s v%d/%d", l.Consumer, l.Version, l.Segment) })
+		if p.State == report.Alive && slices.ContainsFunc(p.Workers, report.Worker.Failing) {
+			p.State += ", failing"
+		}
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", p.ID, p.State, sanitize(orDash(cmp.Or(p.Version, p.Build)), 60), formatList(p.Roles),
+			formatAge(p.Started, now), formatAge(p.Seen, now), sanitize(formatList(leases), 200))
+	}
+	for _, p := range processes {
+		for _, worker := range p.Workers {
+			if f := worker.LastError; f != nil {
+				cause := string(f.Cause)
+				if f.Object != "" {
+					cause += ": " + f.Object
+				}
+				state := "has recovered; it failed " + formatDue(f.At, now)
+				if worker.Failing() {
+					state = "began to fail " + formatDue(worker.FailingSince, now)
+				}
+				printf(w, "\n%s: %s %s (%s)\n  %s\n", p.ID, strings.TrimSpace(string(worker.Kind)+" "+worker.Name), state, cause, sanitize(f.Error, 500))
+			}
+		}
+	}
+	return w.Flush()
 }

@@ -1,4 +1,4 @@
-package display
+package main
 
 import (
 	"encoding/hex"
@@ -19,75 +19,75 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// PrintDeadLetters prints a page of dead letters.
-func PrintDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error {
+// printDeadLetters prints a page of dead letters.
+func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
-		_, err := PrintLine(out, "no dead letters")
+		_, err := printLine(out, "no dead letters")
 		return err
 	}
-	w := NewTable(out, "DEAD LETTER", "CONSUMER", "PARTITION KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "LAST FAILED", "TYPE", "GROUP", "ERROR")
+	w := newTable(out, "DEAD LETTER", "CONSUMER", "PARTITION KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "LAST FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
 		sequence := l.Sequence
 		if l.Topic != "" {
 			sequence = l.Topic + " " + sequence
 		}
-		Printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, Sanitize(l.Consumer, 60), VersionLabel(l.Version), Sanitize(sequence, 60), l.Position,
-			l.State, l.Kind, l.Attempts, FormatAge(l.LastFailedAt, now), Sanitize(l.Type, 60), Sanitize(l.Fingerprint, 16), Sanitize(l.Error, 80))
+		printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, sanitize(l.Consumer, 60), versionLabel(l.Version), sanitize(sequence, 60), l.Position,
+			l.State, l.Kind, l.Attempts, formatAge(l.LastFailedAt, now), sanitize(l.Type, 60), sanitize(l.Fingerprint, 16), sanitize(l.Error, 80))
 	}
 	if err := w.Flush(); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := Printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
+	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 	return err
 }
 
-// VersionLabel formats a consumer's version. That of a shadow is stored negated.
-func VersionLabel(version int) string {
+// versionLabel formats a consumer's version. That of a shadow is stored negated.
+func versionLabel(version int) string {
 	if ref := (registry.Ref{Version: version}); ref.IsShadow() {
 		return fmt.Sprintf("v%d (shadow)", ref.Number())
 	}
 	return fmt.Sprintf("v%d", version)
 }
 
-// PrintGroups prints the groups of dead letters.
-func PrintGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
+// printGroups prints the groups of dead letters.
+func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
 	if len(groups) == 0 {
-		_, err := PrintLine(out, "no dead letters")
+		_, err := printLine(out, "no dead letters")
 		return err
 	}
-	w := NewTable(out, "GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
+	w := newTable(out, "GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
 	more := false
 	for _, g := range groups {
 		more = more || g.More
-		Printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%s\t%s\n", Sanitize(g.Fingerprint, 16), Sanitize(g.Consumer, 60), VersionLabel(g.Version), FormatCount(g.Letters, g.More),
-			FormatAge(g.Oldest, now), FormatAge(g.Newest, now), Sanitize(g.Type, 60), g.Example, Sanitize(g.Error, 100))
+		printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(g.Fingerprint, 16), sanitize(g.Consumer, 60), versionLabel(g.Version), formatCount(g.Letters, g.More),
+			formatAge(g.Oldest, now), formatAge(g.Newest, now), sanitize(g.Type, 60), g.Example, sanitize(g.Error, 100))
 	}
 	if err := w.Flush(); err != nil || !more {
 		return err
 	}
-	_, err := PrintLine(out, "+: counting stopped at this number")
+	_, err := printLine(out, "+: counting stopped at this number")
 	return err
 }
 
-// PrintBlockedKeys prints the number of each consumer's blocked partition keys.
-func PrintBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
+// printBlockedKeys prints the number of each consumer's blocked partition keys.
+func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
-		_, err := PrintLine(out, "no partition keys are blocked")
+		_, err := printLine(out, "no partition keys are blocked")
 		return err
 	}
-	w := NewTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
+	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
-		Printf(w, "%s %s\t%d\t%d\t%d\t%d\t%s\t%d\n", Sanitize(s.Consumer, 60), VersionLabel(s.Version), s.Retrying, s.Parked, s.Draining, s.Queued, FormatAge(s.Oldest, now), s.Plans)
+		printf(w, "%s %s\t%d\t%d\t%d\t%d\t%s\t%d\n", sanitize(s.Consumer, 60), versionLabel(s.Version), s.Retrying, s.Parked, s.Draining, s.Queued, formatAge(s.Oldest, now), s.Plans)
 	}
 	return w.Flush()
 }
 
-// PrintDeadLetter prints a dead letter with its payload.
-func PrintDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
-	w, line := NewFieldList(out)
-	when := func(t time.Time) string { return FormatTime(t, now) }
+// printDeadLetter prints a dead letter with its payload.
+func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
+	w, line := newFieldList(out)
+	when := func(t time.Time) string { return formatTime(t, now) }
 	line("dead letter", "%s", d.ID)
-	line("consumer", "%s %s", d.Consumer, VersionLabel(d.Version))
+	line("consumer", "%s %s", d.Consumer, versionLabel(d.Version))
 	if d.Topic != "" {
 		line("topic", "%s", d.Topic)
 	}
@@ -100,8 +100,8 @@ func PrintDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	line("program", "%s", d.Program)
 	line("group", "%s", d.Fingerprint)
 	if !d.ClosedAt.IsZero() {
-		line("closed", "%s by %s", when(d.ClosedAt), OrDash(d.ClosedBy))
-		line("reason", "%s", OrDash(d.Reason))
+		line("closed", "%s by %s", when(d.ClosedAt), orDash(d.ClosedBy))
+		line("reason", "%s", orDash(d.Reason))
 	}
 	if q := d.Waiting; q == nil {
 		line("blocked", "no")
@@ -111,13 +111,13 @@ func PrintDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 			line("next attempt", "%s", when(q.DueAt))
 		}
 	}
-	line("plan", "%s", IDOrDash(d.Plan))
+	line("plan", "%s", idOrDash(d.Plan))
 	for i, text := range withoutRepeats(d.Errors) {
-		line(LabelFirst(i, "error"), "%s", text)
+		line(labelFirst(i, "error"), "%s", text)
 	}
 	if !slices.Equal(d.Errors, d.FirstErrors) {
 		for i, text := range withoutRepeats(d.FirstErrors) {
-			line(LabelFirst(i, "first error"), "%s", text)
+			line(labelFirst(i, "first error"), "%s", text)
 		}
 	}
 	for i, a := range d.Actions {
@@ -125,7 +125,7 @@ func PrintDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 		if a.Plan != (deadletter.Action{}).Plan {
 			plan = " in plan " + a.Plan.String()
 		}
-		line(LabelFirst(i, "actions"), "%s %s by %s%s: %s", a.At.Format(time.RFC3339), a.What, a.Actor, plan, OrDash(a.Reason))
+		line(labelFirst(i, "actions"), "%s %s by %s%s: %s", a.At.Format(time.RFC3339), a.What, a.Actor, plan, orDash(a.Reason))
 	}
 	m := d.Message
 	line("message", "%s, position %s, recorded %s", m.ID, m.Position, when(m.RecordedAt))
@@ -133,31 +133,31 @@ func PrintDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	if d.Stream != "" {
 		line("stream", "%s version %d", d.Stream, m.Version)
 	}
-	for _, f := range MetadataFields(m.Metadata) {
+	for _, f := range metadataFields(m.Metadata) {
 		line(f[0], "%s", f[1])
 	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if payload := browse.PayloadJSON(m.ContentType, m.Data); !IsPrintable(m.Data) && !browse.Undecoded(payload) {
-		_, err := PrintVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
+	if payload := browse.PayloadJSON(m.ContentType, m.Data); !isPrintable(m.Data) && !browse.Undecoded(payload) {
+		_, err := printVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
 		return err
 	}
-	return PrintPayload(out, m.Data)
+	return printPayload(out, m.Data)
 }
 
 // withoutRepeats returns the texts of an error chain, except those that are printed as the end of an earlier one.
 func withoutRepeats(chain []string) (texts []string) {
 	for _, text := range chain {
-		if !slices.ContainsFunc(texts, func(outer string) bool { return strings.HasSuffix(Sanitize(outer, MaxTextLength), ": "+text) }) {
+		if !slices.ContainsFunc(texts, func(outer string) bool { return strings.HasSuffix(sanitize(outer, maxTextLength), ": "+text) }) {
 			texts = append(texts, text)
 		}
 	}
 	return texts
 }
 
-// MetadataFields returns the name and value of each field that is set. The headers come last, sorted by name.
-func MetadataFields(m eventstore.Metadata) [][2]string {
+// metadataFields returns the name and value of each field that is set. The headers come last, sorted by name.
+func metadataFields(m eventstore.Metadata) [][2]string {
 	var all [][2]string
 	for _, f := range [][2]string{{"tenant", m.Tenant}, {"correlation", m.CorrelationID}, {"causation", m.CausationID}, {"actor", m.Actor}} {
 		if f[1] != "" {
@@ -165,7 +165,7 @@ func MetadataFields(m eventstore.Metadata) [][2]string {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
-		all = append(all, [2]string{"header " + Sanitize(name, MaxTextLength), m.Headers[name]})
+		all = append(all, [2]string{"header " + sanitize(name, maxTextLength), m.Headers[name]})
 	}
 	return all
 }
@@ -173,35 +173,35 @@ func MetadataFields(m eventstore.Metadata) [][2]string {
 // maxPayloadShown is the number of payload bytes that are printed at most.
 const maxPayloadShown = 64 << 10
 
-// PrintPayload prints printable text unchanged, and any other data as a hex dump.
-func PrintPayload(out io.Writer, data []byte) error {
-	Printf(out, "\n%d bytes:\n", len(data))
+// printPayload prints printable text unchanged, and any other data as a hex dump.
+func printPayload(out io.Writer, data []byte) error {
+	printf(out, "\n%d bytes:\n", len(data))
 	shown := data[:min(len(data), maxPayloadShown)]
-	if IsPrintable(data) {
+	if isPrintable(data) {
 		for len(shown) < len(data) && !utf8.RuneStart(data[len(shown)]) {
 			shown = shown[:len(shown)-1]
 		}
 		if len(shown) > 0 {
-			PrintVerbatim(out, strings.TrimSuffix(string(shown), "\n")+"\n")
+			printVerbatim(out, strings.TrimSuffix(string(shown), "\n")+"\n")
 		}
 	} else {
-		PrintVerbatim(out, hex.Dump(shown))
+		printVerbatim(out, hex.Dump(shown))
 	}
 	if len(shown) < len(data) {
-		Printf(out, "… %d more bytes: save the whole payload with --raw FILE\n", len(data)-len(shown))
+		printf(out, "… %d more bytes: save the whole payload with --raw FILE\n", len(data)-len(shown))
 	}
 	return nil
 }
 
-// IsPrintable reports whether data is UTF-8 text that cannot control a terminal.
-func IsPrintable(data []byte) bool {
+// isPrintable reports whether data is UTF-8 text that cannot control a terminal.
+func isPrintable(data []byte) bool {
 	return utf8.Valid(data) && !strings.ContainsFunc(strings.ReplaceAll(string(data), "\r\n", "\n"), func(r rune) bool {
 		return !unicode.IsPrint(r) && r != '\n' && r != '\t' || r == utf8.RuneError
 	})
 }
 
-// DetailJSON returns the JSON form of a dead letter, including its message.
-func DetailJSON(d deadletter.Detail) any {
+// detailJSON returns the JSON form of a dead letter, including its message.
+func detailJSON(d deadletter.Detail) any {
 	return struct {
 		deadletter.Detail
 		SchemaVersion int                 `json:"schema_version"`

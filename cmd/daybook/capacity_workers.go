@@ -1,13 +1,12 @@
-package capacity
+package main
 
 import (
 	"fmt"
+	"io"
 	"math/big"
-	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 )
 
 const workerAssumptions = `Assumes a steady rate, work spread evenly over keys, and a duration that does not
@@ -27,7 +26,7 @@ type workerEstimate struct {
 	MissingForTarget int64 `json:"missing_for_target"`
 }
 
-func planWorkersCommand(run Runner) *cobra.Command {
+func planWorkersCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "workers --rate N --duration TIME",
 		Short: "Estimate worker processes and the time to drain a backlog",
@@ -46,6 +45,10 @@ Without spare capacity the drain time is "never", or null in JSON. The exit code
 		Example: "  daybook plan workers --rate 2000 --duration 150ms --utilization 0.7 --slots 20 --backlog 600000\n" +
 			"  daybook plan workers --rate 2000 --duration 150ms --slots 20 --backlog 600000 --processes 12",
 		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			e, err := estimateWorkers(&quantities{cmd: cmd})
+			return printResult(s, e, err, printWorkerEstimate)
+		},
 	}
 	cmd.Flags().String("rate", "", "`N` messages arrive per second (required)")
 	cmd.Flags().String("duration", "", "mean `TIME` to handle one message, such as 150ms (required)")
@@ -53,7 +56,8 @@ Without spare capacity the drain time is "never", or null in JSON. The exit code
 	cmd.Flags().String("slots", "1", "one process handles `N` messages at once")
 	cmd.Flags().String("backlog", "0", "`N` messages are waiting")
 	cmd.Flags().String("processes", "", "`N` processes run now (default: as many as needed)")
-	return run(cmd, func() (Estimate, error) { return estimateWorkers(&quantities{cmd: cmd}) })
+	s.addOutputFlag(cmd)
+	return cmd
 }
 
 func estimateWorkers(q *quantities) (e workerEstimate, err error) {
@@ -83,29 +87,28 @@ func estimateWorkers(q *quantities) (e workerEstimate, err error) {
 	return e, nil
 }
 
-// Text implements [Estimate].
-func (e workerEstimate) Text() string {
-	out := new(strings.Builder)
+func printWorkerEstimate(out io.Writer, e workerEstimate, _ time.Time) error {
 	processes := func(n int64) string { return formatQuantity(n, "process", "processes") }
-	fmt.Fprintf(out, "Load      %s\n", formatQuantity(e.BusySlots, "busy slot", "busy slots"))
-	fmt.Fprintf(out, "Needed    %s in %s\n", formatQuantity(e.Slots, "slot", "slots"), processes(e.Processes))
+	printf(out, "Load      %s\n", formatQuantity(e.BusySlots, "busy slot", "busy slots"))
+	printf(out, "Needed    %s in %s\n", formatQuantity(e.Slots, "slot", "slots"), processes(e.Processes))
 	if e.MissingForTarget > 0 {
-		fmt.Fprintf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), display.Number(e.MissingForTarget))
+		printf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), formatNumber(e.MissingForTarget))
 	} else if e.CurrentProcesses != nil {
-		fmt.Fprintf(out, "Running   %s\n", processes(*e.CurrentProcesses))
+		printf(out, "Running   %s\n", processes(*e.CurrentProcesses))
 	}
-	fmt.Fprintf(out, "Capacity  %s/s\n", display.Number(e.Capacity))
+	printf(out, "Capacity  %s/s\n", formatNumber(e.Capacity))
 	if e.Never {
-		fmt.Fprintf(out, "Backlog   never drains: at least %s missing\n", formatQuantity(e.Missing, "worker process is", "worker processes are"))
+		printf(out, "Backlog   never drains: at least %s missing\n", formatQuantity(e.Missing, "worker process is", "worker processes are"))
 	} else if *e.DrainSeconds > 0 {
-		fmt.Fprintf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
+		printf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
 	}
-	return out.String() + "\n" + workerAssumptions + "\n"
+	_, err := printVerbatim(out, "\n"+workerAssumptions+"\n")
+	return err
 }
 
 func formatQuantity[N int64 | float64](n N, singular, plural string) string {
-	if display.Number(n) == "1" {
+	if formatNumber(n) == "1" {
 		return "1 " + singular
 	}
-	return display.Number(n) + " " + plural
+	return formatNumber(n) + " " + plural
 }

@@ -1,13 +1,12 @@
-package capacity
+package main
 
 import (
 	"fmt"
+	"io"
 	"math/big"
-	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 )
 
 const storageAssumptions = `Assumes a steady rate, no compression, and that --bytes includes row and index
@@ -27,7 +26,7 @@ type storageEstimate struct {
 	CatchUpSeconds *int64 `json:"catch_up_seconds"`
 }
 
-func planStorageCommand(run Runner) *cobra.Command {
+func planStorageCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "storage --rate N --bytes N --days N",
 		Short: "Estimate disk space, read traffic and replay time",
@@ -42,6 +41,10 @@ func planStorageCommand(run Runner) *cobra.Command {
 ` + storageAssumptions,
 		Example: "  daybook plan storage --rate 20000 --bytes 1000 --days 7 --replicas 3 --groups 6 --replay-mbps 200",
 		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			e, err := estimateStorage(&quantities{cmd: cmd})
+			return printResult(s, e, err, printStorageEstimate)
+		},
 	}
 	cmd.Flags().String("rate", "", "`N` events are written per second (required)")
 	cmd.Flags().String("bytes", "", "a stored event takes `N` bytes on average (required)")
@@ -49,7 +52,8 @@ func planStorageCommand(run Runner) *cobra.Command {
 	cmd.Flags().String("replicas", "1", "`N` copies are stored, including the primary")
 	cmd.Flags().String("groups", "1", "`N` consumer groups each read every event")
 	cmd.Flags().String("replay-mbps", "", "a replay reads `N` megabytes (not megabits) per second")
-	return run(cmd, func() (Estimate, error) { return estimateStorage(&quantities{cmd: cmd}) })
+	s.addOutputFlag(cmd)
+	return cmd
 }
 
 func estimateStorage(q *quantities) (e storageEstimate, err error) {
@@ -80,20 +84,19 @@ func estimateStorage(q *quantities) (e storageEstimate, err error) {
 	return e, nil
 }
 
-// Text implements [Estimate].
-func (e storageEstimate) Text() string {
-	out := new(strings.Builder)
-	fmt.Fprintf(out, "Written   %s a day (%s/s)\n", formatBytes(e.BytesPerDay), formatBytes(e.WriteRate))
-	fmt.Fprintf(out, "Stored    %s in all copies\n", formatBytes(float64(e.StoredBytes)))
-	fmt.Fprintf(out, "Read      %s/s by all groups\n", formatBytes(e.ReadRate))
+func printStorageEstimate(out io.Writer, e storageEstimate, _ time.Time) error {
+	printf(out, "Written   %s a day (%s/s)\n", formatBytes(e.BytesPerDay), formatBytes(e.WriteRate))
+	printf(out, "Stored    %s in all copies\n", formatBytes(float64(e.StoredBytes)))
+	printf(out, "Read      %s/s by all groups\n", formatBytes(e.ReadRate))
 	if e.ReplaySeconds != nil {
 		catchUp := "never: a replay must be faster than the writes"
 		if e.CatchUpSeconds != nil {
 			catchUp = formatSeconds(*e.CatchUpSeconds) + " while writes continue"
 		}
-		fmt.Fprintf(out, "Replay    %s for one copy\nCatch-up  %s\n", formatSeconds(*e.ReplaySeconds), catchUp)
+		printf(out, "Replay    %s for one copy\nCatch-up  %s\n", formatSeconds(*e.ReplaySeconds), catchUp)
 	}
-	return out.String() + "\n" + storageAssumptions + "\n"
+	_, err := printVerbatim(out, "\n"+storageAssumptions+"\n")
+	return err
 }
 
 func formatBytes(n float64) string {
@@ -101,5 +104,5 @@ func formatBytes(n float64) string {
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
 	}
-	return display.Number(n) + " " + units[0]
+	return formatNumber(n) + " " + units[0]
 }

@@ -1,5 +1,4 @@
-// Package display formats and prints the output of the CLI.
-package display
+package main
 
 import (
 	"fmt"
@@ -14,36 +13,24 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// Number formats n with thousands separators, or with three significant digits below 100.
-func Number[N int64 | float64](n N) string {
-	if n < 100 {
-		return fmt.Sprintf("%.3g", float64(n))
-	}
-	text := fmt.Sprintf("%.0f", float64(n))
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
-// RateAndETA formats the speed and the remaining time of a rebuild, or returns dashes.
-func RateAndETA(s admin.Status) (rate, eta string) {
+// rateAndETA formats the speed and the remaining time of a rebuild, or returns dashes.
+func rateAndETA(s admin.Status) (rate, eta string) {
 	if s.Rate <= 0 {
 		return "-", "-"
 	}
 	return fmt.Sprintf("%.0f/s", s.Rate), s.ETA.Round(time.Second).String()
 }
 
-// ProgressBar redraws one line on a terminal. Elsewhere it prints a line for each state and each tenth of the work.
-type ProgressBar struct {
+// progressBar redraws one line on a terminal. Elsewhere it prints a line for each state and each tenth of the work.
+type progressBar struct {
 	out     io.Writer
 	columns int // the terminal's width, or 0 if out is not a terminal
 	last    string
 }
 
-// NewProgressBar returns a bar that writes to out.
-func NewProgressBar(out io.Writer) *ProgressBar {
-	b := &ProgressBar{out: out}
+// newProgressBar returns a bar that writes to out.
+func newProgressBar(out io.Writer) *progressBar {
+	b := &progressBar{out: out}
 	if f, ok := out.(*os.File); ok {
 		b.columns, _, _ = term.GetSize(int(f.Fd())) // fails unless f is a terminal
 	}
@@ -51,11 +38,11 @@ func NewProgressBar(out io.Writer) *ProgressBar {
 }
 
 // Update shows the progress of s.
-func (b *ProgressBar) Update(s admin.Status) {
+func (b *progressBar) Update(s admin.Status) {
 	const cells = 20
 	percent := int(100 * min(s.Applied, s.Head) / max(s.Head, 1))
 	line := fmt.Sprintf("[%-*s] %3d%% %s", cells, strings.Repeat("=", percent*cells/100), percent, safetext.Printable(s.State))
-	if rate, eta := RateAndETA(s); s.Rate > 0 {
+	if rate, eta := rateAndETA(s); s.Rate > 0 {
 		line += fmt.Sprintf(", %s, ETA %s", rate, eta)
 	}
 	step := fmt.Sprint(s.State, percent/10)
@@ -68,7 +55,7 @@ func (b *ProgressBar) Update(s admin.Status) {
 }
 
 // Finish ends the line on a terminal.
-func (b *ProgressBar) Finish() {
+func (b *progressBar) Finish() {
 	if b.columns > 0 && b.last != "" {
 		fmt.Fprintln(b.out)
 	}

@@ -1,4 +1,4 @@
-package display
+package main
 
 import (
 	"strings"
@@ -12,7 +12,7 @@ func TestProgressBar(t *testing.T) {
 	const line = "[==========          ]  50% rebuilding, 10/s, ETA 5s"
 	for columns, want := range map[int]string{0: line + "\n", 80: strings.Repeat("\r"+line+"\x1b[K", 2) + "\n", 4: "\r[==\x1b[K\r[==\x1b[K\n"} {
 		var out strings.Builder
-		bar := ProgressBar{out: &out, columns: columns}
+		bar := progressBar{out: &out, columns: columns}
 		for range 2 {
 			bar.Update(admin.Status{State: "rebuilding", Applied: 50, Head: 100, Rate: 10, ETA: 5 * time.Second})
 		}
