@@ -95,8 +95,7 @@ func printStorageEstimate(out io.Writer, e storageEstimate, _ time.Time) error {
 		}
 		printf(out, "Replay    %s for one copy\nCatch-up  %s\n", formatSeconds(*e.ReplaySeconds), catchUp)
 	}
-	_, err := printVerbatim(out, "\n"+storageAssumptions+"\n")
-	return err
+	return printVerbatim(out, "\n"+storageAssumptions+"\n")
 }
 
 func formatBytes(n float64) string {

@@ -102,8 +102,7 @@ func printWorkerEstimate(out io.Writer, e workerEstimate, _ time.Time) error {
 	} else if *e.DrainSeconds > 0 {
 		printf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
 	}
-	_, err := printVerbatim(out, "\n"+workerAssumptions+"\n")
-	return err
+	return printVerbatim(out, "\n"+workerAssumptions+"\n")
 }
 
 func formatQuantity[N int64 | float64](n N, singular, plural string) string {

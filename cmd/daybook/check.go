@@ -98,21 +98,21 @@ func (s *settings) printFindings(out io.Writer, findings []findingstore.Stored, 
 		if f.Accepted {
 			state = "accepted finding"
 		}
-		_, err = printf(out, "%s %s\n  cause:  %s\n  remedy: %s\n  from:   %s, checked %s\n",
+		err = printf(out, "%s %s\n  cause:  %s\n  remedy: %s\n  from:   %s, checked %s\n",
 			state, f.ID(), f.Cause, s.hint(f.Remedy), f.Program, f.CheckedAt.UTC().Format(time.RFC3339))
 	}
 	if len(findings) == 0 {
-		_, err = printLine(out, "no findings")
+		err = printLine(out, "no findings")
 	}
 	return err
 }
 
 func printDefects(out io.Writer, defects []defect, _ time.Time) (err error) {
 	for _, d := range defects {
-		_, err = printLine(out, postgres.Defect(d))
+		err = printLine(out, postgres.Defect(d))
 	}
 	if len(defects) == 0 {
-		_, err = printLine(out, "no defects")
+		err = printLine(out, "no defects")
 	}
 	return err
 }

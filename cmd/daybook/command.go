@@ -59,8 +59,7 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 
 func printCommands(out io.Writer, page commandadmin.Page, now time.Time) error {
 	if len(page.Commands) == 0 {
-		_, err := printLine(out, "no commands")
-		return err
+		return printLine(out, "no commands")
 	}
 	w := newTable(out, "COMMAND", "TYPE", "TARGET", "STATE", "ATTEMPTS", "AGE", "RETRY", "SAGA", "ERROR")
 	for _, c := range page.Commands {
@@ -139,8 +138,7 @@ func (s *settings) commandActionCommand(verb, short, long string, request func(c
 			}
 		}
 		return printResult(s, action, err, func(out io.Writer, a commandadmin.Action, _ time.Time) error {
-			_, err := printLine(out, a.Result)
-			return err
+			return printLine(out, a.Result)
 		})
 	})
 	act.addAuditFlags(cmd, false)

@@ -202,8 +202,7 @@ refused once a later message with that key has been processed.`,
 				if err := letters.Undo(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
-				_, err := printf(s.out, "dead letter %s is restored: redrive or discard it\n", id)
-				return err
+				return printf(s.out, "dead letter %s is restored: redrive or discard it\n", id)
 			})
 		},
 	}
@@ -236,8 +235,7 @@ func printRedriveFailures(out io.Writer, p deadletter.Plan) {
 
 func printRedrives(out io.Writer, plans []deadletter.Plan, now time.Time) error {
 	if len(plans) == 0 {
-		_, err := printLine(out, "no plans")
-		return err
+		return printLine(out, "no plans")
 	}
 	w := newTable(out, "PLAN", "CONSUMER", "STATE", "DEAD LETTERS", "SUCCEEDED", "FAILED", "RETRYING", "LEFT", "TIME LEFT", "CREATED", "BY", "SELECTION")
 	for _, p := range plans {
@@ -270,8 +268,7 @@ letters are left unchanged.`,
 				if err != nil {
 					return err
 				}
-				_, err = printf(s.out, "%s\n", redriveProgress(plan))
-				return err
+				return printf(s.out, "%s\n", redriveProgress(plan))
 			})
 		},
 	}

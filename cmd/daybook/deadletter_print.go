@@ -22,8 +22,7 @@ import (
 // printDeadLetters prints a page of dead letters.
 func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error {
 	if len(page.Letters) == 0 && page.Next == "" {
-		_, err := printLine(out, "no dead letters")
-		return err
+		return printLine(out, "no dead letters")
 	}
 	w := newTable(out, "DEAD LETTER", "CONSUMER", "PARTITION KEY", "POSITION", "STATE", "KIND", "ATTEMPTS", "LAST FAILED", "TYPE", "GROUP", "ERROR")
 	for _, l := range page.Letters {
@@ -37,8 +36,7 @@ func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error 
 	if err := w.Flush(); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
-	return err
+	return printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 }
 
 // versionLabel formats a consumer's version. That of a shadow is stored negated.
@@ -52,8 +50,7 @@ func versionLabel(version int) string {
 // printGroups prints the groups of dead letters.
 func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
 	if len(groups) == 0 {
-		_, err := printLine(out, "no dead letters")
-		return err
+		return printLine(out, "no dead letters")
 	}
 	w := newTable(out, "GROUP", "CONSUMER", "DEAD LETTERS", "OLDEST", "NEWEST", "TYPE", "EXAMPLE", "ERROR")
 	more := false
@@ -65,15 +62,13 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 	if err := w.Flush(); err != nil || !more {
 		return err
 	}
-	_, err := printLine(out, "+: counting stopped at this number")
-	return err
+	return printLine(out, "+: counting stopped at this number")
 }
 
 // printBlockedKeys prints the number of each consumer's blocked partition keys.
 func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now time.Time) error {
 	if len(status) == 0 {
-		_, err := printLine(out, "no partition keys are blocked")
-		return err
+		return printLine(out, "no partition keys are blocked")
 	}
 	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
@@ -140,8 +135,7 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 		return err
 	}
 	if payload := browse.PayloadJSON(m.ContentType, m.Data); !isPrintable(m.Data) && !browse.Undecoded(payload) {
-		_, err := printVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
-		return err
+		return printVerbatim(out, fmt.Sprintf("\n%d bytes:\n%s\n", len(m.Data), browse.Indent(payload)))
 	}
 	return printPayload(out, m.Data)
 }

@@ -68,7 +68,7 @@ func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) er
 				"made_for": info.MadeFor, "found": info.Found, "settled": info.Settled(),
 			})
 		} else {
-			_, err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
+			err = printf(s.out, "epoch     %s\nmade for  %s\nfound     %s\n", info.Epoch, info.MadeFor, info.Found)
 		}
 		if !info.Settled() {
 			return fmt.Errorf("the store was restored or copied: run `daybook epoch keep` if the copy is complete and current, otherwise `daybook epoch new`")

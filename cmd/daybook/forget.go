@@ -118,8 +118,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 }
 
 func (s *settings) printStarted(w io.Writer, subject string, _ time.Time) error {
-	_, err := printf(w, s.hint("The key of subject %q is destroyed. `daybook erasure list` shows the pending work.\n"), subject)
-	return err
+	return printf(w, s.hint("The key of subject %q is destroyed. `daybook erasure list` shows the pending work.\n"), subject)
 }
 
 func (s *settings) printForgotten(w io.Writer, status erasure.Status, _ time.Time) error {
@@ -136,9 +135,8 @@ func (s *settings) printForgotten(w io.Writer, status erasure.Status, _ time.Tim
 	if len(status.NotErased)+len(status.Unchecked) > 0 {
 		exceptions = ", with the exceptions listed"
 	}
-	_, err := printf(w, s.hint("Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n"),
+	return printf(w, s.hint("Subject %q is forgotten (%s)%s. Keep a new `daybook erasure export` apart from your backups.\n"),
 		status.Subject, pluralize(int(status.Events), "event"), exceptions)
-	return err
 }
 
 func erasureCommand(s *settings) *cobra.Command {
@@ -240,7 +238,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures, tenant
 		if err == nil && s.json {
 			err = printJSON(s.out, status)
 		} else if err == nil {
-			_, err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
+			err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
 				name, status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
 		}
 		if err != nil {
@@ -267,8 +265,7 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 	if err != nil {
 		return err
 	} else if !wait {
-		_, err = printf(s.out, s.hint("%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n"), pluralize(added, "erasure"))
-		return err
+		return printf(s.out, s.hint("%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n"), pluralize(added, "erasure"))
 	}
 	for status, err := range e.All(ctx) {
 		if err == nil && !status.Complete() {
@@ -278,6 +275,5 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 			return &exitError{exitPending, fmt.Errorf("%s added: %w", pluralize(added, "erasure"), err)}
 		}
 	}
-	_, err = printf(s.out, s.hint("%s added, and none is pending. `daybook erasure list` shows any values that remain.\n"), pluralize(added, "erasure"))
-	return err
+	return printf(s.out, s.hint("%s added, and none is pending. `daybook erasure list` shows any values that remain.\n"), pluralize(added, "erasure"))
 }

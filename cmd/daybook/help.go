@@ -94,8 +94,7 @@ func versionCommand(s *settings) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return printResult(s, readBuildVersion(), nil, func(out io.Writer, v buildVersion, _ time.Time) error {
-				_, err := printLine(out, v)
-				return err
+				return printLine(out, v)
 			})
 		},
 	}

@@ -29,8 +29,7 @@ from the database: personal data cannot be read without it.`,
 			if err := privacy.AddLocalKey(args[0]); err != nil {
 				return err
 			}
-			_, err := printf(s.out, "Added a key to %s. Back it up apart from the database: personal data cannot be read without it.\n", args[0])
-			return err
+			return printf(s.out, "Added a key to %s. Back it up apart from the database: personal data cannot be read without it.\n", args[0])
 		},
 	}, &cobra.Command{
 		Use:   "rotate FILE",
@@ -47,7 +46,7 @@ every process first. Events are not rewritten.`,
 				}
 				defer keys.Close()
 				if err = keys.Rotate(cmd.Context()); err == nil {
-					_, err = printLine(s.out, "All keys are rewrapped.")
+					err = printLine(s.out, "All keys are rewrapped.")
 				}
 				return err
 			})

@@ -51,7 +51,7 @@ one.`,
 			if print {
 				script, err := postgres.MigrationScript(cfg)
 				if err == nil {
-					_, err = printVerbatim(s.out, script)
+					err = printVerbatim(s.out, script)
 				}
 				return err
 			}
@@ -87,16 +87,16 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 	if err != nil {
 		return err
 	}
-	_, err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
+	err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
 		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
 	if err == nil && indexCorrelations {
 		if err = postgres.IndexCorrelations(ctx, pool, s.schema); err == nil {
-			_, err = printLine(s.out, "events are indexed by correlation ID")
+			err = printLine(s.out, "events are indexed by correlation ID")
 		}
 	}
 	if err == nil && indexEvents {
 		if err = postgres.IndexEvents(ctx, pool, s.schema); err == nil {
-			_, err = printLine(s.out, "events are indexed by type and category")
+			err = printLine(s.out, "events are indexed by type and category")
 		}
 	}
 	return err
@@ -143,7 +143,7 @@ does not connect to the database.`,
 			if err == nil && s.json {
 				err = printJSON(s.out, map[string]string{"sql": script})
 			} else if err == nil {
-				_, err = printVerbatim(s.out, script)
+				err = printVerbatim(s.out, script)
 			}
 			return err
 		},

@@ -23,17 +23,18 @@ func sanitize(text string, limit int) string {
 }
 
 // printf sanitizes every argument. Only the format can add tabs and newlines.
-func printf(w io.Writer, format string, args ...any) (int, error) {
+func printf(w io.Writer, format string, args ...any) error {
 	safe := make([]any, len(args))
 	for i, arg := range args {
 		safe[i] = sanitized{arg}
 	}
-	return fmt.Fprintf(w, format, safe...)
+	_, err := fmt.Fprintf(w, format, safe...)
+	return err
 }
 
 // printLine prints one sanitized line.
-func printLine(w io.Writer, args ...any) (int, error) {
-	return fmt.Fprintln(w, safetext.Printable(fmt.Sprint(args...)))
+func printLine(w io.Writer, args ...any) error {
+	return printVerbatim(w, safetext.Printable(fmt.Sprint(args...))+"\n")
 }
 
 // newTable starts a table with a header. The caller flushes it.
@@ -53,7 +54,10 @@ func newFieldList(out io.Writer) (*tabwriter.Writer, func(label, format string, 
 
 // printVerbatim prints text without sanitizing it. Use it only for generated SQL and for text that is known to be
 // printable.
-func printVerbatim(w io.Writer, text string) (int, error) { return io.WriteString(w, text) }
+func printVerbatim(w io.Writer, text string) error {
+	_, err := io.WriteString(w, text)
+	return err
+}
 
 // printError prints err and indents its continuation lines, so that quoted text cannot look like a separate message.
 func printError(w io.Writer, err error) {
@@ -81,8 +85,7 @@ func printJSON(w io.Writer, v any) error {
 			fmt.Fprintf(&b, `\u%04x`, unit)
 		}
 	}
-	_, err = fmt.Fprintln(w, b.String())
-	return err
+	return printVerbatim(w, b.String()+"\n")
 }
 
 // sanitized formats a value as usual and sanitizes the result.

@@ -209,8 +209,7 @@ func (c *projectionCLI) showRemaining(ctx context.Context) error {
 		return err
 	}
 	return printResult(c.settings, []admin.Status{}, nil, func(out io.Writer, _ []admin.Status, _ time.Time) error {
-		_, err := printf(out, "%s is deleted\n", c.name)
-		return err
+		return printf(out, "%s is deleted\n", c.name)
 	})
 }
 

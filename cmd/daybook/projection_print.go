@@ -14,8 +14,7 @@ import (
 
 func (s *settings) printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 	if len(all) == 0 {
-		_, err := printLine(out, "no projections are installed")
-		return err
+		return printLine(out, "no projections are installed")
 	}
 	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
 	for _, status := range all {
@@ -62,8 +61,7 @@ func printWindows(out io.Writer, all []admin.Status) error {
 
 func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) error {
 	if len(all) == 0 {
-		_, err := printLine(out, "no actions are recorded")
-		return err
+		return printLine(out, "no actions are recorded")
 	}
 	w := newTable(out, "TIME", "ACTION", "ACTOR", "REASON")
 	for _, a := range all {
@@ -88,6 +86,5 @@ func printVerification(out io.Writer, r admin.Report, _ time.Time) error {
 	if more := r.Different - int64(len(r.Differences)); more > 0 {
 		printf(out, "and %d more\n", more)
 	}
-	_, err := printf(out, "%s in %s at position %d\n", pluralize(r.Different, "difference"), pluralize(r.Rows, "row"), r.Position)
-	return err
+	return printf(out, "%s in %s at position %d\n", pluralize(r.Different, "difference"), pluralize(r.Rows, "row"), r.Position)
 }

@@ -58,8 +58,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 				if err != nil {
 					return err
 				}
-				_, err = printLine(s.out, sagaProgress(plan))
-				return err
+				return printLine(s.out, sagaProgress(plan))
 			})
 		},
 	}
@@ -128,8 +127,7 @@ func printSagaPlan(out io.Writer, p admin.Plan, _ time.Time) error {
 
 func printSagaPlans(out io.Writer, plans []admin.Plan, now time.Time) error {
 	if len(plans) == 0 {
-		_, err := printLine(out, "no plans")
-		return err
+		return printLine(out, "no plans")
 	}
 	w := newTable(out, "PLAN", "SAGA", "ACTION", "STEP", "STATE", "INSTANCES", "DONE", "REFUSED", "LEFT", "CREATED", "BY", "REASON", "SELECTION", "WAIT REASON")
 	for _, p := range plans {

@@ -144,8 +144,7 @@ func (s *settings) printSagas(out io.Writer, f admin.Filter, page admin.Page, no
 	if err := s.printDeadLetterHint(out, f); err != nil || page.Next == "" {
 		return err
 	}
-	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
-	return err
+	return printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 }
 
 // printDeadLetterHint ends a list of stuck instances with a pointer to the dead letters. An event that failed to start
@@ -154,8 +153,7 @@ func (s *settings) printDeadLetterHint(out io.Writer, f admin.Filter) error {
 	if !f.Stuck {
 		return nil
 	}
-	_, err := printLine(out, "for events that failed to start an instance, see: "+s.hint("daybook deadletter list"))
-	return err
+	return printLine(out, "for events that failed to start an instance, see: "+s.hint("daybook deadletter list"))
 }
 
 // printSagaCounts prints the saga table of the status command.
@@ -178,9 +176,8 @@ func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now ti
 	if err := w.Flush(); err != nil || !stuck {
 		return err
 	}
-	_, err := printf(out, "\nsome sagas are stuck: see %s, and %s\n",
+	return printf(out, "\nsome sagas are stuck: see %s, and %s\n",
 		overview.OnShard(shard, "daybook saga list SAGA --stuck"), overview.OnShard(shard, "daybook saga why SAGA KEY"))
-	return err
 }
 
 // formatCapped formats a count that stops at [admin.CountsCap], and marks the cap as a lower bound.

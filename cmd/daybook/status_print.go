@@ -37,8 +37,7 @@ func printProblems(out io.Writer, r overview.Reading) {
 // printConsumers prints one row per consumer, or per segment.
 func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
 	if len(r.Consumers) == 0 {
-		_, err := printLine(out, "consumers   none")
-		return err
+		return printLine(out, "consumers   none")
 	}
 	columns := []string{"CONSUMER", "VERSION", "KIND", "STATE", "CHECKPOINT", "LAG", "OLDEST", "CATCH-UP", "BLOCKED", "OWNER", "REASON"}
 	if segments {
@@ -105,7 +104,7 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	if s.Schedules == 0 {
 		return nil
 	}
-	if _, err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, countOrNone(s.Late), countOrNone(s.Failed)); err != nil || len(s.Troubled) == 0 {
+	if err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, countOrNone(s.Late), countOrNone(s.Failed)); err != nil || len(s.Troubled) == 0 {
 		return err
 	}
 	printLine(out)
@@ -123,8 +122,7 @@ func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
 	if err := w.Flush(); err != nil || s.More == 0 {
 		return err
 	}
-	_, err := printf(out, "and %d more\n", s.More)
-	return err
+	return printf(out, "and %d more\n", s.More)
 }
 
 func countOrNone(n int) string {

@@ -91,8 +91,7 @@ func streamListCommand(s *settings) *cobra.Command {
 
 func printStreams(out io.Writer, list streamList, _ time.Time) error {
 	if len(list.Streams) == 0 {
-		_, err := printLine(out, "no streams")
-		return err
+		return printLine(out, "no streams")
 	}
 	w := newTable(out, "STREAM", "EVENTS", "LAST EVENT", "RECORDED", "STATE")
 	for _, s := range list.Streams {
@@ -154,7 +153,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 }
 
 func printStream(out io.Writer, s streamEvents, _ time.Time) error {
-	_, err := printf(out, "%s is at version %d\n", s.ID, s.Version)
+	err := printf(out, "%s is at version %d\n", s.ID, s.Version)
 	if state := s.Lifecycle(); state != "" {
 		printf(out, "state: %s\n", state)
 	}
@@ -171,10 +170,10 @@ func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 		for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
 			printf(out, "  %-11s  %s: %s\n", "header", name, e.Headers[name])
 		}
-		_, err = printVerbatim(out, "  "+strings.ReplaceAll(browse.Indent(e.Payload), "\n", "\n  ")+"\n")
+		err = printVerbatim(out, "  "+strings.ReplaceAll(browse.Indent(e.Payload), "\n", "\n  ")+"\n")
 	}
 	if s.Next > 0 {
-		_, err = printf(out, "\nmore: --after %d\n", s.Next)
+		err = printf(out, "\nmore: --after %d\n", s.Next)
 	}
 	return err
 }

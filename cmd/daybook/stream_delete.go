@@ -75,12 +75,10 @@ func (s *settings) printDeletion(w io.Writer, status erasure.Status, _ time.Time
 		name = fmt.Sprintf("Tenant %q", status.Tenant)
 	}
 	if !status.Complete() {
-		_, err := printf(w, s.hint("%s is closed. `daybook erasure list` shows the pending work.\n"), name)
-		return err
+		return printf(w, s.hint("%s is closed. `daybook erasure list` shows the pending work.\n"), name)
 	}
 	for _, place := range slices.Concat(status.NotErased, status.Unchecked) {
 		printf(w, "Copies may remain: %s.\n", sanitize(s.hint(place), 500))
 	}
-	_, err := printf(w, s.hint("%s is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n"), name, pluralize(status.Events, "event"))
-	return err
+	return printf(w, s.hint("%s is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n"), name, pluralize(status.Events, "event"))
 }

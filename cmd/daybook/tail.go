@@ -107,10 +107,9 @@ func (s *settings) printEventLine(e browse.Event) error {
 	if s.json {
 		line, err := e.JSON()
 		if err == nil {
-			_, err = printLine(s.out, string(line))
+			err = printLine(s.out, string(line))
 		}
 		return err
 	}
-	_, err := printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, typeLabel(e), sanitize(string(e.Payload), 200))
-	return err
+	return printf(s.out, "%s  %s  %s v%d  %s  %s\n", e.Position, e.RecordedAt.Format(eventTime), e.Stream, e.Version, typeLabel(e), sanitize(string(e.Payload), 200))
 }

@@ -184,8 +184,7 @@ func (s *settings) changeTenant(ctx context.Context, name string, change func(te
 		}
 		r, err := table.Get(ctx, name)
 		return printResult(s, tenantRow{r.Name, r.State, r.Since, r.Actor, r.Reason, s.shard}, err, func(out io.Writer, r tenantRow, _ time.Time) error {
-			_, err := printf(out, "tenant %s is %s\n", r.Name, r.State)
-			return err
+			return printf(out, "tenant %s is %s\n", r.Name, r.State)
 		})
 	})
 }

@@ -91,9 +91,8 @@ func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
 		printLine(w, "The export and the keyset together reveal personal data, also after a later `daybook forget`: protect it like a backup.")
 	}
 	printLine(w, "An export leaves behind idempotency keys, sagas, timers, queued commands, unpublished messages and dead letters.")
-	_, err := printf(w, "Exported %s up to position %d, %s and %s.\n",
+	return printf(w, "Exported %s up to position %d, %s and %s.\n",
 		pluralize(r.Events, "event"), r.Position, pluralize(r.Keys, "wrapped key"), pluralize(r.Erasures, "erasure"))
-	return err
 }
 
 func importCommand(s *settings) *cobra.Command {
@@ -177,9 +176,7 @@ func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
 		printLine(w, "The file's keyring replaces the store's unused one: restart the application after the import, with the source's keyset.")
 	}
 	if dryRun {
-		_, err := printf(w, "Dry run: would import %s and skip %d already stored.\n", pluralize(r.Events-r.Skipped, "event"), r.Skipped)
-		return err
+		return printf(w, "Dry run: would import %s and skip %d already stored.\n", pluralize(r.Events-r.Skipped, "event"), r.Skipped)
 	}
-	_, err := printf(w, "Imported %s and %s; skipped %d already stored.\n", pluralize(r.Imported, "event"), pluralize(r.Erasures, "erasure"), r.Skipped)
-	return err
+	return printf(w, "Imported %s and %s; skipped %d already stored.\n", pluralize(r.Imported, "event"), pluralize(r.Erasures, "erasure"), r.Skipped)
 }

@@ -40,8 +40,7 @@ The last error of each worker follows the table. It may contain sensitive data.`
 // printProcesses prints the processes and the last error of each worker.
 func printProcesses(out io.Writer, processes []report.Process, now time.Time) error {
 	if len(processes) == 0 {
-		_, err := printLine(out, "no process has reported")
-		return err
+		return printLine(out, "no process has reported")
 	}
 	w := newTable(out, "PROCESS", "STATE", "BUILD", "ROLES", "AGE", "LAST SEEN", "LEASES")
 	for _, p := range processes {
