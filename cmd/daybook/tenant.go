@@ -20,23 +20,12 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
-var tenantSubcommands []func(*settings) *cobra.Command
-
-// addTenantCommand adds a subcommand to "tenant".
-func addTenantCommand(f func(*settings) *cobra.Command) bool {
-	tenantSubcommands = append(tenantSubcommands, f)
-	return true
-}
-
 func tenantCommand(s *settings) *cobra.Command {
-	cmd := listingCommand(s, "tenant", "Add, list, suspend, export and delete tenants", tenantListCommand, tenantAddCommand(s),
+	return listingCommand(s, "tenant", "Add, list, suspend, export and delete tenants", tenantListCommand, tenantAddCommand(s),
 		tenantStateCommand(s, "suspend", "Stop serving a tenant", `Stop serving a tenant. Once the command has returned, the tenant's commands, loads
 and reads fail in every process. Its queued work waits, and its data stays.`, tenantsql.Table.Suspend),
-		tenantStateCommand(s, "resume", "Serve a suspended tenant again", "Serve a suspended tenant again. Its queued work continues.", tenantsql.Table.Resume))
-	for _, f := range tenantSubcommands {
-		cmd.AddCommand(f(s))
-	}
-	return cmd
+		tenantStateCommand(s, "resume", "Serve a suspended tenant again", "Serve a suspended tenant again. Its queued work continues.", tenantsql.Table.Resume),
+		tenantDeleteCommand(s), tenantExportCommand(s))
 }
 
 // tenantRow is a tenant in the output.

@@ -10,8 +10,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
-var _ = addTenantCommand(tenantDeleteCommand)
-
 func tenantDeleteCommand(s *settings) *cobra.Command {
 	var act actionFlags
 	var w waitFlags
