@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -158,9 +159,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 			filter := f.filter(args[0])
 			filter.After, filter.Tenant = pages.after, tenant
 			s.require(browse.SagaNames, args[0])
-			if tenant != "" {
-				s.require(browse.TenantNames, tenant)
-			}
+			s.require(browse.TenantNames, tenant)
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
 				var page admin.Page
 				page.Sagas, page.Next, err = readPages(pages, func(after string, limit int) ([]admin.Summary, string, error) {
@@ -169,13 +168,9 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 					page, err := admin.List(cmd.Context(), db, f, admin.InSchema(s.schema), admin.OverdueAfter(overdue))
 					return page.Sagas, page.Next, err
 				})
-				if err != nil {
-					return err
-				}
-				if s.json {
-					return printJSON(s.out, page)
-				}
-				return s.printSagas(s.out, filter, page, time.Now())
+				return printResult(s, page, err, func(out io.Writer, page admin.Page, now time.Time) error {
+					return s.printSagas(out, filter, page, now)
+				})
 			})
 		},
 	}
