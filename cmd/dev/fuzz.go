@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"strings"
 	"time"
 
@@ -27,13 +26,11 @@ func (d *dev) fuzz(ctx context.Context, perTarget time.Duration) error {
 	if perTarget <= 0 {
 		return fmt.Errorf("dev: fuzz: --time %s: must be above 0", perTarget)
 	}
-	cmd := exec.CommandContext(ctx, "go", "test", "-list", "^Fuzz", "./...")
-	cmd.Dir, cmd.Stderr = d.root, d.errOut
-	out, err := cmd.Output()
+	out, err := d.output(ctx, d.root, "go", "test", "-list", "^Fuzz", "./...")
 	if err != nil {
 		return fmt.Errorf("dev: fuzz: list targets: %w", err)
 	}
-	targets := parseFuzzTargets(string(out))
+	targets := parseFuzzTargets(out)
 	if len(targets) == 0 {
 		return errors.New("dev: fuzz: no fuzz targets found")
 	}

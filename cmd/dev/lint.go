@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"time"
 
@@ -70,14 +68,11 @@ func (d *dev) lint(ctx context.Context) error {
 
 // checkFormat returns an error that names the files that gofmt would change.
 func (d *dev) checkFormat(ctx context.Context) error {
-	cmd := exec.CommandContext(ctx, "gofmt", "-l", ".")
-	cmd.Dir = d.root
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, d.errOut
-	if err := cmd.Run(); err != nil {
+	out, err := d.output(ctx, d.root, "gofmt", "-l", ".")
+	if err != nil {
 		return err
 	}
-	if files := strings.Fields(out.String()); len(files) > 0 {
+	if files := strings.Fields(out); len(files) > 0 {
 		return fmt.Errorf("not formatted, run gofmt -w: %s", strings.Join(files, " "))
 	}
 	return nil
