@@ -47,9 +47,9 @@ func (b *progressBar) Update(s admin.Status) {
 	}
 	step := fmt.Sprint(s.State, percent/10)
 	if b.columns > 0 {
-		fmt.Fprintf(b.out, "\r%s\x1b[K", line[:min(len(line), b.columns-1)])
+		printf(b.out, "\r%s\x1b[K", line[:min(len(line), b.columns-1)])
 	} else if step != b.last {
-		fmt.Fprintln(b.out, line)
+		printLine(b.out, line)
 	}
 	b.last = step
 }
@@ -57,6 +57,6 @@ func (b *progressBar) Update(s admin.Status) {
 // Finish ends the line on a terminal.
 func (b *progressBar) Finish() {
 	if b.columns > 0 && b.last != "" {
-		fmt.Fprintln(b.out)
+		printLine(b.out)
 	}
 }
