@@ -47,6 +47,7 @@ type inspection struct {
 	hasTenants     bool
 	consumers      map[string]consumerStatus
 	allDeadLetters []deadLetter
+	lastDrawn      int64              // the last position that the log has handed out
 	relayed        bool               // whether a relay publishes the commands
 	checkpoints    map[string][]int64 // checkpoints by consumer and partition
 }

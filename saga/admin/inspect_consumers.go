@@ -26,7 +26,6 @@ type consumerStatus struct {
 	committedAt    time.Time // the latest commit of any segment
 	leaseExpiry    time.Time // the latest lease expiry
 	checkpoint     int64     // the lowest of any segment
-	behind         bool      // a segment has unread events
 }
 
 // statusAt judges the leases by now, which can be a simulated time.
@@ -92,13 +91,7 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 		r.checkpoints[name] = make([]int64, partitions)
 		copy(r.checkpoints[name], applied)
 	}
-	var lastDrawn int64
-	err = r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed, &lastDrawn)
-	for name, c := range r.consumers {
-		c.behind = c.checkpoint < lastDrawn
-		r.consumers[name] = c
-	}
-	return err
+	return r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed, &r.lastDrawn)
 }
 
 const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_tails t WHERE t.consumer = $1 AND t.version = $2 AND t.topic = 'commands'),

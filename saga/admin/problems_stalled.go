@@ -45,7 +45,8 @@ func (r *inspection) stalledManager() []Problem {
 	if c.state != "running" {
 		since = latest(since, c.since)
 	}
-	if c.name == "" || !c.behind || c.live > 0 && c.state == "running" || r.now.Sub(since) <= stallThreshold {
+	behind := c.segments > 0 && c.checkpoint < r.lastDrawn
+	if !behind || c.live > 0 && c.state == "running" || r.now.Sub(since) <= stallThreshold {
 		return nil
 	}
 	p := Problem{
