@@ -18,9 +18,10 @@ type storedRows map[string][]string
 
 // unstableColumns can change for every tenant, whichever one an operation concerns.
 var unstableColumns = map[string][]string{
-	"schedules":        {"seen_at"},     // every refresh sets it
-	"schedule_firings": {"error"},       // Forget cannot trace a job's error to a subject
-	"stream_snapshots": {"fingerprint"}, // it ends in the store's count of erasures
+	"schedules":        {"seen_at"},               // every refresh sets it
+	"schedule_firings": {"error"},                 // Forget cannot trace a job's error to a subject
+	"stream_snapshots": {"fingerprint"},           // it ends in the store's count of erasures
+	"timers":           {"id", "token", "set_at"}, // a process that starts sets the timers of schedules again
 }
 
 // rowsOf returns the tenant's rows of a table. In a store without tenants, it returns all rows.
