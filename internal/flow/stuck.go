@@ -121,7 +121,7 @@ func (i *Instance) firstStuck(now time.Time) Stuck {
 			return Stuck{Reason: DeadLetter, Text: i.Extra[key], Since: now, Cause: Cause{Code: TimerFailed, Timer: timer}}
 		}
 	}
-	if i.Stuck.Reason == Paused || i.Stuck.Reason == HandlerMissing { // the runtime clears these
+	if i.Stuck.Reason == HandlerMissing { // the runtime clears it
 		return i.Stuck
 	}
 	return Stuck{}

@@ -78,14 +78,11 @@ func (r *inspection) ended() bool { return !r.row.endedAt.IsZero() }
 
 func (r *inspection) pauseProblem() []Problem {
 	i := r.row
-	if i.pausedAt.IsZero() && i.stuck != flow.Paused {
+	if i.pausedAt.IsZero() {
 		return nil
 	}
 	p := Problem{Reason: ReasonPaused, Since: i.pausedAt, Text: "it was paused"}
 	r.offer(&p, "resume it", offered{"resume", ""})
-	if p.Since.IsZero() {
-		p.Since = i.stuckSince
-	}
 	if by := sanitize(i.pausedBy, 100); by != "" {
 		p.Text += " by " + by
 	}
@@ -101,7 +98,7 @@ func (r *inspection) pauseProblem() []Problem {
 // storedProblem reports the problem for which a manager marked the instance as stuck.
 func (r *inspection) storedProblem() []Problem {
 	i := r.row
-	if i.stuck == "" || i.stuck == flow.Paused {
+	if i.stuck == "" {
 		return nil
 	}
 	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(flow.PlainCause(i.stuckText), 500)}
