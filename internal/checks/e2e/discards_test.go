@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -23,6 +25,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -55,7 +58,7 @@ type forum struct {
 	fixed        atomic.Bool
 	rejected     atomic.Value // a further text that fails
 	cfg          daybook.Config
-	more         []projection.Definition // further projections that fail alike
+	more         func(*daybook.App) // registers further parts
 }
 
 func startForum(t *testing.T, changes ...func(*forum)) *forum {
@@ -101,7 +104,9 @@ func (f *forum) register(app *daybook.App) {
 	daybook.Command(app, "thread.remark", daybook.Aggregate(app, threadType), func(r remark, _ int) ([]replied, error) {
 		return []replied{replied(r)}, nil
 	})
-	app.Project(f.more...)
+	if f.more != nil {
+		f.more(app)
+	}
 	app.Project(f.view, projection.Projection{
 		Name: "remarks", Version: 1, Events: remarkEvents, Tables: []string{"remarks"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -274,7 +279,7 @@ func TestDiscardOfAWindowAndOfSegments(t *testing.T) {
 					return n + 1, nil
 				})},
 		})
-		f.more = append(f.more, counts)
+		f.more = func(app *daybook.App) { app.Project(counts) }
 	})
 	want := func(after, shard string) {
 		t.Helper()
@@ -295,6 +300,30 @@ func TestDiscardOfAWindowAndOfSegments(t *testing.T) {
 	want("the deletion of a stream with a discard", "s1")
 	livetest.Check(t, f.Move(f.acme, "acme", "s2"))
 	want("a move", "s2")
+}
+
+// The dead letter has a message of the topic, whereas the rebuild reads the event from the log.
+func TestDiscardOfASubscription(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := startForum(t, func(f *forum) {
+		f.more = func(app *daybook.App) {
+			broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
+			t.Cleanup(func() { broker.Close() })
+			app.Publish("threads."+app.Shard(), broker)
+			app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "threads." + app.Shard()})
+		}
+	})
+	app := f.Apps()["s1"]
+	f.say(f.globex, t, "1", "bob", "hello")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	f.say(f.acme, t, "secret", "ann", "first", "bad", "last")
+	f.discard(t)
+	f.wantTexts(t, "the discard", "s1", "first last")
+	f.fixed.Store(true)
+	_, err := app.Forget(f.globex, "bob", "ops", "request")
+	livetest.Check(t, err)
+	f.wantTexts(t, "an erasure", "s1", "first last")
 }
 
 // A failure in a version that the source lacks would leave the tenant out of service.
