@@ -90,6 +90,11 @@ func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
 	if r.Keys > 0 {
 		printLine(w, "The export and the keyset together reveal personal data, also after a later `daybook forget`: protect it like a backup.")
 	}
+	if r.Discarded > 0 {
+		printf(w, "Warning: the export has %s that these projections have discarded: %s. The target tries each again: "+
+			"it applies those that succeed, and parks the others until you run `daybook deadletter discard` there.\n",
+			pluralize(r.Discarded, "event"), strings.Join(r.DiscardedBy, ", "))
+	}
 	printLine(w, "An export leaves behind idempotency keys, sagas, timers, queued commands, unpublished messages and dead letters.")
 	return printf(w, "Exported %s up to position %d, %s and %s.\n",
 		pluralize(r.Events, "event"), r.Position, pluralize(r.Keys, "wrapped key"), pluralize(r.Erasures, "erasure"))
@@ -176,6 +181,11 @@ func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
 		printLine(w, "The events have the effects of new ones, also in consumers that are installed later.")
 	default:
 		printLine(w, "The events have no effects: read models apply them, sagas and reactors skip them, and handlers emit nothing. See --run-sagas.")
+	}
+	if r.RepeatsEffects {
+		printLine(w, "Warning: the events are from an export, and have had their effects. --run-sagas repeats them, also for finished work: "+
+			"a saga whose streams are closed compensates, and messages are sent again, with \"[erased]\" for forgotten values. "+
+			"To copy a store, import without --run-sagas.")
 	}
 	if len(r.Sagas) > 0 {
 		printf(w, "These sagas and reactors react to the events: %s.\n", strings.Join(r.Sagas, ", "))

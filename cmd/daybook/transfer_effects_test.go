@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -150,4 +152,50 @@ func TestImportRepeatsNoEffectInHooks(t *testing.T) {
 	livetest.Check(t, err)
 	s.wantColumn(`SELECT id || ' ' || replaying FROM public.seen ORDER BY 1`, "a true", "b false", "c true", "live false", "old true")
 	s.wantColumn(`SELECT topic || ' ' || key FROM daybook.outbox ORDER BY 1`, "hook b", "hook live", "inline b", "inline live")
+}
+
+func TestImportWarnsOfRepeatedEffects(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	source, target := newTransferStore(t), newTransferStore(t)
+	want := func(warns bool, out string) {
+		t.Helper()
+		if strings.Contains(out, "also for finished work") != warns {
+			t.Errorf("want a warning: %t, got %q", warns, out)
+		}
+	}
+	want(false, source.run(placed("1"), "import", "-", "--run-sagas"))
+	file := source.run("", "export")
+	part := strings.Split(file, "\n")[1]
+	want(false, target.run(file, "import", "-", "--dry-run"))
+	want(true, target.run(file, "import", "-", "--run-sagas", "--dry-run"))
+	want(true, target.run(part, "import", "-", "--run-sagas", "--dry-run"))
+	want(true, target.run(file, "import", "-", "--run-sagas"))
+	want(false, target.run(file, "import", "-", "--run-sagas")) // no event is new
+}
+
+func TestExportReportsDiscards(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	s := newTransferStore(t)
+	s.withTenants(newKeyset(t), func(app *daybook.App, _ *postgres.Store) {
+		for _, tenant := range []string{"acme", "bolt", "colt"} {
+			livetest.Check(t, app.Tenants().Add(t.Context(), tenant))
+			s.run(placed("1"), "import", "-", "--tenant", tenant)
+		}
+	})
+	// The event of the last discard is gone, as after the deletion of its stream.
+	livetest.Exec(t, s.pool, `
+INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('mails', 1, 'projection'), ('totals', 2, 'projection');
+INSERT INTO daybook.discards SELECT 'mails', 1, id, stream_id, version, tenant FROM daybook.events WHERE tenant <> 'colt';
+INSERT INTO daybook.discards SELECT 'totals', 2, id, stream_id, version, tenant FROM daybook.events WHERE tenant = 'acme';
+INSERT INTO daybook.discards VALUES ('totals', 2, gen_random_uuid(), 'order-colt/2', 1, 'colt')`)
+	export := func(args ...string) string {
+		return s.run("", append(args, filepath.Join(t.TempDir(), "events.jsonl"))...)
+	}
+	wantContains(t, export("export"), "2 events", "discarded: mails v1, totals v2.", "daybook deadletter discard")
+	wantContains(t, export("tenant", "export", "bolt"), "discarded: mails v1.")
+	if out := export("tenant", "export", "colt"); strings.Contains(out, "discard") {
+		t.Errorf("got %q for a tenant without discarded events", out)
+	}
 }

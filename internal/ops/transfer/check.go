@@ -125,6 +125,7 @@ SELECT count(*), count(cleartext), count(encrypted) > 0, EXISTS (TABLE needed),
 	}
 	im.result.Events, im.result.Skipped = im.Events, im.Events-im.pending
 	im.result.LacksLifecycle = im.lacksLifecycle
+	im.result.RepeatsEffects = im.RunSagas && im.exported && im.pending > 0
 	im.adopt = encrypted && im.storeKeyring.ID != im.keyring.ID || needsKeys && !slices.Equal(im.storeKeyring.Wrapped, im.keyring.Wrapped)
 	if im.adopt && keyringUsed {
 		return errOtherKeyring

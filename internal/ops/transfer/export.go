@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // headTimeout is how long an export waits for a transaction that hides committed events from readers.
@@ -32,6 +33,9 @@ type ExportResult struct {
 	Counts
 	Position int64 `json:"position"` // of the last event
 	Resumed  int64 `json:"resumed"`  // the events that an earlier run had written
+	// Discarded counts the exported events that the projections in DiscardedBy leave out. The file does not record that.
+	Discarded   int64    `json:"discarded,omitempty"`
+	DiscardedBy []string `json:"discarded_by,omitempty"`
 }
 
 // Export writes the log to w, followed by the wrapped keys and the erasures. It includes every event that was committed
@@ -158,6 +162,9 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 			d.Progress("exporting", result.Position, end)
 		}
 	}
+	if err := d.countDiscards(ctx, &result); err != nil {
+		return result, fmt.Errorf("count the discarded events: %w", err)
+	}
 	// Keys are read after the events, so that none is missing. Erasures are read last, so that each missing key has one.
 	if result.Keys, err = d.exportKeys(ctx, records, tenants); err != nil {
 		return result, fmt.Errorf("export the keys: %w", err)
@@ -185,6 +192,26 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 	}
 	d.Progress("exporting", 1, 1)
 	return result, nil
+}
+
+// countDiscards sets Discarded and DiscardedBy. It looks the events up, because a discard can outlast its event.
+func (d Database) countDiscards(ctx context.Context, result *ExportResult) error {
+	db := pgsql.Maintenance(d.Pool)
+	discards, err := parking.TenantDiscards(ctx, db, d.Schema, d.Tenant)
+	if err != nil || len(discards) == 0 {
+		return err
+	}
+	var projections, streams []string
+	var versions []int64
+	for _, discard := range discards {
+		projections = append(projections, fmt.Sprintf("%s v%d", discard.Consumer, discard.Version))
+		streams = append(streams, discard.Stream)
+		versions = append(versions, discard.StreamVersion)
+	}
+	return db.QueryRow(ctx, d.sql(`
+SELECT count(DISTINCT e.position), array_agg(DISTINCT projection ORDER BY projection)
+  FROM unnest($1::text[], $2::text[], $3::bigint[]) d (projection, stream_id, version) JOIN {schema}.events e USING (stream_id, version)
+ WHERE e.position <= $4`), projections, streams, versions, result.Position).Scan(&result.Discarded, &result.DiscardedBy)
 }
 
 // awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the

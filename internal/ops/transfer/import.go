@@ -35,6 +35,8 @@ type ImportResult struct {
 	Unencrypted int64 `json:"unencrypted"`
 	// LacksLifecycle means that an earlier release wrote the file, so its streams are open and have no periods.
 	LacksLifecycle bool `json:"lacks_lifecycle,omitempty"`
+	// RepeatsEffects means that exported events, which have had their effects, have them again.
+	RepeatsEffects bool `json:"repeats_effects,omitempty"`
 	// KeyringReplaced means that the file's keyring replaces an unused one. Running applications must restart.
 	KeyringReplaced bool     `json:"keyring_replaced"`
 	Effects         bool     `json:"effects"`           // consumers treat the events as new ones
@@ -113,14 +115,15 @@ func (p *progressReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// isNewErasureSQL is true if the line l is an erasure or a deletion that the store lacks.
+const isNewErasureSQL = `kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.erasures WHERE subject = l.subject)
+    OR CASE kind WHEN 'deletion' THEN NOT {schema}.is_deleted(stream_id) END`
+
 func (im *importer) storeErasures(ctx context.Context) error {
 	erasures := erasure.New(im.Pool, im.Schema)
 	var line int64
 	var data []byte
-	rows, _ := im.conn.Query(ctx, im.sql(`
-SELECT position, data FROM lines l
- WHERE kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.erasures WHERE subject = l.subject)
-    OR CASE kind WHEN 'deletion' THEN NOT {schema}.is_deleted(stream_id) END ORDER BY 1`))
+	rows, _ := im.conn.Query(ctx, im.sql(`SELECT position, data FROM lines l WHERE `+isNewErasureSQL+` ORDER BY 1`))
 	added, err := pgx.ForEachRow(rows, []any{&line, &data}, func() error {
 		if _, err := erasures.Import(ctx, bytes.NewReader(data)); err != nil {
 			return fmt.Errorf("line %d: %w", line, err)

@@ -49,6 +49,7 @@ type input struct {
 	line     int64
 	isExport bool // the file has a header
 	ended    bool
+	exported bool // an event has a position, as in an export or a part of one
 	// lacksLifecycle means that the file is the export of an earlier release.
 	lacksLifecycle bool
 	keyring        wrappedRoot
@@ -189,6 +190,7 @@ func (in *input) addErasure(r erasure.Request) (row []any, _ error) {
 }
 
 func (in *input) addEvent(e event) (row []any, _ error) {
+	in.exported = in.exported || e.Position > 0
 	data, err := e.validate(in.isExport)
 	if err == nil {
 		err = in.assign(&e, data)

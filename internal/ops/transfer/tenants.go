@@ -89,9 +89,16 @@ var tenantChecks = []lineCheck{{
 	`SELECT position, tenant, '', '' FROM lines l WHERE (kind <> 'event' OR flags & (1 << 24) <> 0) AND tenant <> ''
 	    AND tenant NOT IN (` + tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM lines WHERE kind = 'tenant')`,
 }, {
+	"tenant %[1]q is not on this shard: first run `daybook tenant add %[1]s` with the URLs of all shards and this one as --shard, " +
+		"and likewise for the file's other tenants",
+	`SELECT position, tenant, '', '' FROM lines l
+	  WHERE kind = 'tenant' AND type IN ('active', 'suspended') AND ` + tenantsql.StateSQL("l.tenant") + ` = '' AND ` + placement.IsShardSQL,
+}, {
 	"tenant %[1]q is %[2]s in this store: import only into an active tenant",
 	`SELECT line, tenant, ` + tenantsql.StateSQL("tenant") + `, '' FROM planned
-	  WHERE number > stored AND flags & (1 << 24) <> 0 AND tenant IN (` + tenantsql.ExceptSQL(tenancy.Active) + `)`,
+	  WHERE number > stored AND flags & (1 << 24) <> 0 AND tenant IN (` + tenantsql.ExceptSQL(tenancy.Active) + `)
+	 UNION ALL SELECT position, tenant, ` + tenantsql.StateSQL("tenant") + `, '' FROM lines l
+	  WHERE (` + isNewErasureSQL + `) AND tenant IN (` + tenantsql.ExceptSQL(tenancy.Active, tenancy.Suspended, tenancy.Deleting, tenancy.Deleted) + `)`,
 }, {
 	"tenant %[1]q is %[2]s in the file, but has data here or in the file: remove its lines, or import into a new store",
 	`SELECT position, tenant, type, '' FROM lines l WHERE kind = 'tenant' AND type IN ('left', 'deleted')
@@ -116,9 +123,10 @@ func (im *importer) storeTenants(ctx context.Context) error {
 			return fmt.Errorf("turn tenants on: %w", cmp.Or(err, errors.New("the store is no longer empty: import into a new store")))
 		}
 	}
-	// A shard takes a name only through the directory, so it leaves out the tenants that have left or were deleted.
+	// A tenant that has left belongs to the file of another store. A shard takes a name only through the directory, so it
+	// also leaves out the deleted ones.
 	return im.changeTenants(ctx, tenancy.Unknown,
-		tenantsql.StateSQL("l.tenant")+` = '' AND NOT (l.type IN ('left', 'deleted') AND `+placement.IsShardSQL+`)`)
+		tenantsql.StateSQL("l.tenant")+` = '' AND l.type <> 'left' AND NOT (l.type = 'deleted' AND `+placement.IsShardSQL+`)`)
 }
 
 func (im *importer) suspendTenants(ctx context.Context) error {

@@ -108,7 +108,7 @@ func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
 		if err := c.withTenantsLocked(ctx, shard, func(tx pgx.Tx) error {
 			var used bool
 			if err := tx.QueryRow(ctx, c.sql(usedSQL+` AND NOT `+IsShardSQL)).Scan(&used); err != nil || used {
-				return cmp.Or(err, errors.New("the store has tenants, which only the first shard can bring: use an empty database, and import them"))
+				return cmp.Or(err, errors.New("the store has tenants, which only the first shard can bring: migrate with an empty database, add the tenants to it, and import them"))
 			}
 			_, err := tx.Exec(ctx, c.sql(`INSERT INTO {schema}.shard (name, cluster, directory) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING`),
 				shard, first.cluster, first.directory)
