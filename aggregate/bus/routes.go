@@ -11,7 +11,7 @@ import (
 
 // RouteInfo describes how the commands with a wire name are handled. It is zero for an unknown name. It exists for
 // package commands; applications do not need it.
-func (b *Bus) RouteInfo(name string) (info stage.Route) {
+func (b *Bus) RouteInfo(name string) (info stage.Info) {
 	if r, known := b.routes.Load().byName[name]; known {
 		info = r.info
 	}
@@ -43,7 +43,7 @@ func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...Ty
 	updated.byName[name] = &route{
 		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger, strict: true,
 		validate: func(any) error { return nil }, handle: h,
-		info: stage.Route{Call: true, Limit: (*stage.Limit)(config.limit), Receiver: new(atomic.Pointer[stage.Receiver])},
+		info: stage.Info{Call: true, Limit: (*stage.Limit)(config.limit), Receiver: new(atomic.Pointer[stage.Receiver])},
 	}
 	b.routes.Store(updated)
 	return nil

@@ -114,7 +114,7 @@ type route struct {
 	goType reflect.Type
 	codec  eventstore.Codec
 	routing
-	info       stage.Route
+	info       stage.Info
 	withoutKey bool
 	chain      *upcast.Chain
 	logger     *slog.Logger
@@ -127,7 +127,7 @@ type route struct {
 func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
-		handle: handle, chain: t.chain, info: stage.Route{Pure: addressing.ofAggregate, Limit: (*stage.Limit)(t.config.limit)},
+		handle: handle, chain: t.chain, info: stage.Info{Pure: addressing.ofAggregate, Limit: (*stage.Limit)(t.config.limit)},
 		validate: func(payload any) error {
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {

@@ -139,8 +139,9 @@ var (
 	changeLine     = regexp.MustCompile(`^- (?:\.(/[^.]+)\.)?((?:\(\*)?(\w+)[^:]*): (?:changed from (.+?) to (.+))?`)
 	typeName       = regexp.MustCompile(`\w[\w./-]*`)
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
-	// internalType matches a type of an internal package, or a pointer to or slice of one. It captures package and name.
-	internalType = regexp.MustCompile(`^[*\[\]]*(\S+/internal/[\w/]+)\.(\w+)$`)
+	// internalType matches a type of an internal package, a pointer to or slice of one, or a function that returns one.
+	// It captures package and name.
+	internalType = regexp.MustCompile(`^(?:func\([^()]*\) )?[*\[\]]*(\S+/internal/[\w/]+)\.(\w+)$`)
 	// exposedType matches the internal types that the releases expose through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
 	exposedType = regexp.MustCompile(`^- \./(` +

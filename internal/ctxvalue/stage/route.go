@@ -7,8 +7,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Route describes a command type of a bus to the workers that execute it.
-type Route struct {
+// Info describes a command type of a bus to the workers that execute it.
+type Info struct {
 	// Pure is set if the handler only runs the decision of one aggregate, so it has no effect until its events are stored.
 	Pure bool
 	// Call is set if the handler is the function of a saga.Call. Such commands need no order among themselves.

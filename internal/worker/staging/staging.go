@@ -17,7 +17,7 @@ type Executor struct {
 	// Store is nil if appends cannot share a transaction.
 	Store
 	// Route describes a command type.
-	Route func(commandType string) stage.Route
+	Route func(commandType string) stage.Info
 	// Dispatch passes a command to the bus, as a dispatcher would.
 	Dispatch func(ctx context.Context, c Command)
 }
