@@ -65,8 +65,9 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 		target := newTransferStore(t)
 		into := livetest.Store(t, target.pool, postgres.Config{})
 		closeAt := func(version eventstore.Version) error {
-			lifecycle := func(e eventstore.RecordedEvent) (closes, startsPeriod bool) {
-				return e.Version == version, e.Version == 2
+			lifecycle := &postgres.ImportLifecycle{
+				Closes:       func(e eventstore.RecordedEvent) bool { return e.Version == version },
+				StartsPeriod: func(e eventstore.RecordedEvent) bool { return e.Version == 2 },
 			}
 			_, err := into.Import(ctx, store.ReadStream(ctx, card("both"), eventstore.Range{}), postgres.ImportConfig{Lifecycle: lifecycle})
 			return err

@@ -33,9 +33,18 @@ type ImportConfig struct {
 	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones, except those that
 	// already have [eventstore.FlagMoved]. Default false: Import gives every event that flag.
 	RunEffects bool
-	// Lifecycle reports whether an event closes its stream, and whether it starts a period; see [eventstore.Write]. It
-	// also applies to skipped events. Default nil: the streams stay open, and have no periods.
-	Lifecycle func(eventstore.RecordedEvent) (closes, startsPeriod bool)
+	// Lifecycle closes streams and starts their periods. It also applies to skipped events. Default nil: the streams
+	// stay open, and have no periods.
+	Lifecycle *ImportLifecycle
+}
+
+// ImportLifecycle selects the events that change the state of their stream; see [eventstore.Write]. A nil function
+// selects none.
+type ImportLifecycle struct {
+	// Closes reports whether an event closes its stream.
+	Closes func(eventstore.RecordedEvent) bool
+	// StartsPeriod reports whether an event starts a period.
+	StartsPeriod func(eventstore.RecordedEvent) bool
 }
 
 // ImportResult counts the events of an import. The first Imported + Skipped events are stored, even after an error.
@@ -72,7 +81,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	}
 	w := importer.Writer{
 		SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring,
-		KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects, Lifecycle: cfg.Lifecycle,
+		KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects, Lifecycle: (*importer.Lifecycle)(cfg.Lifecycle),
 	}
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes

@@ -193,7 +193,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle})
+		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle()})
 		im.result.Imported += stored.Imported
 		im.result.Skipped += stored.Skipped
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -116,6 +117,9 @@ SELECT position, closes, starts_period, imported FROM lines WHERE position > $1 
 	return m, err
 }
 
-func (m *pageMarks) lifecycle(e eventstore.RecordedEvent) (closes, startsPeriod bool) {
-	return m.closing[e.Position.Ordinal()], m.opening[e.Position.Ordinal()]
+func (m *pageMarks) lifecycle() *postgres.ImportLifecycle {
+	return &postgres.ImportLifecycle{
+		Closes:       func(e eventstore.RecordedEvent) bool { return m.closing[e.Position.Ordinal()] },
+		StartsPeriod: func(e eventstore.RecordedEvent) bool { return m.opening[e.Position.Ordinal()] },
+	}
 }

@@ -30,6 +30,11 @@ type head struct {
 	floor     int64
 }
 
+// Lifecycle has the fields of postgres.ImportLifecycle.
+type Lifecycle struct {
+	Closes, StartsPeriod func(eventstore.RecordedEvent) bool
+}
+
 // lifecycle has the versions at which a chunk closes a stream and starts its latest period, or 0.
 type lifecycle struct{ closesAt, periodAt eventstore.Version }
 
@@ -39,7 +44,8 @@ func (w Writer) lifecyclesOf(chunk []eventstore.RecordedEvent) map[eventstore.St
 	}
 	found := map[eventstore.StreamID]lifecycle{}
 	for _, e := range chunk {
-		closes, startsPeriod := w.Lifecycle(e)
+		closes := w.Lifecycle.Closes != nil && w.Lifecycle.Closes(e)
+		startsPeriod := w.Lifecycle.StartsPeriod != nil && w.Lifecycle.StartsPeriod(e)
 		l := found[e.Stream]
 		if closes && l.closesAt == 0 {
 			l.closesAt = e.Version

@@ -32,8 +32,8 @@ type Writer struct {
 	KeepEncrypted bool
 	// RunEffects leaves the flags unchanged. Otherwise every event and message gets [eventstore.FlagMoved].
 	RunEffects bool
-	// Lifecycle, if set, reports whether an event closes its stream, and whether it starts a period.
-	Lifecycle func(eventstore.RecordedEvent) (closes, startsPeriod bool)
+	// Lifecycle may be nil.
+	Lifecycle *Lifecycle
 }
 
 // Batch is a chunk that is ready to be written: its personal values are encrypted, and its outbox rows are known.
