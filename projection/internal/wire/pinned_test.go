@@ -18,8 +18,9 @@ type pinnedTags struct {
 	PinnedPart `json:"part"`
 	Renamed    string `json:"name,omitempty"`
 	Empty      []int  `json:",omitzero"`
-	Dash       bool   `json:"-,"`
-	Hidden     int    `json:"-"`
+	//lint:ignore SA5008 Applications may have stored a field with this tag.
+	Dash   bool `json:"-,"`
+	Hidden int  `json:"-"`
 }
 
 type pinnedShadow struct {
