@@ -68,8 +68,8 @@ func TestChainOfOperations(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{*seed}
 	if *seed == 0 {
-		seeds = nil
-		for range testscale.N(10) {
+		seeds = []uint64{4} // CI runs only this chain, so that its result depends on the change alone
+		for range testscale.N(10) - 1 {
 			seeds = append(seeds, 1+rand.Uint64N(1e9))
 		}
 	}
