@@ -60,6 +60,7 @@ interrupted.`,
 // projectionCLI holds the arguments and connection of one projection command.
 type projectionCLI struct {
 	*settings
+	pool    *pgxpool.Pool
 	ops     *admin.Projections
 	name    string
 	version int
@@ -96,6 +97,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 		}
 		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair") && c.audit.reason == "" && c.waits()
 		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
+			c.pool = pool
 			c.ops = admin.New(pool, c.schema).As(c.audit.options().Actor, c.audit.reason)
 			for _, step := range steps {
 				if err := step(cmd.Context()); err != nil {
@@ -200,7 +202,13 @@ func (c *projectionCLI) list(ctx context.Context) error {
 
 func (c *projectionCLI) show(ctx context.Context) error {
 	all, err := c.ops.Show(ctx, c.name)
-	return printResult(c.settings, all, err, c.printProjections)
+	if err != nil {
+		return err
+	}
+	shown, err := c.addDiscards(ctx, all)
+	return printResult(c.settings, shown, err, func(out io.Writer, shown []shownVersion, now time.Time) error {
+		return errors.Join(c.printProjections(out, all, now), printDiscards(out, shown))
+	})
 }
 
 // showRemaining is like show, but accepts that the projection's last version has been dropped.
@@ -246,7 +254,8 @@ is a rebuild of that version.`,
 	"show": {
 		`Show the versions of a projection with their state, checkpoint and workers. A
 running build also shows its rate and ETA. A window projection shows its
-watermark and late events if the database role can read its tables.`,
+watermark and late events if the database role can read its tables. Events that
+a version leaves out because they were discarded are counted, and the first named.`,
 		examples(`projection show balances`),
 	},
 	"history": {

@@ -76,6 +76,22 @@ func listDiscards(ctx context.Context, db pgsql.DB, schema, condition string, ar
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Discard])
 }
 
+// FirstDiscards returns up to limit of the events that o leaves out, ordered by stream, and the number of all.
+func (o Owner) FirstDiscards(ctx context.Context, db pgsql.DB, limit int) (first []Discard, total int, err error) {
+	usable, err := inventory.ReadDiscards.Held(ctx, db, o.Schema)
+	if err != nil || !usable {
+		return nil, 0, err
+	}
+	rows, _ := db.Query(ctx, o.sql("SELECT "+messageKey+`, count(*) OVER () FROM {schema}.discards
+ WHERE consumer = $1 AND version = $2 ORDER BY stream_id, stream_version, id LIMIT $3`), o.Consumer, o.Version, limit)
+	d := Discard{Consumer: o.Consumer, Version: o.Version}
+	_, err = pgx.ForEachRow(rows, []any{&d.ID, &d.Stream, &d.StreamVersion, &total}, func() error {
+		first = append(first, d)
+		return nil
+	})
+	return first, total, err
+}
+
 // AddDiscard makes o leave out an event of a tenant. The caller fences o.
 func (o Owner) AddDiscard(b *pgx.Batch, tenant string, d Discard) {
 	o.queue(b, "INSERT INTO {schema}.discards VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING", d.ID, d.Stream, d.StreamVersion, tenant)
