@@ -130,6 +130,21 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
  UNION ALL`+uncheckedByDeletionSQL, subjects)
 }
 
+// A move or an adoption turns the marks of sagas, inboxes and the relay into entries of erasures.outside, such as
+// "inbox mail", because the target may not have these consumers. The marks of projections stay behind: the target
+// computes its rows from events without the erased data.
+var (
+	// CarriedSQL selects the entries id that erasure e has brought from other stores.
+	CarriedSQL = `SELECT id FROM unnest(e.outside) id WHERE ` + registry.KindSQL("split_part(id, ' ', 1)", isNoProjection)
+
+	// ToCarrySQL is the column outside that erasure e gets in the next store.
+	ToCarrySQL = `ARRAY(` + CarriedSQL + `
+ UNION SELECT c.kind || ' ' || c.consumer FROM {schema}.consumers c JOIN {schema}.projection_erasures m USING (consumer, version)
+        WHERE m.subject = e.subject AND ` + registry.KindSQL("c.kind", isNoProjection) + `)`
+)
+
+func isNoProjection(k registry.Kind) bool { return !k.IsProjection() }
+
 // buildsWithDefinitionSQL is a FROM clause with three aliases: v is a build, c is its row in consumers, and d is the version that
 // defines it. d differs from v only if v is a shadow.
 var buildsWithDefinitionSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)

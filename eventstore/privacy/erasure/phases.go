@@ -328,7 +328,7 @@ func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) e
 	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
 	if err == nil && granted {
 		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
-UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+`)
+UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+`)
  WHERE subject = ANY ($1)`), subjects)
 	}
 	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {

@@ -16,12 +16,14 @@ import (
 // windowKind is the kind that uncheckedSQL gives a projection of package window.
 const windowKind registry.Kind = "window"
 
-// uncheckedSQL lists the consumers that completed erasures could not check.
-const uncheckedSQL = `
-  FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
-  LEFT JOIN {schema}.projection_versions v USING (consumer, version),
-       LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind,
-                       CASE WHEN ` + control.IsRemovalSQL + ` THEN 'tenant' WHEN ` + control.IsDeletionSQL + ` THEN 'stream' ELSE '' END AS deletion) k
+// uncheckedSQL lists the consumers that completed erasures could not check, here or before their tenant arrived.
+var uncheckedSQL = `
+  FROM (SELECT m.subject, consumer, version, CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind
+          FROM {schema}.projection_erasures m JOIN {schema}.consumers c USING (consumer, version) LEFT JOIN {schema}.projection_versions v USING (consumer, version)
+        UNION ALL
+        SELECT e.subject, substring(id FROM ' (.*)'), 1, split_part(id, ' ', 1) FROM {schema}.erasures e, LATERAL (` + versions.CarriedSQL + `) carried) m
+  JOIN {schema}.erasures e USING (subject),
+       LATERAL (SELECT CASE WHEN ` + control.IsRemovalSQL + ` THEN 'tenant' WHEN ` + control.IsDeletionSQL + ` THEN 'stream' ELSE '' END AS deletion) k
  WHERE e.completed_at IS NOT NULL`
 
 // uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
@@ -71,7 +73,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	var subject, deletion string
 	var kind registry.Kind
 	var ref registry.Ref
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, "+registry.NumberSQL("version")+", k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, m.kind, consumer, "+registry.NumberSQL("version")+", k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion))
 		return nil
@@ -129,7 +131,7 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	var deletion string
 	var kind registry.Kind
 	var ref registry.Ref
-	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT k.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
+	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT m.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
 		found = append(found, uncheckedFinding(kind, ref, deletion))
 		return nil

@@ -26,6 +26,12 @@ func HasCopiesSQL(consumer string) string {
 	return `EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope = 'copies ' || ` + consumer + `)`
 }
 
+// ConsumersWithCopies returns the consumers for which [MarkCopies] was called.
+func ConsumersWithCopies(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT substring(scope FROM ' (.*)') FROM {schema}.shapes WHERE scope LIKE 'copies %'`, schema))
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
 // PersonalFields returns the fields that the store's applications have tagged as personal.
 func PersonalFields(ctx context.Context, db pgsql.DB, schema string) ([]personal.Field, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %'`, schema))

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -42,7 +43,24 @@ func (c *copier) copy(ctx context.Context) error {
 	if c.adopts() { // the IDs of operations and of sagas' commands depend on the tenant
 		return c.copyRows(ctx, streamsSQL, outcomesSQL)
 	}
+	if err := c.markCopies(ctx); err != nil {
+		return err
+	}
 	return c.copyRows(ctx, streamsSQL, outcomesSQL, operationsSQL, sagasSQL)
+}
+
+// markCopies makes the target's later erasures report the sagas whose instances may bring untagged personal values.
+func (c *copier) markCopies(ctx context.Context) error {
+	consumers, err := shapecheck.ConsumersWithCopies(ctx, c.from.Pool, c.from.Schema)
+	if err != nil {
+		return err
+	}
+	for _, consumer := range consumers {
+		if err := shapecheck.MarkCopies(ctx, c.to.Pool, c.to.Schema, consumer); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // copyDiscards comes before the events, so that the target's projections leave out the same ones as the source's.

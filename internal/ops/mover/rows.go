@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // batchBytes limits the rows of one transaction.
@@ -32,7 +33,8 @@ var (
 	ownScopeSQL   = `($1 = '' OR ` + tenantsql.InRangeSQL("$1", "o.scope") + `)`
 
 	erasuresSQL = `
-SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": [], "outside": []}' FROM {schema}.erasures e WHERE ` + ownErasureSQL
+SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": []}' || jsonb_build_object('outside', ` + versions.ToCarrySQL + `)
+  FROM {schema}.erasures e WHERE ` + ownErasureSQL
 	streamsSQL = `
 SELECT 'streams', to_jsonb(s) FROM {schema}.tenant_ranges($1) r,
        LATERAL (SELECT * FROM {schema}.streams WHERE stream_id >= r.lo AND stream_id < r.hi AND (closed OR truncated_before > 0) OFFSET 0) s`

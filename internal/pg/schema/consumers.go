@@ -99,6 +99,10 @@ var consumerTables = []Table{
 		Name: "shapes", Owner: "internal/evolution/shapecheck", Worker: readWrite,
 		Shared:  aboutCode,
 		Columns: Columns{Label: "scope record"},
+		Treatments: Treatments{
+			Move:     {Copied, "only the notes that a saga copies personal values to untagged fields"},
+			Adoption: {Unaffected, aboutCode},
+		},
 	},
 	{
 		Name: "findings", Owner: "internal/ops/findingstore", Worker: readWrite,

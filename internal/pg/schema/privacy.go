@@ -52,7 +52,7 @@ var privacyTables = []Table{
 			Forget:       recorded,
 			DeleteStream: recorded,
 			DeleteTenant: deleted,
-			Move:         {NotCopied, "the target's projections never had the erased values"},
+			Move:         {NotCopied, "the target's projections never had the erased values; the copied erasures name the other consumers"},
 		},
 	},
 	{
