@@ -151,6 +151,7 @@ func TestBulkDiscardNeedsConfirmation(t *testing.T) {
 	}
 	wantContains(t, f.run("list", "--state", "closed"), "discarded")
 	wantContains(t, f.run("show", f.ids[0].String()), "by "+whoami(), "never mind")
+	f.exec(`UPDATE daybook.segments SET floor = 3`) // a worker has passed the events that it parked
 	wantContains(t, f.run("undo", f.ids[0].String(), "--actor", "ann", "--reason", "a slip"), "is restored")
 	wantContains(t, f.run("show", f.ids[0].String()), "undo by ann: a slip", "parked, 0 queued")
 	f.wantError(exitRefused, "not discarded", "undo", f.ids[0].String())
