@@ -34,6 +34,7 @@ CREATE TABLE {schema}.command_actions (
   reason   text NOT NULL,
   at       timestamptz NOT NULL DEFAULT clock_timestamp(),
   result   text NOT NULL,  -- a code; empty while the action waits for a dispatcher
+  tenant   text NOT NULL DEFAULT ''::text,  -- of the command
   PRIMARY KEY (id)
 );
 CREATE INDEX command_actions_history ON {schema}.command_actions (at);
@@ -277,6 +278,7 @@ CREATE TABLE {schema}.letter_actions (
   letter   uuid,
   redrive  uuid,
   reason   text NOT NULL DEFAULT ''::text,
+  tenant   text NOT NULL DEFAULT ''::text,  -- set when the dead letter is deleted
   PRIMARY KEY (action)
 );
 CREATE INDEX letter_actions_history ON {schema}.letter_actions (at, consumer, action) WHERE what <> 'redrive'::text;
@@ -328,6 +330,8 @@ CREATE INDEX letters_group ON {schema}.letters (consumer, version, fingerprint, 
 CREATE INDEX letters_open ON {schema}.letters (consumer, version, topic, sequence, "position") WHERE state = ANY (ARRAY['retrying'::text, 'parked'::text]);
 CREATE TRIGGER note_discard AFTER UPDATE OF state, version ON {schema}.letters
   FOR EACH ROW WHEN (old.state = 'discarded'::text OR new.state = 'discarded'::text) EXECUTE FUNCTION {schema}.note_discard();
+CREATE TRIGGER note_letter_tenant AFTER DELETE ON {schema}.letters
+  FOR EACH ROW WHEN (old.tenant <> ''::text OR strpos(old.sequence, '/'::text) > 0) EXECUTE FUNCTION {schema}.note_letter_tenant();
 
 -- Processes that share the segments of a consumer; see the relay. Who has not been seen for longer than the lease is gone.
 CREATE TABLE {schema}.members (

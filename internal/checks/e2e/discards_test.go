@@ -196,6 +196,9 @@ func TestDiscardOutlastsErasuresAndMoves(t *testing.T) {
 	if left := livetest.QueryValue[int64](t, f.pools["s1"], "SELECT count(*) FROM daybook.discards"); left != 0 {
 		t.Errorf("the source keeps %d discards", left)
 	}
+	if left := livetest.QueryColumn[string](t, f.pools["s1"], "SELECT reason FROM daybook.letter_actions"); len(left) > 0 {
+		t.Errorf("the source keeps the reasons %q for the tenant's pruned dead letters", left)
+	}
 	report, err := f.projections("s2").Verify(t.Context(), "threads", nil)
 	if report.Different != 0 || err != nil {
 		t.Errorf("the verification found %+v, %v, want no difference", report, err)

@@ -130,7 +130,7 @@ func (a Admin) act(ctx context.Context, action string, id uuid.UUID, actor, reas
 			action, result, err = "dismiss", "dismissed", a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
 		}
 		if err == nil {
-			done, err = a.readAction(ctx, recordSQL, id.String(), c.position, c.Type, action, actor, reason, result)
+			done, err = a.readAction(ctx, recordSQL, id.String(), c.position, c.Type, action, actor, reason, result, c.tenant)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", v, err)
@@ -220,7 +220,7 @@ const (
 	actionColumns = `a.id::text, a.command::text, a.type, a.action, a.actor, a.reason, a.at, ` + resultSQL
 	actionsSQL    = `SELECT ` + actionColumns + ` FROM {schema}.command_actions a`
 	recordSQL     = `
-INSERT INTO {schema}.command_actions AS a (command, position, type, action, actor, reason, result) VALUES ($1::uuid, $2, $3, $4, $5, $6, $7)
+INSERT INTO {schema}.command_actions AS a (command, position, type, action, actor, reason, result, tenant) VALUES ($1::uuid, $2, $3, $4, $5, $6, $7, $8)
 RETURNING ` + actionColumns
 
 	takeSQL = `

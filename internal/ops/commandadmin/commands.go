@@ -67,13 +67,14 @@ type Command struct {
 	FinishedAt time.Time `json:"finished_at,omitzero"`
 
 	position              int64
+	tenant                string
 	kept                  bool // it has a row in failed_commands
 	keyUsed, pastDeadline bool
 }
 
 func (c *Command) scanTargets() []any {
 	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
-		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.keyUsed, &c.pastDeadline}
+		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.keyUsed, &c.pastDeadline, &c.tenant}
 }
 
 // Query selects a page of commands.
@@ -220,7 +221,7 @@ var (
        coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), ''),
        coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN o.finished_at IS NULL THEN o.retry_at END,
        coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL,
-       m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false)`
+       m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false), m.tenant`
 
 	// getSQL searches the outbox only for an unfinished command, because no index has the ID.
 	getSQL = `

@@ -20,6 +20,7 @@ var closedFunctions = []string{
 	"follow_range()",
 	"guard_tags(text[])",
 	"note_discard()",
+	"note_letter_tenant()",
 	"note_tenant_change()",
 	"prepare_subscriber()",
 	"publish_store(name)",

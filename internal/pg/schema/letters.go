@@ -67,8 +67,8 @@ var letterTables = []Table{
 	},
 	{
 		Name: "letter_actions", Owner: parkingOwner, Worker: appendOnly,
-		TenantRows: "letter IN (SELECT letter FROM {schema}.letters WHERE " + inKey("sequence") + ")",
-		Columns:    Columns{OperatorText: "actor reason", Label: "what consumer"},
+		TenantRows: inTenantColumn + " OR letter IN (SELECT letter FROM {schema}.letters WHERE " + inKey("sequence") + ")",
+		Columns:    Columns{Identifier: "tenant", OperatorText: "actor reason", Label: "what consumer"},
 		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},
 	},
 }

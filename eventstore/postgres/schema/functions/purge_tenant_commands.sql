@@ -14,7 +14,7 @@ BEGIN
   DELETE FROM {schema}.command_offers c USING {schema}.outbox e WHERE e.first_position = c.position AND e.tenant = gone;
   WITH operations AS (DELETE FROM {schema}.operations o WHERE o.scope >= lo AND o.scope < hi RETURNING o.id),
   failed AS (DELETE FROM {schema}.failed_commands f WHERE f.tenant = gone RETURNING f.id)
-  DELETE FROM {schema}.command_actions a WHERE a.command IN (
+  DELETE FROM {schema}.command_actions a WHERE a.tenant = gone OR a.command IN (
     SELECT o.id FROM operations o UNION ALL SELECT f.id FROM failed f UNION ALL SELECT e.id FROM {schema}.outbox e WHERE e.topic = 'commands' AND e.tenant = gone);
   DELETE FROM {schema}.outcomes o WHERE o.scope >= lo AND o.scope < hi;
   DELETE FROM {schema}.outbox e WHERE e.tenant = gone OR {schema}.tenant_of(e.key) = gone;

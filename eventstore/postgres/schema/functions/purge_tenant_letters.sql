@@ -18,6 +18,7 @@ BEGIN
   UPDATE {schema}.letter_actions a SET reason = '' WHERE a.redrive IN (SELECT p.redrive FROM plans p);
   WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
   DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
+  DELETE FROM {schema}.letter_actions a WHERE a.tenant = gone AND a.consumer <> ALL (kept);
   DELETE FROM {schema}.discards d WHERE d.tenant = gone;
   DELETE FROM {schema}.inbox_versions v WHERE {schema}.tenant_of(v.key) = gone AND v.consumer <> ALL (kept);
 END $function$;
