@@ -89,7 +89,7 @@ var tenantChecks = []lineCheck{{
 	`SELECT position, tenant, '', '' FROM lines l WHERE (kind <> 'event' OR flags & (1 << 24) <> 0) AND tenant <> ''
 	    AND tenant NOT IN (` + tenantsql.ExceptSQL() + ` UNION SELECT tenant FROM lines WHERE kind = 'tenant')`,
 }, {
-	"tenant %[1]q is not on this shard: first run `daybook tenant add %[1]s` with the URLs of all shards and this one as --shard, " +
+	"tenant %[1]q is not on this shard: first add it with `daybook tenant add`, with the URLs of all shards and this one as --shard, " +
 		"and likewise for the file's other tenants",
 	`SELECT position, tenant, '', '' FROM lines l
 	  WHERE kind = 'tenant' AND type IN ('active', 'suspended') AND ` + tenantsql.StateSQL("l.tenant") + ` = '' AND ` + placement.IsShardSQL,
