@@ -91,6 +91,11 @@ func TestTransferKeepsClosedStreamsAndPeriods(t *testing.T) {
 	t.Run("tenants", func(t *testing.T) {
 		first, second := newTransferStore(t), newTransferStore(t)
 		first.withTenants(newKeyset(t), func(app *daybook.App, _ *postgres.Store) { livetest.Check(t, app.Tenants().Add(ctx, "acme")) })
+		first.run(earlier, "import", "-", "--tenant", "acme")
+		livetest.Exec(t, first.pool, "UPDATE daybook.tenants SET state = 'leaving'")
+		wantContains(t, first.fail(file, "import", "-", "--tenant", "acme"), "acme")
+		first.wantColumn(`SELECT stream_id FROM daybook.streams WHERE closed`)
+		livetest.Exec(t, first.pool, "UPDATE daybook.tenants SET state = 'active'")
 		first.run(file, "import", "-", "--tenant", "acme")
 		second.run(first.run("", "tenant", "export", "acme"), "import", "-")
 		second.wantColumn(strings.Replace(states, "stream_id", "replace(stream_id, 'acme/', '')", 1), want...)

@@ -9,16 +9,19 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // stream holds the events that a chunk has for one stream, and the stored state of that stream.
 type stream struct {
 	head
 	lifecycle
-	id    eventstore.StreamID
-	name  string
-	first eventstore.Version
-	ids   []uuid.UUID // the IDs of the events, starting at version first
+	id     eventstore.StreamID
+	name   string
+	tenant string
+	first  eventstore.Version
+	ids    []uuid.UUID // the IDs of the events, starting at version first
 }
 
 // head is a stream's row in the streams table, as it was before the chunk is written.
@@ -71,7 +74,7 @@ func (w Writer) groupByStream(batch Batch) (list []*stream, byID streams, _ erro
 		e := &batch.events[i]
 		s := byID[e.Stream]
 		if s == nil {
-			s = &stream{id: e.Stream, name: e.Stream.String(), first: e.Version, lifecycle: batch.lifecycles[e.Stream]}
+			s = &stream{id: e.Stream, name: e.Stream.String(), tenant: tenancy.Of(&e.EventData), first: e.Version, lifecycle: batch.lifecycles[e.Stream]}
 			if e.PartitionKey != s.name {
 				s.key = e.PartitionKey
 			}
@@ -110,6 +113,24 @@ func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 		})
 		return err
 	})
+	return tx.SendBatch(ctx, b).Close()
+}
+
+// checkClosing refuses to close a stream of a tenant that is not active. The events table checks only the streams that
+// get events. A move could otherwise miss the change.
+func (w Writer) checkClosing(ctx context.Context, tx pgx.Tx, list []*stream) error {
+	var tenants []string
+	for _, s := range list {
+		if s.tenant != "" && s.closesAt > 0 && !s.closed && s.last() <= s.version {
+			tenants = append(tenants, s.tenant)
+		}
+	}
+	if len(tenants) == 0 {
+		return nil
+	}
+	b := &pgx.Batch{}
+	b.Queue(w.SQL.register)
+	b.Queue(pgsql.Expand(refuseInactiveSQL, w.Schema), tenants)
 	return tx.SendBatch(ctx, b).Close()
 }
 

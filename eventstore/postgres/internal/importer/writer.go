@@ -118,6 +118,9 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	if err := w.verify(ctx, tx, list); err != nil {
 		return nil, err
 	}
+	if err := w.checkClosing(ctx, tx, list); err != nil {
+		return nil, err
+	}
 	count := 0
 	for _, s := range list {
 		count += int(max(s.last()-s.version, 0))
@@ -260,6 +263,9 @@ SELECT u.ord, e.version, e.id
 	refuseArrivingSQL = `
 SELECT {schema}.refuse_tenant(tenant, state) FROM unnest($1::text[]) tenant, {schema}.tenant_state(tenant) state WHERE state = 'arriving'`
 
+	refuseInactiveSQL = `
+SELECT {schema}.refuse_tenant(tenant, state) FROM unnest($1::text[]) tenant, {schema}.tenant_state(tenant) state WHERE state IS DISTINCT FROM 'active'`
+
 	drawSQL = `
 SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, clock_timestamp()) FROM generate_series(1, $1::int)`
 
@@ -267,7 +273,8 @@ SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, cl
 	// primary key, whereas the plan of an UPDATE might scan the table.
 	advanceSQL = `
 INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, closed, truncated_before)
-SELECT * FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[], $6::boolean[], $7::bigint[])
+SELECT name, version, partition, key, floor, closed, period
+  FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[], $6::boolean[], $7::bigint[]) u(name, version, partition, key, floor, closed, period)
     ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version, partition = excluded.partition,
        partition_key = excluded.partition_key, floor_position = excluded.floor_position,
        closed = s.closed OR excluded.closed, truncated_before = greatest(s.truncated_before, excluded.truncated_before)`
