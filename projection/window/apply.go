@@ -135,6 +135,9 @@ func positionSpan[S any](items []item[S]) (from, to int64) {
 func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	b := &pgx.Batch{}
 	for _, own := range p.split() {
+		if err := own.muteArriving(ctx, tx); err != nil {
+			return err
+		}
 		if err := own.applyItems(ctx, tx, b); err != nil {
 			return err
 		}

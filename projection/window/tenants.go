@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
@@ -50,6 +51,18 @@ func (p *plan[S]) split() (plans []*plan[S]) {
 	}
 	p.items = nil
 	return plans
+}
+
+// muteArriving keeps the events of a tenant's move from calling OnFire. The clock alone cannot tell that all its windows
+// are moved ones, because a worker of the previous release may have stored it without its origins.
+func (p *plan[S]) muteArriving(ctx context.Context, tx pgx.Tx) error {
+	if !p.moved || !p.callsOnFire || p.tenant == "" {
+		return nil
+	}
+	var state tenancy.State
+	err := tx.QueryRow(ctx, pgsql.Expand("SELECT "+tenantsql.StateSQL("$1"), p.ConsumerRef().Store), p.tenant).Scan(&state)
+	p.callsOnFire = state != tenancy.Arriving
+	return err
 }
 
 // queue queues one of the applier's statements, with the tenant as its last argument if there is one.

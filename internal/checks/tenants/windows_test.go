@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -138,4 +140,36 @@ func TestWindowsSeparateTenants(t *testing.T) {
 	wantFired("acme", "m@0=3", "m@5000=3", "x@5010=8", "y@5010=8", "z@5010=8")
 	wantFired("globex", "m@0=30", "m@10=40")
 	wantIs(t, wait(t.Context()), eventstore.ErrNoTenant)
+}
+
+// A worker of the previous release stores the clock as if all open windows had live events. Here commands make such a clock.
+func TestMoveFiresNoWindowWhateverTheClockSays(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := newDatabase(t)
+	livetest.Exec(t, pool, effectsSQL)
+	app := apptest.Start(t, apptest.NewWithTenants(t, pool, func(app *daybook.App) {
+		registerMeters(app)
+		app.Project(meterUsage(1, new(atomic.Bool)))
+	}))
+	acme := apptest.AddTenant(t, app, "acme")
+	_, err := app.Send(acme, "1", meterRead{At: meterStart, N: 1})
+	livetest.Check(t, errors.Join(err, apptest.WaitIdle(t, app)))
+
+	livetest.Exec(t, pool, "UPDATE daybook.tenants SET state = 'arriving'")
+	data, err := meterEvents.Encode(meterRead{At: meterStart.Add(time.Hour), N: 1})
+	livetest.Check(t, err)
+	later := eventstore.RecordedEvent{EventData: data, Stream: meterType.Stream("1"), Version: 2, RecordedAt: time.Now()}
+	later.ID = uuid.New()
+	tenancy.Adopt("acme", &later)
+	later.Flags |= eventstore.FlagMoved
+	store, err := app.Open(t.Context())
+	livetest.Check(t, err)
+	_, err = store.Import(t.Context(), func(yield func(eventstore.RecordedEvent, error) bool) { yield(later, nil) }, postgres.ImportConfig{})
+	livetest.Check(t, err)
+
+	livetest.Until(t, pool, "the first window is closed", "SELECT EXISTS (SELECT FROM usage_v1.usage WHERE window_status <> 'open')")
+	if fired := livetest.QueryColumn[string](t, pool, "SELECT note FROM effects"); len(fired) > 0 {
+		t.Errorf("the move fired %q", fired)
+	}
 }
