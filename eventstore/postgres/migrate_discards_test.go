@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -36,6 +37,14 @@ SELECT gen_random_uuid(), c.consumer, 1, 'order-' || s.state, 0, s.n, s.state, '
 	want("a rebuild")
 	livetest.Exec(t, pool, "UPDATE daybook.letters SET state = 'discarded' WHERE state = 'parked'")
 	want("a discard", "view order-parked")
+	livetest.Exec(t, pool, `
+INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('view', -1, 'projection');
+INSERT INTO daybook.discards SELECT consumer, -1, id, stream_id, stream_version, tenant FROM daybook.discards`)
+	_, err := pool.Exec(t.Context(), "UPDATE daybook.letters SET state = 'parked' WHERE state = 'discarded'")
+	if !pgsql.Is(err, "55006") {
+		t.Errorf("an undo beside a rebuild that leaves the event out: got %v, want object_in_use", err)
+	}
+	livetest.Exec(t, pool, "DELETE FROM daybook.consumers WHERE version = -1")
 	livetest.Exec(t, pool, "DELETE FROM daybook.letters")
 	want("pruning", "view order-parked")
 }

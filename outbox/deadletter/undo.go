@@ -61,6 +61,13 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		if err := l.checkPassed(ctx, tx, dl, src); err != nil {
 			return err
 		}
+		rebuilding, err := l.owner(dl.Consumer, l.ref(dl).Shadow().Version).LeavesOut(ctx, tx, dl.ID)
+		if err != nil {
+			return err
+		}
+		if rebuilding && dl.Version > 0 { // the trigger note_discard refuses if the rebuild starts after this check
+			return refuse("undo", letter, "a running rebuild of %s leaves the message out: try again when it has ended", dl.Consumer)
+		}
 		switch ok, requeued, err := l.owner(dl.Consumer, dl.Version).Reopen(ctx, tx, dl.stored(), o.by()); {
 		case err != nil:
 			return err
@@ -68,13 +75,6 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 			return refuse("undo", letter, "it was changed concurrently: check its state and try again")
 		case requeued > 0 && src.held: // the later dead letter's payload cannot be put back among the held messages
 			return refuse("undo", letter, "a later message of its key is now a dead letter: redrive or discard that one, and apply this one manually")
-		}
-		rebuilding, err := l.owner(dl.Consumer, l.ref(dl).Shadow().Version).LeavesOut(ctx, tx, dl.ID)
-		if err != nil {
-			return err
-		}
-		if rebuilding && dl.Version > 0 {
-			return refuse("undo", letter, "a running rebuild of %s leaves the message out: try again when it has ended", dl.Consumer)
 		}
 		// An idle worker without blocked keys would not notice the change, so its lease is revoked too.
 		return registry.ParkedChanged(ctx, tx, l.ref(dl), *segment, true)

@@ -36,11 +36,12 @@ BEGIN
      ORDER BY 1, 2, 3 FOR UPDATE);
   DELETE FROM {schema}.parked p WHERE {schema}.tenant_of(p.sequence) = gone AND p.consumer <> ALL (kept);
   DELETE FROM {schema}.held h WHERE gone IN ({schema}.tenant_of(h.sequence), h.tenant) AND h.consumer <> ALL (kept);
+  -- Dead letters come before their audit records, as in note_letter_tenant.
+  WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
+  DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
   WITH items AS (DELETE FROM {schema}.redrive_items i WHERE {schema}.tenant_of(i.sequence) = gone RETURNING i.redrive),
   plans AS (UPDATE {schema}.redrives r SET selection = '', reason = '' WHERE r.redrive IN (SELECT i.redrive FROM items i) RETURNING r.redrive)
   UPDATE {schema}.letter_actions a SET reason = '' WHERE a.redrive IN (SELECT p.redrive FROM plans p);
-  WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
-  DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
   DELETE FROM {schema}.letter_actions a WHERE a.tenant = gone AND a.consumer <> ALL (kept);
   DELETE FROM {schema}.discards d WHERE d.tenant = gone;
   DELETE FROM {schema}.inbox_versions v WHERE {schema}.tenant_of(v.key) = gone AND v.consumer <> ALL (kept);
@@ -66,4 +67,26 @@ BEGIN
     SELECT o.id FROM operations o UNION ALL SELECT f.id FROM failed f UNION ALL SELECT e.id FROM {schema}.outbox e WHERE e.topic = 'commands' AND e.tenant = gone);
   DELETE FROM {schema}.outcomes o WHERE o.scope >= lo AND o.scope < hi;
   DELETE FROM {schema}.outbox e WHERE e.tenant = gone OR {schema}.tenant_of(e.key) = gone;
+END $function$;
+
+-- Removes the messages that inboxes have stored for tenants which other shards have deleted, and reports whether this
+-- shard has an inbox. It ignores the shard's own tenants.
+CREATE OR REPLACE FUNCTION {schema}.purge_inboxes(deleted text[])
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+DECLARE
+  gone text;
+BEGIN
+  FOR gone IN
+    (SELECT {schema}.tenant_of(l.sequence) FROM {schema}.letters l UNION SELECT {schema}.tenant_of(h.sequence) FROM {schema}.held h
+      UNION SELECT {schema}.tenant_of(v.key) FROM {schema}.inbox_versions v UNION SELECT a.tenant FROM {schema}.letter_actions a)
+    INTERSECT SELECT d FROM unnest(deleted) d, {schema}.shard WHERE d <> ''
+    EXCEPT SELECT t.name FROM {schema}.tenants t WHERE t.state <> 'left' ORDER BY 1
+  LOOP
+    PERFORM {schema}.purge_tenant_letters(gone, '{}');
+  END LOOP;
+  RETURN EXISTS (SELECT FROM {schema}.consumers c WHERE c.kind = 'inbox');
 END $function$;

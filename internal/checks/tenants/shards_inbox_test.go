@@ -88,7 +88,14 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 			t.Errorf("deleting %s left %q unchecked, %v, want %q", tenant, got, err, wantUnchecked)
 		}
 	}
+	// A pruned dead letter leaves only its audit record.
+	livetest.Exec(t, pools["s1"], `
+INSERT INTO daybook.letter_actions (actor, what, consumer, version, letter) SELECT 'ops', 'discard', consumer, version, letter FROM daybook.letters WHERE tenant = 'acme';
+DELETE FROM daybook.letters WHERE tenant = 'acme'; DELETE FROM daybook.held WHERE tenant = 'acme'`)
 	wantDeleted("acme", "")
+	if left := livetest.QueryValue[int64](t, pools["s1"], "SELECT count(*) FROM daybook.letter_actions"); left != 0 {
+		t.Errorf("%d audit records of the deleted tenant remain", left)
+	}
 	wantDeleted("moved", `wrote on shard "s1" before the tenant moved`)
 	wantOwners("acme2", "missed")
 

@@ -11,7 +11,7 @@ DECLARE
 BEGIN
   FOR gone IN
     (SELECT {schema}.tenant_of(l.sequence) FROM {schema}.letters l UNION SELECT {schema}.tenant_of(h.sequence) FROM {schema}.held h
-      UNION SELECT {schema}.tenant_of(v.key) FROM {schema}.inbox_versions v)
+      UNION SELECT {schema}.tenant_of(v.key) FROM {schema}.inbox_versions v UNION SELECT a.tenant FROM {schema}.letter_actions a)
     INTERSECT SELECT d FROM unnest(deleted) d, {schema}.shard WHERE d <> ''
     EXCEPT SELECT t.name FROM {schema}.tenants t WHERE t.state <> 'left' ORDER BY 1
   LOOP

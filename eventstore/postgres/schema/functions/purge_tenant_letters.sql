@@ -13,11 +13,12 @@ BEGIN
      ORDER BY 1, 2, 3 FOR UPDATE);
   DELETE FROM {schema}.parked p WHERE {schema}.tenant_of(p.sequence) = gone AND p.consumer <> ALL (kept);
   DELETE FROM {schema}.held h WHERE gone IN ({schema}.tenant_of(h.sequence), h.tenant) AND h.consumer <> ALL (kept);
+  -- Dead letters come before their audit records, as in note_letter_tenant.
+  WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
+  DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
   WITH items AS (DELETE FROM {schema}.redrive_items i WHERE {schema}.tenant_of(i.sequence) = gone RETURNING i.redrive),
   plans AS (UPDATE {schema}.redrives r SET selection = '', reason = '' WHERE r.redrive IN (SELECT i.redrive FROM items i) RETURNING r.redrive)
   UPDATE {schema}.letter_actions a SET reason = '' WHERE a.redrive IN (SELECT p.redrive FROM plans p);
-  WITH removed AS (DELETE FROM {schema}.letters l WHERE gone IN ({schema}.tenant_of(l.sequence), l.tenant) AND l.consumer <> ALL (kept) RETURNING l.letter)
-  DELETE FROM {schema}.letter_actions a WHERE a.letter IN (SELECT r.letter FROM removed r);
   DELETE FROM {schema}.letter_actions a WHERE a.tenant = gone AND a.consumer <> ALL (kept);
   DELETE FROM {schema}.discards d WHERE d.tenant = gone;
   DELETE FROM {schema}.inbox_versions v WHERE {schema}.tenant_of(v.key) = gone AND v.consumer <> ALL (kept);
