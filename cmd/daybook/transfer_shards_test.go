@@ -51,7 +51,7 @@ func TestTransferOfShardsAfterAMove(t *testing.T) {
 			}
 			_, flags := joinShards(t, east, west)
 			for _, mode := range []string{" --dry-run", ""} {
-				wantRun(t, flags+importWest+mode, 1, `tenant "acme" is not on this shard`, "daybook tenant add", "nothing was stored", "!SQLSTATE")
+				wantRun(t, flags+importWest+mode, 1, `tenant "acme" is not on this shard`, "--shard west tenant add", "nothing was stored", "!SQLSTATE")
 			}
 			wantRun(t, flags+"tenant add acme --shard west", 0)
 			wantRun(t, flags+"tenant add bolt --shard east", 0)
