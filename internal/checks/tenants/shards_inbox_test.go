@@ -88,16 +88,18 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 			t.Errorf("deleting %s left %q unchecked, %v, want %q", tenant, got, err, wantUnchecked)
 		}
 	}
-	// A pruned dead letter leaves only its audit record.
-	livetest.Exec(t, pools["s1"], `
-INSERT INTO daybook.letter_actions (actor, what, consumer, version, letter) SELECT 'ops', 'discard', consumer, version, letter FROM daybook.letters WHERE tenant = 'acme';
-DELETE FROM daybook.letters WHERE tenant = 'acme'; DELETE FROM daybook.held WHERE tenant = 'acme'`)
 	wantDeleted("acme", "")
-	if left := livetest.QueryValue[int64](t, pools["s1"], "SELECT count(*) FROM daybook.letter_actions"); left != 0 {
-		t.Errorf("%d audit records of the deleted tenant remain", left)
-	}
 	wantDeleted("moved", `wrote on shard "s1" before the tenant moved`)
 	wantOwners("acme2", "missed")
+
+	// A pruned dead letter leaves only its audit record.
+	livetest.Check(t, s.Add(ctx, "pruned", "s2"))
+	livetest.Exec(t, pools["s1"], `
+INSERT INTO daybook.letter_actions (actor, what, consumer, version, tenant) VALUES ('ops', 'discard', 'mail', 1, 'pruned'), ('ops', 'discard', 'mail', 1, 'acme2')`)
+	wantDeleted("pruned", "")
+	if got := livetest.QueryColumn[string](t, pools["s1"], "SELECT tenant FROM daybook.letter_actions"); !slices.Equal(got, []string{"acme2"}) {
+		t.Errorf("the audit records belong to %q, want only acme2", got)
+	}
 
 	// Later messages of a deleted tenant are skipped. Those of a tenant that never existed are not.
 	publish("acme", "send")
