@@ -209,9 +209,10 @@ func (d Database) countDiscards(ctx context.Context, result *ExportResult) error
 		versions = append(versions, discard.StreamVersion)
 	}
 	return db.QueryRow(ctx, d.sql(`
-SELECT count(DISTINCT e.position), array_agg(DISTINCT projection ORDER BY projection)
-  FROM unnest($1::text[], $2::text[], $3::bigint[]) d (projection, stream_id, version) JOIN {schema}.events e USING (stream_id, version)
- WHERE e.position <= $4`), projections, streams, versions, result.Position).Scan(&result.Discarded, &result.DiscardedBy)
+SELECT count(DISTINCT found.position), array_agg(DISTINCT projection ORDER BY projection)
+  FROM unnest($1::text[], $2::text[], $3::bigint[]) d (projection, stream_id, version),
+       LATERAL `+eventlog.OfStreamSQL("e.position, e.version", "d.stream_id")+` found
+ WHERE found.version = d.version AND found.position <= $4`), projections, streams, versions, result.Position).Scan(&result.Discarded, &result.DiscardedBy)
 }
 
 // awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the
