@@ -1,0 +1,29 @@
+package flow
+
+import (
+	"strconv"
+	"strings"
+)
+
+// TimerPrefix returns the prefix that is unique to one run's timer names. Its format is stored, and must not change.
+func TimerPrefix(ref Ref) string {
+	return strconv.Itoa(len(ref.Key)) + ":" + ref.Key + ":" + strconv.Itoa(ref.Run) + ":"
+}
+
+// TimerName returns the name of an instance's timer within its saga's queue.
+func TimerName(ref Ref, name string) string { return TimerPrefix(ref) + name }
+
+// ParseTimer reverses [TimerName].
+func ParseTimer(saga, text string) (ref Ref, name string, ok bool) {
+	length, rest, ok := strings.Cut(text, ":")
+	n, err := strconv.Atoi(length)
+	if !ok || err != nil || n < 0 || len(rest) < n+1 || rest[n] != ':' {
+		return ref, "", false
+	}
+	run, name, ok := strings.Cut(rest[n+1:], ":")
+	ref = Ref{Saga: saga, Key: rest[:n]}
+	if ref.Run, err = strconv.Atoi(run); err != nil || !ok {
+		return ref, "", false
+	}
+	return ref, name, true
+}
