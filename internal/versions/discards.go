@@ -17,8 +17,9 @@ import (
 // A discard is an operator's decision that a version leaves out an event. Only an operator's rebuild and a new version
 // try that event again.
 
-// addFaithfulShadow is [addShadow] for a rebuild that no operator has asked for. It leaves out the discarded events.
-func addFaithfulShadow(ctx context.Context, tx pgx.Tx, active Build) error {
+// addShadowWithDiscards is [addShadow] for a rebuild that no operator has asked for. The shadow leaves out the
+// discarded events.
+func addShadowWithDiscards(ctx context.Context, tx pgx.Tx, active Build) error {
 	if err := addShadow(ctx, tx, active); err != nil {
 		return err
 	}
@@ -26,8 +27,8 @@ func addFaithfulShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	if err != nil || len(discards) == 0 {
 		return err
 	}
-	// A worker of the previous release would try the events anyway, and the shadow must not list one that it has applied. Those that fail
-	// are left to repeatDiscards.
+	// A worker of the previous release would try the events anyway, and the shadow must not list one that it has
+	// applied. Those that fail are left to repeatDiscards.
 	older, err := report.OlderConsumers(ctx, tx, active.Store)
 	if err != nil || len(older) > 0 {
 		return err

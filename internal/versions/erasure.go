@@ -259,7 +259,7 @@ func (u *Unerased) planNextStep(builds []Build) {
 	case rebuilding || switching:
 		u.Waits = "is rebuilding"
 	default:
-		u.Waits, u.start = "will be rebuilt", addFaithfulShadow
+		u.Waits, u.start = "will be rebuilt", addShadowWithDiscards
 	}
 }
 

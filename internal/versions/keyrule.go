@@ -123,7 +123,7 @@ func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) er
 			return nil
 		}
 		b.Segments, b.KeyRule = 1, segmentsMerged
-		return addFaithfulShadow(ctx, tx, b)
+		return addShadowWithDiscards(ctx, tx, b)
 	})
 }
 
