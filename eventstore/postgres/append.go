@@ -141,7 +141,7 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan, brief bool) error {
 func (s *Store) newAppendBatch(brief bool) *pgx.Batch {
 	b := &pgx.Batch{}
 	if s.cfg.TransactionPooler {
-		b.Queue(readCommittedSQL)
+		b.Queue(pgsql.ReadCommittedSQL)
 		b.Queue(s.sql.applySettings)
 	}
 	if brief {

@@ -54,7 +54,7 @@ func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.cfg.TransactionPooler {
 		isolated := newPipeline()
-		isolated.add(readCommittedSQL, nil)
+		isolated.add(pgsql.ReadCommittedSQL, nil)
 		isolated.statements = append(isolated.statements, p.statements...)
 		p = isolated
 	}

@@ -84,7 +84,7 @@ func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults 
 	h := p.held(ctx)
 	if h == nil {
 		if p.owner.cfg.TransactionPooler {
-			return pgsql.SendBetween(ctx, p.Pool, readCommittedSQL, b)
+			return pgsql.SendBetween(ctx, p.Pool, pgsql.ReadCommittedSQL, b)
 		}
 		return p.Pool.SendBatch(ctx, b)
 	}

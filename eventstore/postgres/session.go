@@ -90,10 +90,6 @@ func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err e
 	return pooler, nil
 }
 
-// readCommittedSQL starts the store's implicit transactions behind a pooler, where the session's default cannot be set.
-// The setting ends with the transaction. Unlike SET TRANSACTION, it raises no warning outside BEGIN.
-const readCommittedSQL = `SET transaction_isolation = 'read committed'`
-
 // restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
 const restoreTimeout = 10 * time.Second
 

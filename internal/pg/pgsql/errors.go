@@ -18,6 +18,7 @@ const (
 	ReadOnlyTransaction   = "25006"
 	InFailedTransaction   = "25P02"
 	IdleInTransaction     = "25P03"
+	SerializationFailure  = "40001"
 	Deadlock              = "40P01"
 	InsufficientPrivilege = "42501"
 	LockNotAvailable      = "55P03"
@@ -34,7 +35,7 @@ func Is(err error, codes ...string) bool {
 func IsMissing(err error) bool { return Is(err, "42P01", "3F000") }
 
 // IsContention reports a serialization failure, a deadlock or a lock timeout. A new transaction may succeed.
-func IsContention(err error) bool { return Is(err, "40001", Deadlock, LockNotAvailable) }
+func IsContention(err error) bool { return Is(err, SerializationFailure, Deadlock, LockNotAvailable) }
 
 // IsTransient reports a server error that the statement did not cause: contention or an outage.
 func IsTransient(err error) bool {

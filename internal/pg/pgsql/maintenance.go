@@ -97,11 +97,21 @@ func RaiseTimeouts(cfg *pgxpool.Config) {
          WHERE CASE WHEN name IN `+timeoutSettings+` AND source <> 'client' THEN setting::int BETWEEN 1 AND 60000 END)`)
 }
 
-// setIfDirect evaluates a list of expressions on each new connection, unless it leads through a pooler, whose sessions
-// other clients share. A pooler announces its own process ID instead of the backend's.
+// setIfDirect calls [evaluateIfDirect] on each new connection.
 func setIfDirect(cfg *pgxpool.Config, expressions string) {
 	AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {
-		sql := fmt.Sprintf("SELECT %s WHERE pg_backend_pid() = %d", expressions, conn.PgConn().PID())
-		return conn.PgConn().Exec(ctx, sql).Close()
+		_, err := evaluateIfDirect(ctx, conn, expressions)
+		return err
 	})
+}
+
+// evaluateIfDirect evaluates a list of expressions, unless conn leads through a pooler, whose sessions other clients
+// share. A pooler announces its own process ID instead of the backend's.
+func evaluateIfDirect(ctx context.Context, conn *pgx.Conn, expressions string) (evaluated bool, err error) {
+	sql := fmt.Sprintf("SELECT %s WHERE pg_backend_pid() = %d", expressions, conn.PgConn().PID())
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil {
+		return false, err
+	}
+	return len(results[0].Rows) > 0, nil
 }

@@ -25,8 +25,8 @@ func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	own := cfg.Copy()
 	new(Watchdog).Watch(own)
 	FailCancelledWaits(own)
-	setIfDirect(own, defaultReadCommittedSQL) // a statement outside a transaction must not fail on a concurrent update
-	var opened atomic.Pointer[pgxpool.Pool]   // MinConns connects before NewWithConfig returns
+	direct := defaultToReadCommitted(own)
+	var opened atomic.Pointer[pgxpool.Pool] // MinConns connects before NewWithConfig returns
 	Configure(own, func(c *pgx.ConnConfig) {
 		next := c.OnPgError
 		c.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
@@ -56,8 +56,12 @@ func NewPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 		return prepare(ctx, conn)
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, own)
+	if err != nil {
+		return nil, err
+	}
 	opened.Store(pool)
-	return pool, err
+	rememberDefault(pool, direct)
+	return pool, nil
 }
 
 // CloseIdle makes a pool close connections that were unused for limit, at the latest after twice that time.
