@@ -142,8 +142,9 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 				return nil
 			}
 			if polls++; polls >= 2 && !checkedHead && !q.server.standby && time.Since(began) >= longWait {
-				checkedHead = true
-				if err := q.checkHead(ctx, w.db); err != nil && ctx.Err() == nil {
+				err := q.checkHead(ctx, w.db)
+				checkedHead = !standby.MayRepeat(w.db, err)
+				if err != nil && checkedHead && ctx.Err() == nil {
 					return explainAccess(err, q.store)
 				}
 			}

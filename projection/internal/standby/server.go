@@ -69,12 +69,12 @@ func isConflict(err error) bool {
 	return ok && pgsql.Is(server, "40") && (server.Routine == "ProcessInterrupts" || strings.Contains(server.Routine, "RecoveryConflict"))
 }
 
-// MayRepeat reports whether a read of db that failed with err may succeed at once. After a conflict only a pool is sure
-// to be usable.
+// MayRepeat reports whether a read of db that failed with err may succeed at once. After a conflict, or a serialization
+// failure at the database's default isolation level, only a pool is sure to be usable.
 func MayRepeat(db Querier, err error) bool {
 	_, pooled := db.(*pgxpool.Pool)
 	_, inTx := db.(pgx.Tx)
-	return pooled && isConflict(err) || !inTx && isOutdated(err)
+	return pooled && (isConflict(err) || pgsql.Is(err, pgsql.SerializationFailure)) || !inTx && isOutdated(err)
 }
 
 // MarkOutage makes a conflict or an outdated read match eventstore.ErrUnavailable.
