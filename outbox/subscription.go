@@ -254,7 +254,7 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 		}
 	}
 	var start int64
-	err := db.QueryRow(ctx, pgsql.Expand(registerSQL, ref.Store), s.cfg.Topic, s.cfg.Group, ref.Name, ref.Version,
+	err := pgsql.ReadCommitted(db).QueryRow(ctx, pgsql.Expand(registerSQL, ref.Store), s.cfg.Topic, s.cfg.Group, ref.Name, ref.Version,
 		head.Ordinal(), s.cfg.CatchUp != nil).Scan(&start)
 	if err != nil {
 		return head, fmt.Errorf("outbox: register %s with group %q of topic %q: %w", ref, s.cfg.Group, s.cfg.Topic, err)

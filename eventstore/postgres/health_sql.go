@@ -3,7 +3,7 @@ package postgres
 // probeSQL writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space. The
 // category is the only one that needs no tenant.
 const probeSQL = `
-BEGIN;
+BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL lock_timeout = '1s';
 INSERT INTO {schema}.streams SELECT * FROM {schema}.streams WHERE false;
 INSERT INTO {schema}.outcomes SELECT * FROM {schema}.outcomes WHERE false;

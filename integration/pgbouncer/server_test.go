@@ -67,6 +67,7 @@ func serveInMode(t *testing.T, mode string) string {
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 	_, err := direct.Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Database}.Sanitize()+" SET default_transaction_isolation = "+quote(isolation))
 	check(t, err)
+	wantReadCommittedWrites(t, direct)
 
 	address, password, serverPassword := brokertest.FreeAddress(t), rand.Text(), ""
 	_, port, err := net.SplitHostPort(address)

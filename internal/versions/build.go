@@ -156,7 +156,7 @@ func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []regi
 	for i, ref := range deployed {
 		names[i], numbers[i] = ref.Name, ref.Version
 	}
-	rows, _ := db.Query(ctx, pgsql.Expand(heartbeatSQL+listSQL, store), names, numbers, max(lease, minHeartbeat).Seconds())
+	rows, _ := pgsql.ReadCommitted(db).Query(ctx, pgsql.Expand(heartbeatSQL+listSQL, store), names, numbers, max(lease, minHeartbeat).Seconds())
 	builds, err := collect(rows, store)
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) { // without the privilege for heartbeats, a role can still run the active version
 		builds, err = List(ctx, db, store, names...)

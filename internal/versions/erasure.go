@@ -59,7 +59,7 @@ func RecordSources(ctx context.Context, db pgsql.DB, ref registry.Ref, sources [
 	if allowed, err := inventory.RecordSources.Held(ctx, db, ref.Store); !allowed {
 		return false, err
 	}
-	tag, err := db.Exec(ctx, pgsql.Expand(`
+	tag, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`
 UPDATE {schema}.projection_versions SET sources = ARRAY(SELECT DISTINCT unnest(sources || $3::text[]) ORDER BY 1), writes_outside = writes_outside OR $4
  WHERE consumer = $1 AND version = $2 AND (NOT sources @> $3::text[] OR writes_outside < $4)`, ref.Store),
 		ref.Name, ref.Version, pgsql.NotNull(sources), writesOutside)

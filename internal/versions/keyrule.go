@@ -74,7 +74,7 @@ func (r *KeyRules) Confirm(ctx context.Context, db pgsql.DB, b Build) (bool, err
 	if !r.seen || all != "" && all == b.KeyRule || slices.Contains(rules, b.KeyRule) {
 		return true, nil
 	}
-	err := db.QueryRow(ctx, pgsql.Expand(`
+	err := pgsql.ReadCommitted(db).QueryRow(ctx, pgsql.Expand(`
 UPDATE {schema}.projection_versions SET key_rule = CASE
     WHEN key_rule IN ($4, $6) THEN key_rule
     WHEN key_rule = '' THEN coalesce(nullif($3::text, ''), $4)

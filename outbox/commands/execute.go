@@ -224,7 +224,7 @@ func (d *Dispatcher) ping(ctx context.Context) error {
 }
 
 const pingSQL = `
-BEGIN;
+BEGIN ISOLATION LEVEL READ COMMITTED;
 UPDATE {schema}.operations SET revision = revision WHERE false;
 INSERT INTO {schema}.operations (id, scope, type) VALUES (gen_random_uuid(), '', 'ping');
 ROLLBACK`

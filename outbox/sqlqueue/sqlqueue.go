@@ -127,7 +127,7 @@ func (d *driver) insert(ctx context.Context, topic, name string, messages []*mes
 	if !d.cfg.AllowDataLoss {
 		insert.Query = durableSQL + insert.Query + " RETURNING (SELECT count(*) FROM durable), " + pgsql.ShowWarningsSQL
 	}
-	_, err = d.pool.Exec(ctx, insert.Query, insert.Args...)
+	_, err = pgsql.ReadCommitted(d.pool).Exec(ctx, insert.Query, insert.Args...)
 	return err
 }
 

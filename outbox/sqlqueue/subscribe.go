@@ -117,7 +117,7 @@ func (s *subscription) join(ctx context.Context) error {
 	pool := s.driver.pool
 	_, _, err := s.checkpoint(ctx, pool)
 	if errors.Is(err, pgx.ErrNoRows) {
-		_, err = pool.Exec(ctx, s.sql(joinSQL), s.group)
+		_, err = pgsql.ReadCommitted(pool).Exec(ctx, s.sql(joinSQL), s.group)
 	}
 	if err == nil {
 		_, err = pool.Exec(ctx, s.sql(`UPDATE {offsets} SET offset_acked = 0, last_processed_transaction_id = '0' WHERE false`))
@@ -189,7 +189,7 @@ func (s *subscription) pollInGroup(ctx context.Context, out chan<- *message.Mess
 		return to != from, tx.Commit(finishing)
 	}
 	store := func(db pgsql.DB) error {
-		_, err := db.Exec(finishing, s.sql(storeSQL), s.group, from.transaction, from.offset, to.transaction, to.offset)
+		_, err := pgsql.ReadCommitted(db).Exec(finishing, s.sql(storeSQL), s.group, from.transaction, from.offset, to.transaction, to.offset)
 		return err
 	}
 	if !unlock.Stop() {

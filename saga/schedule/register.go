@@ -111,7 +111,7 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner, served []string)
 // is missing, or the tick is set too late.
 func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSchedule, error) {
 	jobs, tenants := columns(list)
-	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, r.cfg.now()); err != nil {
+	if _, err := pgsql.ReadCommitted(r.life.DB(r.pool)).Exec(ctx, r.sql(seenSQL), jobs, tenants, r.cfg.now()); err != nil {
 		return nil, fmt.Errorf("schedule: mark schedules as seen: %w", err)
 	}
 	rows, _ := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)

@@ -173,6 +173,6 @@ func foundEvents(changed []*Row, name string) bool {
 // MarkCopies records that a consumer has copied a personal value into a field without a privacy tag. The report of an
 // erasure then lists that consumer.
 func MarkCopies(ctx context.Context, db pgsql.DB, schema, consumer string) error {
-	_, err := db.Exec(ctx, pgsql.Expand(`INSERT INTO {schema}.shapes (scope, revision, record) VALUES ('copies ' || $1, 1, '{}') ON CONFLICT DO NOTHING`, schema), consumer)
+	_, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`INSERT INTO {schema}.shapes (scope, revision, record) VALUES ('copies ' || $1, 1, '{}') ON CONFLICT DO NOTHING`, schema), consumer)
 	return err
 }

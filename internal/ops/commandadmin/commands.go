@@ -190,7 +190,7 @@ func (a Admin) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 }
 
 func (a Admin) exec(ctx context.Context, sql string, args ...any) error {
-	_, err := a.DB.Exec(ctx, pgsql.Expand(sql, a.Schema), args...)
+	_, err := pgsql.ReadCommitted(a.DB).Exec(ctx, pgsql.Expand(sql, a.Schema), args...)
 	return err
 }
 

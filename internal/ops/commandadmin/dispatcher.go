@@ -70,7 +70,8 @@ func (a Admin) Clean(ctx context.Context) (dismissed int, err error) {
 	if err := a.exec(ctx, settleSQL); err != nil {
 		return 0, err
 	}
-	return pgx.CollectOneRow(a.query(ctx, trimSQL, maxKept, maxKeptBytes), pgx.RowTo[int])
+	err = pgsql.ReadCommitted(a.DB).QueryRow(ctx, pgsql.Expand(trimSQL, a.Schema), pgx.QueryExecModeExec, maxKept, maxKeptBytes).Scan(&dismissed)
+	return dismissed, err
 }
 
 const (

@@ -38,7 +38,7 @@ type Request struct {
 // Submit requests a verification, or with a key its repair. It also deletes results older than 30 days.
 func Submit(ctx context.Context, db pgsql.DB, ref registry.Ref, key *string) (Request, error) {
 	r := Request{ref.Store, uuid.New()}
-	_, err := db.Exec(ctx, pgsql.Expand(`
+	_, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`
 WITH abandoned AS (DELETE FROM {schema}.projection_checks WHERE ended_at < clock_timestamp() - interval '30 days')
 INSERT INTO {schema}.projection_checks (id, consumer, version, repair_key) VALUES ($1, $2, $3, $4)`, r.store), r.id.String(), ref.Name, ref.Version, key)
 	return r, err
@@ -76,7 +76,7 @@ func (r Request) Withdraw(ctx context.Context, db pgsql.DB) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	// If this fails, the check runs to its end and a later Submit deletes it.
-	_, _ = db.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.projection_checks WHERE id = $1`, r.store), r.id.String())
+	_, _ = pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.projection_checks WHERE id = $1`, r.store), r.id.String())
 }
 
 // check is one attempt at a request.
@@ -92,7 +92,7 @@ type check struct {
 // After a shutdown or an outage, the check starts again when its lease has expired.
 func (w Worker) Serve(ctx context.Context) error {
 	c := &check{Worker: w}
-	err := w.Pool.Background.QueryRow(ctx, w.sql(`
+	err := pgsql.ReadCommitted(w.Pool.Background).QueryRow(ctx, w.sql(`
 UPDATE {schema}.projection_checks SET attempt = attempt + 1, done = 0, expires_at = `+leaseEnd+`
  WHERE id = (SELECT id FROM {schema}.projection_checks
               WHERE consumer = $1 AND version = $2 AND ended_at IS NULL AND expires_at < clock_timestamp() LIMIT 1 FOR UPDATE SKIP LOCKED)
@@ -160,7 +160,7 @@ var errLeaseLost = errors.New("the check was withdrawn or taken over")
 
 func (c *check) update(ctx context.Context, assignments string, args ...any) error {
 	sql := "UPDATE {schema}.projection_checks SET " + assignments + " WHERE id = $1 AND attempt = $2 AND ended_at IS NULL"
-	tag, err := c.Pool.Leases.Exec(ctx, c.sql(sql), append([]any{c.id, c.attempt}, args...)...)
+	tag, err := pgsql.ReadCommitted(c.Pool.Leases).Exec(ctx, c.sql(sql), append([]any{c.id, c.attempt}, args...)...)
 	if err == nil && tag.RowsAffected() == 0 {
 		return errLeaseLost
 	}

@@ -121,7 +121,7 @@ func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
 	if err != nil || a.id == listed {
 		return err
 	}
-	if _, err := c.Pools[first.directory].Exec(ctx, c.sql(`INSERT INTO {schema}.shard_members VALUES ($1, $2) ON CONFLICT DO NOTHING`), shard, a.id); err != nil {
+	if _, err := pgsql.ReadCommitted(c.Pools[first.directory]).Exec(ctx, c.sql(`INSERT INTO {schema}.shard_members VALUES ($1, $2) ON CONFLICT DO NOTHING`), shard, a.id); err != nil {
 		return Blame(first.directory, pgsql.MarkOwn(err))
 	}
 	_, err = c.directory(ctx, shard)

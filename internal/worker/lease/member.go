@@ -193,7 +193,7 @@ func (m *Member) run(ctx context.Context, pool *service.Pool) {
 	}
 	ctx, cancel := pool.Latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_, _ = pool.Leases.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name) // on failure the row expires
+	_, _ = pgsql.ReadCommitted(pool.Leases).Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name) // on failure the row expires
 }
 
 // sleep waits for d. It returns true as soon as a worker has stopped.
@@ -227,9 +227,9 @@ func (m *Member) refresh(ctx context.Context, pool *service.Pool, heartbeat bool
 	err := pool.Latency.WithConn(ctx, pool.Leases, timeout, func(ctx context.Context, db pgsql.Conn) (err error) {
 		readAt = time.Now()
 		if absent, rejoining := m.presence(); absent {
-			_, err = db.Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name)
+			_, err = pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(leaveSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name)
 		} else if heartbeat || rejoining {
-			_, err = db.Exec(ctx, pgsql.Expand(heartbeatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
+			_, err = pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(heartbeatSQL, m.ref.Store), m.ref.Name, m.ref.Version, m.name, m.cfg.Lease.Seconds())
 		}
 		if err != nil {
 			return err

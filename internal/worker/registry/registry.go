@@ -41,13 +41,13 @@ func (r Ref) String() string {
 
 // exec runs sql with the consumer's name and version as $1 and $2.
 func (r Ref) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) error {
-	_, err := db.Exec(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
+	_, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
 	return err
 }
 
 // queryRow is like exec, but returns a row.
 func (r Ref) queryRow(ctx context.Context, db pgsql.DB, sql string, args ...any) pgx.Row {
-	return db.QueryRow(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
+	return pgsql.ReadCommitted(db).QueryRow(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
 }
 
 // Spec describes a new consumer.

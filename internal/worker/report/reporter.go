@@ -167,7 +167,7 @@ func (r *Reporter) write(ctx context.Context, d *Delivery) {
 	if d != nil {
 		var result string
 		err := r.Connect(ctx, func(ctx context.Context, db pgsql.Conn) error {
-			return db.QueryRow(ctx, pgsql.Expand(writeSQL, r.Schema), d.JSON).Scan(&result)
+			return pgsql.ReadCommitted(db).QueryRow(ctx, pgsql.Expand(writeSQL, r.Schema), d.JSON).Scan(&result)
 		})
 		d.Done(result, err)
 	}

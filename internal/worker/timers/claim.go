@@ -67,7 +67,7 @@ func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([
 		})
 		return err
 	})
-	if err := db.SendBatch(ctx, b).Close(); err != nil {
+	if err := pgsql.ReadCommitted(db).SendBatch(ctx, b).Close(); err != nil {
 		return nil, fmt.Errorf("timers: claim of %q: %w", request.Queue, err)
 	}
 	slices.SortFunc(claimed, compareClaimOrder)
@@ -82,7 +82,7 @@ func compareClaimOrder(a, b Timer) int {
 // a transaction has locked is returned but not renewed, because it cannot be claimed until that transaction ends.
 func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time.Duration, timers []Timer) ([]Timer, error) {
 	return queryOwned(ctx, "renew", timers, func(k keyColumns) (pgx.Rows, error) {
-		return db.Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), lease.Truncate(time.Microsecond))
+		return pgsql.ReadCommitted(db).Query(ctx, pgsql.Expand(renewSQL, schema), k.queues, k.names, k.ids, k.tokens, truncateMicros(now), lease.Truncate(time.Microsecond))
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 func (r *Runner) renewLoop(ctx context.Context, s *session) {
@@ -96,7 +97,7 @@ func (r *Runner) sendBetweenRenewals(ctx context.Context, db DB, b *pgx.Batch) e
 	select {
 	case r.leaseLock <- struct{}{}:
 		defer func() { <-r.leaseLock }()
-		return db.SendBatch(ctx, b).Close()
+		return pgsql.ReadCommitted(db).SendBatch(ctx, b).Close()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -28,7 +28,7 @@ func Park(ctx context.Context, db DB, schema string, activeOnly bool, due []Time
 	b := &pgx.Batch{}
 	b.Queue(forceIndexSQL)
 	b.Queue(pgsql.Expand(parkSQL, schema), k.queues, k.names, k.ids, k.tokens, tenants, activeOnly).QueryRow(func(row pgx.Row) error { return row.Scan(&paused) })
-	if err := db.SendBatch(ctx, b).Close(); err != nil {
+	if err := pgsql.ReadCommitted(db).SendBatch(ctx, b).Close(); err != nil {
 		return nil, fmt.Errorf("timers: check tenants: %w", err)
 	}
 	return slices.DeleteFunc(slices.Clone(due), func(t Timer) bool { return slices.Contains(paused, t.Tenant) }), nil

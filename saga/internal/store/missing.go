@@ -35,7 +35,7 @@ SELECT s.version, count(*)::int, (count(*) FILTER (WHERE i.input <= $3))::int, m
 // MarkMissing marks up to limit instances of a version that have buffered inputs as stuck, and returns them. It skips
 // instances that are locked, paused or already stuck.
 func (s Store) MarkMissing(ctx context.Context, db pgsql.DB, version, limit int) ([]ID, error) {
-	rows, _ := db.Query(ctx, s.sql(markMissingSQL), s.Saga, s.Now(), version, limit)
+	rows, _ := pgsql.ReadCommitted(db).Query(ctx, s.sql(markMissingSQL), s.Saga, s.Now(), version, limit)
 	ids, err := pgx.CollectRows(rows, pgx.RowToStructByPos[ID])
 	return ids, s.wrap("mark the instances of a missing version", err)
 }
