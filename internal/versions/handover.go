@@ -113,7 +113,7 @@ func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), HoldTime)
 	defer cancel()
 	for _, b := range held {
-		_ = registry.Fence(ctx, pool, b.Ref) // a hold also expires by itself
+		_ = registry.Fence(ctx, pgsql.ReadCommitted(pool), b.Ref) // a hold also expires by itself
 	}
 }
 
