@@ -27,7 +27,6 @@ func (t *txn) noteStuck(inst *instance, to flow.Stuck) {
 
 // logStuck logs committed changes of the stuck state. It omits the stuck text, which may contain payloads.
 func (sg *Saga) logStuck(stuck []stuckChange) {
-	sg.totals[Stuck].Add(int64(len(stuck)))
 	for _, s := range stuck {
 		allowed, leftOut := sg.stuckLog.allow(time.Now())
 		if !allowed {
@@ -42,6 +41,7 @@ func (sg *Saga) logStuck(stuck []stuckChange) {
 		}
 		sg.log.Error("a saga instance is stuck: run `daybook saga why`", attrs...)
 	}
+	sg.totals[Stuck].Add(int64(len(stuck))) // last, so that whoever sees the count finds the lines
 }
 
 // logLimiter allows stuckLines lines per second and counts the rest.
