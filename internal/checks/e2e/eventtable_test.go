@@ -354,6 +354,7 @@ func TestEventTableStoresAwkwardValues(t *testing.T) {
 	r.add("thing-1", deep)
 	r.add("former-1", chain{})
 	r.settle()
+	r.stop() // the warnings follow the commit
 	wantRows(t, s.pool,
 		`numbers {"Int": -9223372036854775808, "Uint": 18446744073709551615, "Floats": ["NaN", "Infinity", "-Infinity", 1e21], "Small": 0.1,
 			"Decimal": "12345678901234567890.10", "Big": 1208925819614629174706176, "Numbers": [1.50, "1e999999", "x"], "Ratios": [0.5, {"Value": "NaN"}]}`,
