@@ -14,9 +14,13 @@ import (
 // workers of an earlier release write like that behind a pooler.
 func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ table, column string }{
-		"wait": {"daybook.segments", "floor"},
-		"read": {"readmodels.isolated_v1", "sum"},
+	for name, c := range map[string]struct {
+		table, column string
+		behind        bool // only a long wait checks that the log reaches its token
+	}{
+		"wait":           {"daybook.segments", "floor", false},
+		"end of the log": {"daybook.events", "actor", true},
+		"read":           {"readmodels.isolated_v1", "sum", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -27,6 +31,9 @@ func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
 			token := w.append("s", added{7})
 			w.wait(token, v)
 			stop()
+			if c.behind {
+				token = w.append("s", added{0})
+			}
 
 			cfg, err := pgxpool.ParseConfig(pgtest.URL(w.pool))
 			livetest.Check(t, err)
@@ -34,6 +41,7 @@ func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
 			cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // the statement takes its snapshot before it waits for the lock
 			serializable := livetest.Connect(t, cfg)
 			livetest.Exec(t, w.pool, "CREATE TABLE missed AS SELECT 1 AS n")
+			livetest.Exec(t, w.pool, "ALTER TABLE "+c.table+" DISABLE TRIGGER USER") // events refuses updates
 			pivot, err := serializable.Begin(ctx)
 			livetest.Check(t, err)
 			defer pivot.Rollback(ctx)
@@ -51,6 +59,9 @@ func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
 			livetest.Until(t, w.pool, "the read waits for the lock",
 				"SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')")
 			livetest.Check(t, pivot.Commit(ctx))
+			if c.behind {
+				w.start(w.runner(Config{}, v))
+			}
 			if err := <-done; err != nil || sum != 7 {
 				t.Errorf("got %d, %v; want 7", sum, err)
 			}
