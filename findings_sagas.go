@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -37,6 +38,41 @@ func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 		}
 	}
 	return found, err
+}
+
+// versionFindings reports the sagas that have unfinished instances of a version that this App lacks.
+//
+// A version below the App's newest was removed too early. The processes that still have it are about to be replaced, so
+// no rollback explains that. A higher version belongs to a newer release, whose processes may be running.
+func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+	registered := map[string][]int{}
+	for _, d := range a.wiring.sagas {
+		if parts, _ := d.Parts(); parts.Machine != nil { // a reactor has no instances
+			registered[d.Name()] = append(registered[d.Name()], d.Version())
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(registered)) {
+		missing, err := shapecheck.OtherSagaVersions(ctx, pool, a.cfg.Schema, name, registered[name])
+		if err != nil {
+			return found, err
+		}
+		if len(missing) == 0 {
+			continue
+		}
+		f := Finding{
+			Code: "saga-version-missing", Subject: name,
+			Cause:  fmt.Sprintf("saga %q has unfinished instances of version %d, which is not registered, so they cannot advance", name, missing[0]),
+			Remedy: fmt.Sprintf("pass the definition of version %d to App.Sagas too, until its instances have finished", missing[0]),
+		}
+		if missing[0] > slices.Max(registered[name]) {
+			f.AfterRollback = true
+			f.Guess = true
+			f.Cause = fmt.Sprintf("saga %q has unfinished instances of version %d, which only a newer release can advance", name, missing[0])
+			f.Remedy = fmt.Sprintf("finish the deployment; after a rollback, deploy version %d again", missing[0])
+		}
+		found = append(found, f)
+	}
+	return found, nil
 }
 
 // stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed between Send and Call

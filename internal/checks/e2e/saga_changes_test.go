@@ -25,10 +25,12 @@ func payOnPlaced(name string) saga.Definition {
 }
 
 // payUntilShipped returns a saga with one step, which pays for an order and waits until it is shipped.
-func payUntilShipped(step string) saga.Definition {
+func payUntilShipped(step string) saga.Definition { return payUntilShippedIn(1, step) }
+
+func payUntilShippedIn(version int, step string) saga.Definition {
 	type state struct{ Order string }
 	return saga.Define(saga.Process[state]{
-		Name: "checkout", Version: 1, Events: apptest.Events,
+		Name: "checkout", Version: version, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
 		Steps: []saga.Step[state]{{
 			Name: step, Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
@@ -108,6 +110,50 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	deploySagas(t, pool, payUntilShipped("pay"))
 	livetest.Until(t, pool, "the instance completes", `SELECT state = 'completed' AND stuck = '' FROM daybook.sagas`)
 	wantPayments(t, pool, "1")
+}
+
+func TestVersionWithUnfinishedInstancesIsAFinding(t *testing.T) {
+	testscale.Long(t)
+	f := newDeployFixture(t)
+	v1, v2 := payUntilShippedIn(1, "pay"), payUntilShippedIn(2, "pay")
+	strict := func(versions ...saga.Definition) *daybook.App {
+		return f.newApp(daybook.Config{Strict: true}, apptest.WithSagas(versions...))
+	}
+	old := apptest.Start(t, strict(v1))
+	apptest.PlaceOrder(t, old, "1")
+	livetest.Check(t, apptest.WaitIdle(t, old))
+
+	wantRefused := func() {
+		t.Helper()
+		err := strict(v2).Migrate(t.Context())
+		if !errors.Is(err, daybook.ErrFinding) {
+			t.Fatalf("version 2 alone: got %v, want a finding", err)
+		}
+		apptest.WantError(t, err, "saga-version-missing:checkout", "version 1")
+	}
+	wantRefused()
+	if newest := livetest.QueryValue[int](t, f.pool, "SELECT newest FROM daybook.saga_names"); newest != 1 {
+		t.Errorf("the refused release has installed version %d", newest)
+	}
+	both := apptest.Start(t, strict(v1, v2))
+	apptest.PlaceOrder(t, both, "2")
+	livetest.Check(t, apptest.WaitIdle(t, both))
+	wantRefused() // also if version 1 is removed in a later release
+
+	// A process of the old release restarts during the deployment.
+	livetest.Check(t, strict(v1).Migrate(t.Context()))
+	f.wantFindings("saga-version-missing:checkout", apptest.WithSagas(v1))
+
+	_, err := both.Send(t.Context(), "1", apptest.Ship{})
+	livetest.Check(t, err)
+	livetest.Check(t, apptest.WaitIdle(t, both))
+	f.wantFindings("", apptest.WithSagas(v2))
+
+	old.Close()
+	both.Close()
+	livetest.Check(t, admin.Operator{DB: f.pool, Actor: "ann", Reason: "rolled back"}.Withdraw(t.Context(), "checkout", 1))
+	livetest.Check(t, strict(v1).Migrate(t.Context()))
+	f.wantFindings("saga-version-missing:checkout", apptest.WithSagas(v1))
 }
 
 func TestFailedReactorCommandIsRedriven(t *testing.T) {

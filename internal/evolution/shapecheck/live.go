@@ -127,6 +127,26 @@ func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version
 const progressSQL = `
 SELECT '', progress FROM {schema}.sagas WHERE saga = $2 AND version = $3 AND state = $4 AND ended_at IS NULL ORDER BY changed_at`
 
+// OtherSagaVersions returns the versions of a saga that have unfinished instances and are not among own, in order.
+func OtherSagaVersions(ctx context.Context, db pgsql.DB, schema, saga string, own []int) ([]int, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(otherVersionsSQL, schema), saga, own) // CollectRows returns the error
+	versions, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	if err != nil {
+		return nil, fmt.Errorf("list the versions of saga %q: %w", saga, err)
+	}
+	return versions, nil
+}
+
+// otherVersionsSQL has no index of versions to use. It therefore reads no instance if own has every version up to the
+// newest, and none was withdrawn.
+const otherVersionsSQL = `
+SELECT DISTINCT version FROM {schema}.sagas
+ WHERE saga = $1 AND ended_at IS NULL AND version <> ALL ($2::int[])
+   AND NOT EXISTS (SELECT FROM {schema}.saga_names n
+                    WHERE n.saga = $1 AND n.newest_by = '' AND n.newest > 0
+                      AND n.newest = (SELECT count(*) FROM unnest($2::int[]) v WHERE v <= n.newest))
+ ORDER BY version`
+
 // SnapshotIDs returns the IDs of up to 100 randomly chosen aggregates of a category that have snapshots.
 func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]string, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(snapshotIDsSQL, schema), category, pgsql.Quote(schema, "stream_snapshots")) // CollectRows returns the error
