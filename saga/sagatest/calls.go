@@ -1,14 +1,12 @@
 package sagatest
 
 import (
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // Call represents a call of a function in [Scenario.ThenSends]. It is the name of a step, such as "charge", or that
@@ -24,21 +22,16 @@ type Call string
 func (s *Scenario) WhenCallReturns(step string, result any, err error) *Scenario {
 	s.t.Helper()
 	const method = "WhenCallReturns"
-	s.requireChecked(method)
-	o, _ := s.lastCommand(step)
-	call, ok := s.callOf(s.commandsByID[o.ID])
-	if !ok {
-		s.fatalf("%s: the last command of step %q is not a call: check the name, or use WhenReply", method, step)
-	}
-	r := flow.Reply{Command: o.ID, State: flow.ReplyDone, At: s.now}
-	if err != nil {
-		r.State, r.Reason, r.Attempts = flow.ReplyFailed, err.Error(), max(0, s.commandsByID[o.ID].Retry.Attempts)
-	}
-	if refusal, refused := errors.AsType[*sentinel.Refusal](err); refused && sentinel.Marked[*sentinel.Refusal](err) {
-		r.State, r.Code, r.Attempts = flow.ReplyRefused, refusal.Code, 0
-	} else if _, permanent := errors.AsType[*sentinel.Permanent](err); permanent {
-		r.Code, r.Attempts = flow.CodePermanent, 0
-	} else if err == nil && call.Result != nil {
+	return s.whenResult(method, step, func(c *sentCommand) flow.Reply {
+		s.t.Helper()
+		call, ok := s.callOf(c.Command)
+		if !ok {
+			s.fatalf("%s: the last command of step %q is not a call: check the name, or use WhenReply", method, step)
+		}
+		r := replyOf(c, err)
+		if err != nil || call.Result == nil {
+			return r
+		}
 		if want := call.Result.GoType(); reflect.TypeOf(result) != want {
 			s.fatalf("%s: the result is a %T, but the function of step %q returns a %s", method, result, step, want)
 		}
@@ -46,11 +39,13 @@ func (s *Scenario) WhenCallReturns(step string, result any, err error) *Scenario
 		if err != nil {
 			s.fatalf("%s: %v", method, err)
 		}
-		r.Result, r.ContentType = string(data), eventstore.Msgpack.ContentType()
-	}
-	s.react(method, flow.Input{Now: s.now, Origin: o, Reply: &r})
-	s.afterWhen = true
-	return s
+		if len(data) > flow.MaxResult {
+			s.fatalf("%s: the result has %d bytes, and more than 1 MiB makes the instance stuck: return an ID instead", method, len(data))
+		}
+		r.Result = string(data)
+		r.ContentType = eventstore.Msgpack.ContentType()
+		return r
+	})
 }
 
 // callOf returns the function that a sent command calls, if any.

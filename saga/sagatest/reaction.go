@@ -9,9 +9,11 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -82,21 +84,9 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 		if e.Text != "" {
 			text += ": " + e.Text
 		}
-		s.history = append(s.history, fmt.Sprintf("%8s  %s", "+"+s.now.Sub(StartedAt).String(), text))
+		s.note(text)
 	}
-	for _, c := range fx.Commands {
-		if before, ok := s.commandsByID[c.ID]; ok && c.Again {
-			c.Type, c.Payload = before.Type, before.Payload
-		}
-		if c.Payload == nil {
-			c.Payload = s.preparer.payloads[c.Type+string(c.Data)]
-		}
-		if _, ok := s.callOf(c); ok {
-			c.Payload = s.callName(c)
-		}
-		s.commandsByID[c.ID] = c
-		s.unchecked = append(s.unchecked, c)
-	}
+	s.recordCommands(fx)
 	if fx.CancelAll {
 		clear(s.timers)
 	}
@@ -109,10 +99,15 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 	}
 }
 
+// note adds a line to the history that a failed test prints.
+func (s *Scenario) note(text string) {
+	s.history = append(s.history, fmt.Sprintf("%8s  %s", "+"+s.now.Sub(StartedAt).String(), text))
+}
+
 // preparer encodes commands with the default codec, and rejects a payload that changes when it is decoded again.
 type preparer struct{ payloads map[string]any }
 
-func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
+func (p preparer) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	if payload == nil {
 		return flow.Command{}, errors.New("the payload is nil")
 	}
@@ -122,6 +117,11 @@ func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Comma
 	data, err := encodeLossless("command", payload)
 	if err != nil {
 		return flow.Command{}, err
+	}
+	message := eventstore.To(defaultStream, eventstore.AnyVersion, eventstore.EventData{ID: uuid.Max, Type: "command", ContentType: eventstore.Msgpack.ContentType()})
+	message.PartitionKey = to // the outbox validates a target like a partition key
+	if _, _, err := eventstore.PreparePersonal(ctx, []eventstore.Write{message}, personal.Protected{}); err != nil {
+		return flow.Command{}, fmt.Errorf("the outbox rejects its target: %w", err)
 	}
 	c := flow.Command{Type: reflect.TypeOf(payload).String(), Target: to, ContentType: eventstore.Msgpack.ContentType(), Data: data, Payload: payload}
 	p.payloads[c.Type+string(c.Data)] = payload

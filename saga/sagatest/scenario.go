@@ -1,10 +1,8 @@
 package sagatest
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +18,9 @@ import (
 // StartedAt is the virtual time at which every scenario starts.
 var StartedAt = time.Date(2024, time.February, 29, 12, 0, 0, 0, time.UTC)
 
+// defaultStream is the stream of events until [Scenario.In] sets another.
+var defaultStream = eventstore.NewStreamID("scenario", "1")
+
 // Scenario drives one instance of a saga through a test. Its methods return the scenario, so that calls can be chained.
 // It must be used only from the test's goroutine.
 type Scenario struct {
@@ -34,8 +35,10 @@ type Scenario struct {
 	timers       map[string]time.Time // due times by timer name
 	timerActions map[string]string    // by timer name, a description of its effect
 
+	startEvent *eventstore.RecordedEvent // of the instance
+
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
-	commandsByID map[uuid.UUID]flow.Command
+	commandsByID map[uuid.UUID]*sentCommand
 	afterWhen    bool // a When method has run since the last Given
 	history      []string
 	preparer     preparer
@@ -49,8 +52,8 @@ func For(t testing.TB, def saga.Definition) *Scenario {
 		t.Fatalf("sagatest: invalid definition:\n%v", err)
 	}
 	s := &Scenario{
-		t: t, def: def, parts: parts, now: StartedAt, stream: eventstore.NewStreamID("scenario", "1"),
-		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[uuid.UUID]flow.Command{},
+		t: t, def: def, parts: parts, now: StartedAt, stream: defaultStream,
+		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[uuid.UUID]*sentCommand{},
 		preparer: preparer{payloads: map[string]any{}},
 	}
 	t.Cleanup(func() {
@@ -78,7 +81,7 @@ func (s *Scenario) Given(events ...any) *Scenario {
 	s.t.Helper()
 	s.requireChecked("Given")
 	for _, e := range events {
-		s.deliverEvent("Given", e, s.routeEvent)
+		s.deliverEvent("Given", e, s.inferCause)
 	}
 	s.unchecked, s.afterWhen = nil, false
 	return s
@@ -86,15 +89,18 @@ func (s *Scenario) Given(events ...any) *Scenario {
 
 // When delivers an event. If no instance is active and the event is a start event, it starts one.
 //
-// An event for which the definition declares a key is routed by that key, which must be the instance's. Any other event
-// counts as the answer to the last command of the step that waits for it. Use [Scenario.WhenCausedBy] or
-// [Scenario.WhenKeyed] if that is ambiguous.
+// An event for which the definition declares a key is routed by that key, which must be the instance's. A manager
+// delivers any other event only if a command of the instance caused it. In a [saga.Process], When attributes the event
+// to the last command of the step that lists it as an answer. In a [saga.Flow], it attributes the event to the one
+// command that is pending; see the package documentation. Otherwise it fails the test. Use [Scenario.WhenCausedBy] to
+// name the cause, and [Scenario.WhenKeyed] for an event that has none.
 func (s *Scenario) When(event any) *Scenario {
 	s.t.Helper()
-	return s.when("When", event, s.routeEvent)
+	return s.when("When", event, s.inferCause)
 }
 
-// WhenCausedBy delivers an event that was caused by the last command of a step.
+// WhenCausedBy delivers an event that was caused by the last command of a step, or of that name in a
+// [saga.Flow]. An item of a step with Each is named "step:key", here and in all other methods.
 func (s *Scenario) WhenCausedBy(step string, event any) *Scenario {
 	s.t.Helper()
 	return s.WhenCausedByAttempt(step, 0, event)
@@ -104,27 +110,28 @@ func (s *Scenario) WhenCausedBy(step string, event any) *Scenario {
 // uses the last command.
 func (s *Scenario) WhenCausedByAttempt(step string, n int, event any) *Scenario {
 	s.t.Helper()
-	return s.when("WhenCausedBy", event, func(method string, in *flow.Input) {
+	return s.when("WhenCausedBy", event, func(method string, _ routedEvent) *sentCommand {
 		s.t.Helper()
-		s.routeByCause(method, step, n, in)
+		return s.commandOf(method, step, n)
 	})
 }
 
-// WhenKeyed delivers an event that no command caused, and routes it by its key.
+// WhenKeyed delivers an event that no command caused, such as a customer's action, and routes it by its key.
 func (s *Scenario) WhenKeyed(event any) *Scenario {
 	s.t.Helper()
-	return s.when("WhenKeyed", event, func(method string, in *flow.Input) {
+	return s.when("WhenKeyed", event, func(method string, e routedEvent) *sentCommand {
 		s.t.Helper()
-		if !s.routeByKey(method, in) {
-			s.fatalf("%s: %T has no declared key: use OnKey or ReactKey in the definition", method, in.Payload)
+		if len(e.keys) == 0 && !e.starts {
+			s.fatalf("%s: %T has no declared key: use OnKey or ReactKey in the definition", method, e.Payload)
 		}
+		return nil
 	})
 }
 
-func (s *Scenario) when(method string, event any, route func(string, *flow.Input)) *Scenario {
+func (s *Scenario) when(method string, event any, cause causeFinder) *Scenario {
 	s.t.Helper()
 	s.requireChecked(method)
-	s.deliverEvent(method, event, route)
+	s.deliverEvent(method, event, cause)
 	s.afterWhen = true
 	return s
 }
@@ -142,33 +149,6 @@ func (s *Scenario) requireChecked(method string) {
 // implies.
 func withoutFinal(commands []flow.Command) []flow.Command {
 	return slices.DeleteFunc(slices.Clone(commands), func(c flow.Command) bool { return c.Direction == flow.End })
-}
-
-// deliverEvent encodes and decodes an event and passes it to the saga. route decides how it reaches an existing
-// instance.
-func (s *Scenario) deliverEvent(method string, event any, route func(string, *flow.Input)) {
-	s.t.Helper()
-	in := flow.Input{Now: s.now}
-	in.Event, in.Payload = s.record(method, event)
-	if s.parts.Reactor != nil {
-		s.runReactor(method, in)
-		return
-	}
-	if s.instance == nil || s.instance.State.Over() {
-		key, starts, err := s.parts.Machine.Starts(in.Event, in.Payload)
-		if err != nil {
-			s.fatalf("%s: %T: %v", method, event, err)
-		}
-		if starts {
-			s.begin(method, key, in)
-			return
-		}
-	}
-	if s.instance == nil {
-		s.fatalf("%s: %T is not a start event, and no instance has started: deliver a start event first", method, event)
-	}
-	route(method, &in)
-	s.react(method, in)
 }
 
 // record encodes an event and returns it as a recorded event, together with its decoded payload.
@@ -194,74 +174,13 @@ func (s *Scenario) record(method string, event any) (*eventstore.RecordedEvent, 
 	return e, decoded
 }
 
-// routeEvent routes an event by its key if it has one, and otherwise to the only step that it can answer.
-func (s *Scenario) routeEvent(method string, in *flow.Input) {
-	s.t.Helper()
-	if s.routeByKey(method, in) {
-		return
-	}
-	if _, starts, err := s.parts.Machine.Starts(in.Event, in.Payload); err == nil && starts {
-		in.ByKey = true // a duplicate start event for the active instance
-		return
-	}
-	var waiting, others []string
-	if asker, ok := s.parts.Machine.(flow.AnswerMatcher); ok {
-		for _, step := range asker.AnsweredBy(s.instance, in.Event.Type) {
-			if s.instance.Step(step).State == flow.Waiting {
-				waiting = append(waiting, step)
-			} else {
-				others = append(others, step)
-			}
-		}
-	}
-	if len(waiting) == 0 {
-		waiting = others
-	}
-	switch len(waiting) {
-	case 0:
-		s.fatalf("%s: %T answers no command that was sent, and has no declared key", method, in.Payload)
-	case 1:
-		s.routeByCause(method, waiting[0], 0, in)
-	default:
-		s.fatalf("%s: %T can answer several steps (%s): choose one with WhenCausedBy", method, in.Payload, strings.Join(waiting, ", "))
-	}
-}
-
-// routeByKey routes an event by its key, and reports whether it has one. The key of another instance fails the test.
-func (s *Scenario) routeByKey(method string, in *flow.Input) bool {
-	s.t.Helper()
-	keys, err := s.parts.Machine.Keys(in.Event, in.Payload)
-	if err != nil {
-		s.fatalf("%s: get the key of %T: %v", method, in.Payload, err)
-	}
-	if len(keys) > 0 && !slices.Contains(keys, s.instance.Key) {
-		s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, in.Payload, keys[0], s.instance.Key)
-	}
-	in.ByKey = len(keys) > 0
-	return in.ByKey
-}
-
-// routeByCause marks the input as caused by the nth command of a step, or by the last one if n is 0.
-func (s *Scenario) routeByCause(method, step string, n int, in *flow.Input) {
-	s.t.Helper()
-	p := s.instance.Step(step)
-	if p == nil || p.Intent == 0 {
-		s.fatalf("%s: no command of step %q was sent", method, step)
-	}
-	n = cmp.Or(n, p.Intent)
-	in.Origin = flow.Origin{ID: flow.CommandID(s.instance.Ref, step, flow.Do, n), Step: step, Direction: flow.Do, Intent: n}
-	in.Event.Metadata.CausationID = in.Origin.ID.String()
-}
-
 func (s *Scenario) begin(method, key string, in flow.Input) {
 	s.t.Helper()
 	ref := flow.Ref{Saga: s.def.Name(), Key: key, Run: 1}
 	if s.instance != nil {
 		ref.Run = s.instance.Run + 1
-		if key != s.instance.Key {
-			s.fatalf("%s: %T starts instance %q, want %q: a scenario follows only one key", method, in.Payload, key, s.instance.Key)
-		}
 	}
+	s.startEvent = in.Event
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)
 	})

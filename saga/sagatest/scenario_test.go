@@ -105,7 +105,6 @@ func failureOutput(t *testing.T, d saga.Definition, run func(s *sagatest.Scenari
 
 func TestScenarioFailureMessages(t *testing.T) {
 	t.Parallel()
-	type scenario = *sagatest.Scenario
 	both := defineTalk(func(p *saga.Process[talk]) {
 		second := p.Steps[0]
 		second.Name = "again"

@@ -16,7 +16,8 @@ import (
 )
 
 // ThenSends checks that exactly these commands were sent since the last When, in this order. Compensations and the
-// saga's final command count too. Pass a [Call] for each call of a function.
+// saga's final command count too. Pass a [Call] for each call of a function. A command that no dispatcher would execute
+// does not count, such as one that its own reaction has undone.
 func (s *Scenario) ThenSends(payloads ...any) *Scenario {
 	s.t.Helper()
 	s.requireWhen("ThenSends")
@@ -61,8 +62,7 @@ func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 		if undo.Step != step {
 			s.fatalf("ThenCompensates: want an undo of %q, got an undo of %q (%s)", step, undo.Step, describePayload(undo.Payload))
 		}
-		o, _ := s.lastCommand(step)
-		s.replyTo("ThenCompensates", o, flow.ReplyDone, "")
+		s.confirm("ThenCompensates", s.commandsByID[undo.ID])
 	}
 	if undo := s.takeUndo(); undo != nil {
 		s.fatalf("ThenCompensates: unexpected undo of %q (%s)", undo.Step, describePayload(undo.Payload))
@@ -109,8 +109,7 @@ func (s *Scenario) requireEnded(method string, want flow.State) *Scenario {
 		if n := len(s.unchecked); n > 0 && s.unchecked[n-1].Direction == flow.End {
 			s.unchecked = s.unchecked[:n-1]
 		}
-		o, _ := s.lastCommand(string(want))
-		s.replyTo(method, o, flow.ReplyDone, "")
+		s.confirm(method, s.lastCommand(string(want)))
 	}
 	if s.instance.State != want {
 		s.fatalf("%s: the saga is %s%s", method, s.instance.State, stuckText(s.instance))

@@ -64,7 +64,9 @@ func (s *Scenario) advance(method string, end time.Time, last string) *Scenario 
 			s.now = due
 		}
 		delete(s.timers, next)
-		s.react(method, flow.Input{Now: s.now, Timer: next})
+		if !s.instance.State.Over() { // a manager drops the timers of an instance that has ended
+			s.react(method, flow.Input{Now: s.now, Timer: next})
+		}
 		if next == last {
 			break
 		}
@@ -94,46 +96,6 @@ func (s *Scenario) timerNames() string {
 		return cmp.Or(s.timers[a].Compare(s.timers[b]), strings.Compare(a, b))
 	})
 	return strings.Join(names, ", ")
-}
-
-// WhenReply delivers the dispatcher's result for the last command of a step, or for its undo while the step is being
-// compensated. reason is the handler's explanation. To reply to the saga's final command, use the step "completed" or
-// "compensated".
-func (s *Scenario) WhenReply(step string, state saga.ReplyState, reason ...string) *Scenario {
-	s.t.Helper()
-	s.requireChecked("WhenReply")
-	o, ok := s.lastCommand(step)
-	if !ok {
-		s.fatalf("WhenReply: no command of step %q was sent", step)
-	}
-	if call, _ := s.callOf(s.commandsByID[o.ID]); call.Result != nil && state == flow.ReplyDone {
-		s.fatalf("WhenReply: step %q is a call whose result changes the state: use WhenCallReturns", step)
-	}
-	s.replyTo("WhenReply", o, state, strings.Join(reason, " "))
-	s.afterWhen = true
-	return s
-}
-
-// lastCommand identifies the last command of a step, and reports whether one was sent.
-func (s *Scenario) lastCommand(step string) (flow.Origin, bool) {
-	if s.instance == nil || s.instance.Step(step) == nil {
-		return flow.Origin{}, false
-	}
-	p := s.instance.Step(step)
-	o := flow.Origin{Step: step, Direction: flow.Do, Intent: p.Intent}
-	switch {
-	case flow.IsFinalStep(step):
-		o.Direction = flow.End
-	case p.State == flow.Undoing:
-		o.Direction, o.Intent = flow.Undo, p.UndoIntent
-	}
-	o.ID = flow.CommandID(s.instance.Ref, step, o.Direction, o.Intent)
-	return o, o.Intent > 0
-}
-
-func (s *Scenario) replyTo(method string, o flow.Origin, state saga.ReplyState, reason string) {
-	s.t.Helper()
-	s.react(method, flow.Input{Now: s.now, Origin: o, Reply: &flow.Reply{Command: o.ID, State: state, Reason: reason, At: s.now}})
 }
 
 // Action is an operator's action on an instance.

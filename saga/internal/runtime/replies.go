@@ -77,8 +77,8 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	for i := range p.replies {
 		r := &p.replies[i]
 		o, sent := p.origins[r.Command]
-		// The command may have been cleaned up with its instance, or the reply may be a duplicate. A success is final.
-		if !sent || o.State == string(r.State) || o.State == string(flow.ReplyDone) {
+		// The command may have been cleaned up with its instance, or the reply may be a duplicate.
+		if !sent || !r.State.Replaces(flow.ReplyState(o.State)) {
 			p.counts[Ignored]++
 			continue
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // MaxResult is the size limit of an encoded result, in bytes.
-const MaxResult = 1 << 20
+const MaxResult = flow.MaxResult
 
 // EncodeResult encodes a handler's result. Bytes are stored unchanged, and any other value as JSON. The result of a
 // saga.Call is already encoded.
