@@ -104,12 +104,12 @@ func (a *App) wake() {
 }
 
 // Describe returns the App's settings and registrations. It neither connects nor ends registration. It exists for
-// package console; applications do not need it.
+// packages console and daybooktest; applications do not need it.
 func (a *App) Describe() appview.App {
 	return appview.App{
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
 		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
-		Aggregate: a.findAggregate,
+		Aggregate: a.findAggregate, Settle: a.settle,
 	}
 }
 

@@ -80,8 +80,8 @@ type Config struct {
 	// DrainPeriod is how long [Serve] accepts requests after the context of Run has ended, while readiness answers 503.
 	// Default 5 s if [os/signal.NotifyContext] ended it on SIGTERM, otherwise 1 s. A negative value turns it off.
 	DrainPeriod time.Duration
-	// Clock is the time source of events, timers and schedules. Set it in tests. Advancing it also shortens the waits
-	// between the attempts of a command. Default: real time.
+	// Clock is the time source of events, timers and schedules. It is meant for tests, which daybooktest.StartAt gives
+	// one. Advancing it also shortens the waits between the attempts of a command. Default: real time.
 	Clock func() time.Time
 	// Strict makes Migrate and Run fail if a start-up check reports a [Finding] that is not a guess. Use it in new
 	// applications.

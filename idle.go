@@ -35,15 +35,23 @@ import (
 // wait for any other command that is being retried, which can take 15 minutes by default.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
-// the error names the pending work, and its cause if `daybook status` knows one.
+// the error names the pending work, and its cause if `daybook status` knows one. It also fails if a saga's reaction to a
+// timer has failed, and its retry waits for a Config.Clock that has stood still for two seconds.
 func (a *App) WaitIdle(ctx context.Context) error {
+	return a.waitIdle(ctx, a.failedTimerWork())
+}
+
+// timerCheck returns the timers' work that a wait includes, beyond the due timers of sagas.
+type timerCheck func(context.Context) (progress.Work, error)
+
+func (a *App) waitIdle(ctx context.Context, timerWork timerCheck) error {
 	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
 	var last progress.Work
 	if err := a.retrySwitches(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}
 	for {
-		pending, err := a.pendingWork(ctx)
+		pending, err := a.pendingWork(ctx, timerWork)
 		if err == nil && pending == noWork {
 			return nil
 		}
@@ -127,7 +135,7 @@ func (a *App) explainPending(ctx context.Context, work progress.Work) string {
 }
 
 // pendingWork returns one piece of unfinished work, or noWork.
-func (a *App) pendingWork(ctx context.Context) (progress.Work, error) {
+func (a *App) pendingWork(ctx context.Context, timerWork timerCheck) (progress.Work, error) {
 	r, err := a.open(ctx)
 	if err != nil {
 		return noWork, err
@@ -163,6 +171,9 @@ func (a *App) pendingWork(ctx context.Context) (progress.Work, error) {
 	pending = cmp.Or(pending, rebuild)
 	if pending == noWork && r.sagas != nil {
 		pending, err = otherWork(r.sagas.Pending(ctx))
+	}
+	if pending == noWork && err == nil {
+		pending, err = timerWork(ctx)
 	}
 	if pending == noWork && err == nil {
 		pending, err = otherWork(a.finishErasures(ctx, r))

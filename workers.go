@@ -24,8 +24,9 @@ type component interface {
 type workers struct {
 	// components are in shutdown order: each stops before those that consume its output.
 	components []component
-	// sagas and dispatcher are set for every role, because WaitIdle queries them. Each is nil if nothing is registered
-	// for it.
+	// These are set for every role, because WaitIdle and package daybooktest query them. Each is nil if nothing is
+	// registered for it.
+	schedules  *schedule.Runner
 	sagas      *saga.Manager
 	dispatcher *commands.Dispatcher
 }
@@ -83,6 +84,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	if len(w.jobs) > 0 {
 		runner, err := schedule.NewRunner(a.pool, cfg.Schedules, w.jobs...)
 		add(Sagas, runner, err)
+		all.schedules = runner
 	}
 	if len(w.sagas) > 0 {
 		manager, err := saga.NewManager(a.pool, events(), commands.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.sagas...)

@@ -5,6 +5,8 @@
 //	app.Settle(t)
 //	row, err := OrderStatus.Get(t.Context(), app.Pool, "42")
 //
+// To test deadlines, retries and schedules, start the App with [StartAt] and call [App.Advance].
+//
 // The server is found as in package postgrestest, but this package links no container library. If it needs a container,
 // it builds a helper with `go run`, which downloads testcontainers on first use. If that build fails, it uses the docker
 // or podman command.
@@ -39,6 +41,9 @@ type App struct {
 	*daybook.App
 	// Pool is a pool on the test's database, for reading views.
 	Pool *pgxpool.Pool
+
+	clock    *clock           // set by StartAt
+	ownClock func() time.Time // Config.Clock
 }
 
 // Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
@@ -94,7 +99,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 			t.Error(err)
 		}
 	})
-	return &App{app, pool}
+	return &App{App: app, Pool: pool, ownClock: cfg.Clock}
 }
 
 // Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test, naming the cause, if a handler

@@ -125,25 +125,27 @@ func TestPlanRateLimit(t *testing.T) {
 	clock := &manualClock{at: noon}
 	cfg := fastConfig()
 	cfg.Clock = clock.now
-	for range 2 {
-		w.start(w.manager(cfg, script(1)))
-	}
+	stop := w.start(w.manager(cfg, script(1)))
 	for _, key := range []string{"a", "b", "c"} {
 		w.open(key)
 	}
 	w.awaitValue("the instances", "3", "SELECT count(*)::text FROM daybook.sagas")
+	stop()
 	id := w.plan(flow.ActionRetry, "send two", "", "a", "b", "c")
-	w.exec("UPDATE daybook.saga_plans SET rate = 0.1, next_at = $1", noon)
-	done := "SELECT done::text || ' ' || to_char(next_at AT TIME ZONE 'UTC', 'HH24:MI:SS') FROM daybook.saga_plans"
-	w.awaitValue("the first item is done", "1 12:00:10", done)
-	clock.set(noon.Add(9 * time.Second))
-	clock.awaitPolls(t)
-	if got := w.queryText(done); got != "1 12:00:10" {
-		t.Errorf("got progress %s before the next item was due, want 1 item done", got)
+	w.exec("UPDATE daybook.saga_plans SET rate = 1.0 / 3600")
+	for range 2 {
+		w.start(w.manager(cfg, script(1)))
 	}
-	clock.set(noon.Add(10 * time.Second))
-	w.awaitValue("the second item is done", "2 12:00:20", done)
-	clock.set(noon.Add(20 * time.Second))
+	// The plan follows the database's clock, although the managers' clock stands still before its creation.
+	done := "SELECT done || ', next in hours: ' || round(extract(epoch FROM next_at - now()) / 3600) FROM daybook.saga_plans"
+	for _, want := range []string{"1, next in hours: 1", "2, next in hours: 1"} {
+		w.awaitValue("an item is done", want, done)
+		clock.awaitPolls(t)
+		if got := w.queryText(done); got != want {
+			t.Errorf("got progress %q before the next item was due, want %q", got, want)
+		}
+		w.exec("UPDATE daybook.saga_plans SET next_at = now()")
+	}
 	if got := w.awaitPlan(id); !strings.HasPrefix(got, "3 done") {
 		t.Errorf("got plan result %s, want 3 done", got)
 	}
@@ -167,9 +169,7 @@ func TestPauseAndResume(t *testing.T) {
 			w.awaitInputs("x", 1, "opened")
 			clock.set(noon.Add(5 * time.Minute))
 			pause := func(action, arguments string) string {
-				id := w.plan(action, "", arguments, "x")
-				w.exec("UPDATE daybook.saga_plans SET next_at = '-infinity' WHERE plan = $1::text::uuid", id)
-				return w.awaitPlan(id)
+				return w.awaitPlan(w.plan(action, "", arguments, "x"))
 			}
 			if got := pause("pause", ""); !strings.HasPrefix(got, "1 done") {
 				t.Fatalf("got plan result %s, want 1 done", got)

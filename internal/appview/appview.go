@@ -1,8 +1,10 @@
-// Package appview describes a daybook.App to package console.
+// Package appview describes a daybook.App to packages console and daybooktest.
 package appview
 
 import (
+	"context"
 	"log/slog"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -22,6 +24,14 @@ type App struct {
 	Latency *pgsql.Latency
 	// Aggregate returns the aggregate type of a category, if one is registered.
 	Aggregate func(category string) (Aggregate, bool)
+	// Settle waits until all work that is due by the App's stopped clock is done, and returns the work that is due next.
+	Settle func(context.Context) (Due, error)
+}
+
+// Due is work that waits for the clock. The zero value means that there is none.
+type Due struct {
+	At   time.Time
+	What string // for people
 }
 
 // Aggregate is an aggregate type without its type parameters.

@@ -83,6 +83,9 @@ type Config struct {
 	// same time. The waits also pass in real time, so a stopped clock does not freeze them. Default: Clock; in a
 	// daybook.App, then the App's Clock.
 	RetryClock func() time.Time
+	// ExactRetryClock makes the waits pass by RetryClock alone, so a stopped clock freezes them. It has no effect without
+	// a RetryClock. daybooktest.StartAt sets it.
+	ExactRetryClock bool
 
 	probe                     func(point string)
 	maxBuffered, maxUnordered int // tests set these to replace the constants

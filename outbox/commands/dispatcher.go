@@ -148,7 +148,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
 		slots: make(chan struct{}, cfg.Workers+maxHung),
-		clock: retryClock{simulated: cfg.RetryClock}, retryLoggedAt: map[string]time.Time{},
+		clock: newRetryClock(cfg), retryLoggedAt: map[string]time.Time{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace

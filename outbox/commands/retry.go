@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -13,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/retryclock"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -114,26 +114,19 @@ func canHeal(err error) bool {
 		!errors.Is(err, eventstore.ErrUnknownType) && !errors.Is(err, eventstore.ErrNewerVersion) && !errors.Is(err, service.ErrGoexit)
 }
 
-// retryClock measures the waits between attempts. It runs at real speed, and also jumps ahead when a test advances its
-// simulated clock. A stopped clock therefore freezes no retry.
+// retryClock measures the waits between attempts.
 type retryClock struct {
-	simulated func() time.Time // may be nil
-
-	mu                      sync.Mutex
-	lastReal, lastSimulated time.Time
-	ahead                   time.Duration
+	now       func() time.Time
+	simulated bool // a test may advance it at any time
+	exact     bool // only a test advances it
 }
 
-func (c *retryClock) now() time.Time {
-	if c.simulated == nil {
-		return time.Now()
+func newRetryClock(cfg Config) retryClock {
+	switch {
+	case cfg.RetryClock == nil:
+		return retryClock{now: time.Now}
+	case cfg.ExactRetryClock:
+		return retryClock{now: cfg.RetryClock, simulated: true, exact: true}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	simulated, now := c.simulated(), time.Now()
-	if jump, elapsed := simulated.Sub(c.lastSimulated), now.Sub(c.lastReal); !c.lastReal.IsZero() && jump > elapsed {
-		c.ahead += jump - elapsed
-	}
-	c.lastReal, c.lastSimulated = now, simulated
-	return now.Add(c.ahead)
+	return retryClock{now: retryclock.New(cfg.RetryClock), simulated: true}
 }

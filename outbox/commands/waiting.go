@@ -113,7 +113,7 @@ func (l *leader) setTimer() {
 	}
 	wait := maxHold
 	if len(q.timed) > 0 {
-		if wait = q.timed[0].due.Sub(q.now()); l.clock.simulated != nil {
+		if wait = q.timed[0].due.Sub(q.now()); l.clock.simulated {
 			wait = min(wait, waitPoll)
 		}
 	}
@@ -201,7 +201,7 @@ func (q *keyQueues) releaseDue() {
 	if len(q.timed) == 0 {
 		return
 	}
-	for now := q.now(); len(q.timed) > 0 && q.timed[0].due.Before(now); {
+	for now := q.now(); len(q.timed) > 0 && !q.timed[0].due.After(now); {
 		k := q.timed[0]
 		q.unlist(k)
 		q.enqueue(k)

@@ -23,9 +23,15 @@ type localSchedule struct {
 
 const schedulesPerTx = 1000
 
+// Refresh reloads the tenants of the jobs and creates the missing schedules at once. A running Runner does that every
+// Config.Refresh.
+func (r *Runner) Refresh(ctx context.Context) error { return r.refresh(ctx, false) }
+
 // refresh reloads the tenants, and ensures that each local schedule has a row and a tick. Only the first refresh
 // overwrites stored definitions, so that processes with different definitions do not keep overwriting each other.
 func (r *Runner) refresh(ctx context.Context, first bool) error {
+	r.refreshing.Lock()
+	defer r.refreshing.Unlock()
 	served, err := r.servedTenants(ctx)
 	if err != nil {
 		return err

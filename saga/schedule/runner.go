@@ -38,6 +38,8 @@ type Runner struct {
 	conns    atomic.Pointer[service.Pool]    // the connections of the latest Run
 	runCtx   atomic.Pointer[context.Context] // the context of the latest Run
 
+	refreshing sync.Mutex // so that Job.Tenants is not called concurrently
+
 	mu        sync.Mutex
 	calendars map[[2]string]calendar // cached by expression and zone
 }
@@ -90,6 +92,9 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 		Schema: cfg.Schema, Queue: tickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
 		Retry:      retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
 		ActiveOnly: true,                         // a draining tenant finishes its firings, and gets no new ones
+	}
+	if cfg.Clock != nil { // the claim of a timer hides when its retry is due, and a test must advance its clock that far
+		tickConfig.Ahead = -1
 	}
 	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)

@@ -119,7 +119,9 @@ func (r *Runner) finishCall(c *call, err error) {
 			r.log.Warn("due timers are waiting for the database", "timers", formatNames(c.names()), "error", err.Error())
 		}
 		for _, e := range c.entries {
-			e.fireAt = now.Add(e.outage.Next())
+			delay := e.outage.Next()
+			e.fireAt = now.Add(delay)
+			e.resumeAt = time.Now().Add(delay)
 		}
 		r.requeue(c.entries...)
 	case len(c.entries) > 1:

@@ -16,6 +16,7 @@ type entry struct {
 	alone    bool                // handle it in a call of its own
 	lost     bool                // this process no longer owns it, but it may still be in the heap
 	outage   backoff.Exponential // delays while the database is unavailable
+	resumeAt time.Time           // the real time at which such a delay ends
 }
 
 // entryHeap is a min-heap of entries, ordered by fireAt.
@@ -73,6 +74,9 @@ func (r *Runner) dispatch() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
+	if r.cfg.Clock != nil {
+		r.endOutageDelays(now)
+	}
 	for r.session.ctx.Err() == nil && r.hasFreeWorker() {
 		group := r.popDueGroup(now)
 		if len(group) == 0 {
@@ -84,6 +88,17 @@ func (r *Runner) dispatch() time.Duration {
 		return r.cfg.Poll
 	}
 	return min(max(r.held[0].fireAt.Sub(now), 0), r.cfg.Poll)
+}
+
+// endOutageDelays makes the timers due whose delay has passed in real time, because Config.Clock may stand still. The
+// caller holds r.mu.
+func (r *Runner) endOutageDelays(now time.Time) {
+	for _, e := range r.held {
+		if !e.resumeAt.IsZero() && e.fireAt.After(now) && time.Now().After(e.resumeAt) {
+			e.fireAt = now
+		}
+	}
+	heap.Init(&r.held)
 }
 
 func (r *Runner) hasFreeWorker() bool {

@@ -25,3 +25,8 @@ func AnyDueSQL(queue, at string) string {
 	return fmt.Sprintf(`EXISTS (SELECT FROM {schema}.timers WHERE queue = %s AND due_at <= %s AND visible_at < due_at + interval '%d hours')`,
 		queue, at, Never/2/time.Hour)
 }
+
+// UpcomingSQL selects the timers that are neither paused nor exhausted. The column next_at is the time of a timer's next
+// attempt, or its due time while a runner has claimed it.
+var UpcomingSQL = fmt.Sprintf(`SELECT queue, name, attempts, error, CASE WHEN owner = '' THEN visible_at ELSE due_at END AS next_at
+  FROM {schema}.timers WHERE visible_at < due_at + interval '%d hours'`, Never/2/time.Hour)

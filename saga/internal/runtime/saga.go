@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/retryclock"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -115,6 +116,9 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	if sg.reactor == nil {
 		events.StandbyReason, sg.local = sg.Outdated, sg.newLocalState(source)
 		sg.timers, err = sg.newTimers()
+	}
+	if cfg.Clock != nil { // the consumers' backoff and redrives would never end on a test's stopped clock
+		cfg.Clock = retryclock.New(cfg.Clock)
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)
 	cfg.Classify = sg.classifyReply

@@ -172,7 +172,7 @@ func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.T
 	g.mu.Lock()
 	before, fresh, earlier := g.processedBefore, time.Since(g.checkedAt) < gateCacheTime, g.mark
 	g.mu.Unlock()
-	if fresh && due[len(due)-1].Due.Before(before) {
+	if fresh && sg.cfg.Clock == nil && due[len(due)-1].Due.Before(before) {
 		return len(due), nil
 	}
 	checkedAt := time.Now()

@@ -72,7 +72,7 @@ type PlanItem struct {
 // LockPlan locks the oldest due plan that no other process has locked, and reads it into i.
 func (s Store) LockPlan(b *pgx.Batch, i *PlanItem) {
 	b.Queue(OrderedPlans)
-	b.Queue(s.sql(duePlanSQL), s.Saga, s.Now()).QueryRow(func(row pgx.Row) error {
+	b.Queue(s.sql(duePlanSQL), s.Saga).QueryRow(func(row pgx.Row) error {
 		return ignoreNoRows(row.Scan(&i.Plan, &i.Action.Name, &i.Action.Step, &i.Action.Actor, &i.Action.Reason, &i.Arguments))
 	})
 }
@@ -101,9 +101,10 @@ func (s Store) FinishItem(b *pgx.Batch, i PlanItem, refusal error) {
 	b.Queue(s.sql(finishItemSQL), i.Plan, i.Number, state, result, s.Now())
 }
 
+// duePlanSQL ignores a test's clock. An operator's plan is dated by the database, and its rate limits real load.
 const duePlanSQL = `
 SELECT p.plan::text, p.action, p.step, p.actor, p.reason, p.arguments FROM {schema}.saga_plans p
- WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())
+ WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= clock_timestamp()
  ORDER BY p.created_at LIMIT 1 FOR UPDATE SKIP LOCKED`
 
 const finishItemSQL = `
@@ -115,7 +116,7 @@ left_over AS (
   SELECT EXISTS (SELECT FROM {schema}.saga_plan_items x WHERE x.plan = $1::text::uuid AND x.state = 'open' AND x.item IS DISTINCT FROM $2::int) AS any)
 UPDATE {schema}.saga_plans p
    SET done = p.done + CASE $3 WHEN 'done' THEN 1 ELSE 0 END, refused = p.refused + CASE $3 WHEN 'refused' THEN 1 ELSE 0 END,
-       next_at = CASE WHEN p.rate > 0 THEN greatest(p.next_at, coalesce($5::timestamptz, clock_timestamp()) - interval '1 second') + make_interval(secs => 1 / p.rate)
+       next_at = CASE WHEN p.rate > 0 THEN greatest(p.next_at, clock_timestamp() - interval '1 second') + make_interval(secs => 1 / p.rate)
                       ELSE p.next_at END,
        state = CASE WHEN l.any THEN p.state ELSE 'done' END,
        ended_at = CASE WHEN l.any THEN p.ended_at ELSE coalesce($5::timestamptz, clock_timestamp()) END

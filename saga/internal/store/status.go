@@ -40,7 +40,7 @@ SELECT (SELECT json_agg(h) FROM (
        (SELECT s.held FROM {schema}.sagas s
          WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.stuck = '' AND s.version <> ALL ($3::int[]) ORDER BY s.held LIMIT 1) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.saga_plans p
-                WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())),
+                WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= clock_timestamp()),
        (SELECT t.visible_at FROM (` + timers.OverdueSQL("$5", "(SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval)") + `) t
          ORDER BY t.visible_at, t.id + 0 LIMIT 1),
        count(*)::int, min(k.stuck_since)
@@ -67,12 +67,14 @@ SELECT d.at, d.drawn, {schema}.writing_since(d.drawn), coalesce({schema}.writing
   FROM (SELECT n.at, {schema}.last_drawn() AS drawn
           FROM (SELECT clock_timestamp() AS at OFFSET 0) n OFFSET 0) d`
 
-// Pending describes stored work that is due now, or returns "".
+// Pending describes stored work that is due now, or returns "". By the database's clock, a timer that waits for its retry
+// counts as due. By a test's clock, which may stand still, it does not.
 func (s Store) Pending(ctx context.Context, db pgsql.DB) (work string, err error) {
 	err = db.QueryRow(ctx, s.sql(`
 SELECT CASE WHEN EXISTS (SELECT FROM {schema}.saga_plans WHERE saga = $1 AND state = 'running') THEN 'a running plan'
             WHEN EXISTS (SELECT FROM {schema}.sagas WHERE saga = $1 AND held > 0 AND paused_at IS NULL AND (stuck = '' OR stuck_step <> '')) THEN 'buffered inputs'
-            WHEN `+timers.AnyDueSQL("$2", "coalesce($3::timestamptz, now())")+` THEN 'due timers'
+            WHEN $3::timestamptz IS NULL AND `+timers.AnyDueSQL("$2", "now()")+` THEN 'due timers'
+            WHEN $3::timestamptz IS NOT NULL AND EXISTS (SELECT FROM (`+timers.UpcomingSQL+`) t WHERE t.queue = $2 AND t.next_at <= $3) THEN 'due timers'
             ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now()).Scan(&work)
 	return work, s.wrap("read the pending work", err)
 }

@@ -1,0 +1,116 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/timers"
+)
+
+// This file has the waits for timers under a test's clock. It only reads that clock.
+
+// stoppedAfter is how long a test's clock must show the same time to count as stopped.
+const stoppedAfter = 2 * time.Second
+
+// upcomingTimer is a row of [timers.UpcomingSQL]. The zero value means that there is none.
+type upcomingTimer struct {
+	queue, name string
+	attempts    int
+	failure     string
+	at          time.Time
+}
+
+func (t upcomingTimer) String() string {
+	text := fmt.Sprintf("timer %q of %q", t.name, t.queue)
+	if t.attempts > 0 {
+		text += ", which has failed: " + t.failure
+	}
+	return text
+}
+
+var (
+	nextTimerSQL   = `SELECT * FROM (` + timers.UpcomingSQL + `) t ORDER BY t.next_at LIMIT 1`
+	failedTimerSQL = `SELECT * FROM (` + timers.UpcomingSQL + `) t
+ WHERE t.attempts > 0 AND t.queue IN (SELECT 'saga:' || s FROM unnest($1::text[]) s) ORDER BY t.next_at LIMIT 1`
+)
+
+func (a *App) readTimer(ctx context.Context, sql string, args ...any) (t upcomingTimer, err error) {
+	err = a.pool.QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema), args...).Scan(&t.queue, &t.name, &t.attempts, &t.failure, &t.at)
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return t, fmt.Errorf("daybook: read the timers: %w", err)
+	}
+	return t, nil
+}
+
+// failedTimerWork returns a check for the saga timers that wait for a retry by a test's clock. The check fails once that
+// clock has stopped, because the wait would not end. Without such a clock, the sagas report these timers as due.
+func (a *App) failedTimerWork() timerCheck {
+	var shown, since time.Time // the clock's latest reading, and the real time at which it first showed that
+	return func(ctx context.Context) (progress.Work, error) {
+		if a.cfg.Sagas.Clock == nil || len(a.wiring.sagas) == 0 {
+			return noWork, nil
+		}
+		var names []string
+		for _, d := range a.wiring.sagas {
+			names = append(names, d.Name())
+		}
+		timer, err := a.readTimer(ctx, failedTimerSQL, names)
+		if err != nil || timer.attempts == 0 {
+			return noWork, err
+		}
+		now := a.cfg.Sagas.Clock()
+		if since.IsZero() || !now.Equal(shown) {
+			shown = now
+			since = time.Now()
+		}
+		if timer.at.After(now) && time.Since(since) > stoppedAfter {
+			return noWork, fmt.Errorf("daybook: not idle: %v; its retry is due in %v by Config.Clock, which stands still: "+
+				"fix the reaction, or advance the clock, for example with daybooktest.App.Advance", timer, timer.at.Sub(now))
+		}
+		return otherWork("waiting for the retry of "+timer.String(), nil)
+	}
+}
+
+// settle implements [appview.App.Settle]. Unlike WaitIdle, it waits for scheduled jobs, and for no retry of a timer.
+func (a *App) settle(ctx context.Context) (appview.Due, error) {
+	r, err := a.open(ctx)
+	if err != nil {
+		return appview.Due{}, err
+	}
+	if r.sagas != nil {
+		r.sagas.Wake()
+	}
+	var timer upcomingTimer
+	err = a.waitIdle(ctx, func(ctx context.Context) (_ progress.Work, err error) {
+		if r.schedules != nil { // a job or a tenant that is new must have its first slot before the clock moves
+			if err := r.schedules.Refresh(ctx); err != nil {
+				return noWork, err
+			}
+		}
+		timer, err = a.readTimer(ctx, nextTimerSQL)
+		if err != nil || timer == (upcomingTimer{}) || timer.at.After(a.cfg.Clock()) {
+			return noWork, err
+		}
+		return otherWork("waiting for "+timer.String(), nil)
+	})
+	if err != nil {
+		return appview.Due{}, err
+	}
+	var next appview.Due
+	if timer != (upcomingTimer{}) {
+		next = appview.Due{At: timer.at, What: timer.String()}
+	}
+	if r.dispatcher != nil {
+		if commandType, at := r.dispatcher.NextRetry(); !at.IsZero() && (next.At.IsZero() || at.Before(next.At)) {
+			next = appview.Due{At: at, What: fmt.Sprintf("the retry of a command %q", commandType)}
+		}
+	}
+	return next, nil
+}

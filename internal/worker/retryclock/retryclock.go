@@ -1,0 +1,34 @@
+// Package retryclock measures the waits between attempts while a test simulates time.
+package retryclock
+
+import (
+	"sync"
+	"time"
+)
+
+// New returns a clock that runs at real speed, and also jumps ahead when simulated does. A stopped simulated clock
+// therefore freezes no retry. The clock starts at the real time, and is safe for concurrent use.
+func New(simulated func() time.Time) func() time.Time {
+	return (&clock{simulated: simulated}).now
+}
+
+type clock struct {
+	simulated func() time.Time
+
+	mu                      sync.Mutex
+	lastReal, lastSimulated time.Time
+	ahead                   time.Duration
+}
+
+func (c *clock) now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	simulated := c.simulated()
+	now := time.Now()
+	if jump, elapsed := simulated.Sub(c.lastSimulated), now.Sub(c.lastReal); !c.lastReal.IsZero() && jump > elapsed {
+		c.ahead += jump - elapsed
+	}
+	c.lastReal = now
+	c.lastSimulated = simulated
+	return now.Add(c.ahead)
+}
