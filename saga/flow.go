@@ -16,7 +16,7 @@ import (
 // the same rules as in a Process.
 //
 // The start event is also passed to the reactions. An instance ends when a reaction calls [Effects.Complete] or
-// [Effects.Compensated], and ignores later inputs.
+// [Effects.Compensated]. No reaction is called after that.
 type Flow[S any] struct {
 	// Name, Version, Events and Start have the same meaning as in a [Process].
 	Name    string
@@ -123,7 +123,8 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 }
 
 // ReactReply returns a reaction to the results of commands. In a flow without one, a success is noted in the history
-// and any other result makes the instance stuck.
+// and any other result makes the instance stuck. An operator can retry a command that has failed or expired. It keeps
+// its ID, and f is called again with its new result.
 //
 // If a command has since been replaced, undone or answered by an operator, f is called only for its success, with
 // Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
@@ -226,14 +227,19 @@ func (fx *Effects) Cancel(name string) {
 	fx.cancelTimers(name)
 }
 
-// Complete ends the instance as completed.
+// Complete ends the instance as completed, and cancels its timers.
+//
+// The commands that this reaction sends still run, and so do all undos. If one of them fails, the instance is reopened as
+// stuck, until an operator retries or answers the command. A command of an earlier reaction is closed: it does not run
+// unless it has already begun.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
-// Compensated ends the instance as compensated. Call it when all of the instance's work has been undone.
+// Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
+// instance's work has been undone, or with the last undos.
 func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 
 // Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
-// that name again, or ends.
+// that name again, an operator answers that name, or it ends.
 func (fx *Effects) Stuck(name, reason string) {
 	if fx.ensureStep(name) != nil {
 		fx.markStuck(name, flow.DeadLetter, reason)
@@ -266,21 +272,4 @@ func (fx *Effects) run(reactions []reactionPlan, in reactionInput) error {
 		fx.i.Data = state
 	}
 	return nil
-}
-
-// finish ends the instance if a reaction asked for it, and updates its stuck state.
-func (fx *Effects) finish() {
-	if fx.end != "" && !fx.i.State.Over() {
-		fx.i.State = fx.end
-		fx.cancelAllTimers()
-		for n := range fx.i.Steps {
-			s := &fx.i.Steps[n]
-			fx.clearStuck(s.Name)
-			if s.State == flow.Waiting && s.Intent > 0 {
-				fx.closeDo(s.Name, s.Intent)
-			}
-		}
-		fx.note(string(fx.end), "", "")
-	}
-	fx.updateStuck()
 }

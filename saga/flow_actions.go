@@ -1,9 +1,13 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import (
+	"cmp"
+	"slices"
 
-// onAction applies an operator's action. Only reactions build a flow's commands, so a retry can only resend a pending
-// one.
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// onAction applies an operator's action. An action that names no command applies to the one that is stuck.
 func (m *flowMachine) onAction(fx *Effects) error {
 	if err := fx.checkAudit(); err != nil {
 		return err
@@ -13,36 +17,70 @@ func (m *flowMachine) onAction(fx *Effects) error {
 		return fx.actionError(a.Step, "the instance is "+string(fx.i.State), "no action is needed")
 	}
 	if a.Name == flow.ActionCancel {
+		if flowEnded(fx.i) {
+			return fx.actionError("", "the flow has ended, and only its last commands are unresolved", "retry or answer them")
+		}
 		if len(m.cancels) == 0 {
 			return fx.actionError("", "the flow has no ReactCancel", "add one, or undo the flow's effects manually")
 		}
 		fx.noteAction("", "calling the flow's ReactCancel")
 		return fx.run(m.cancels, reactionInput{})
 	}
-	s := fx.i.Step(a.Step)
-	if s == nil {
+	s := fx.i.Step(cmp.Or(a.Step, fx.i.Stuck.Step))
+	switch {
+	case s == nil:
 		return fx.actionError(a.Step, "no such command was sent", "name a command that the instance has sent")
-	}
-	switch undoing := s.State == flow.Undoing || s.State == flow.UndoFailed; {
-	case a.Name == flow.ActionRetry && (s.State == flow.Waiting || s.State == flow.Undoing):
-		fx.noteAction(s.Name, "resending the command")
-		if undoing {
-			fx.resend(s, flow.Undo, flow.Retry{})
-		} else {
-			fx.resend(s, flow.Do, flow.Retry{})
-		}
-		return nil
 	case a.Name == flow.ActionRetry:
-		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
-	case a.Name == flow.ActionMark && undoing:
+		return fx.retry(s)
+	case flowEnded(fx.i) && (a.Name == flow.ActionAnswer || a.Name == flow.ActionMark):
+		return fx.resolveAfterEnd(s)
+	case a.Name == flow.ActionMark && undoing(s):
 		s.State, s.Marked = flow.Undoing, true
 		fx.noteAction(s.Name, "marked as undone")
 		fx.clearStuck(s.Name)
 		return m.onReply(fx, flow.Origin{Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent}, flow.Reply{State: flow.ReplyDone})
-	case a.Name == flow.ActionAnswer && !undoing && s.Intent > 0:
+	case a.Name == flow.ActionAnswer && !undoing(s) && s.Intent > 0:
 		return m.onAnswer(fx, s)
+	case a.Name == flow.ActionAnswer && s.Intent == 0:
+		return m.dismiss(fx, s.Name)
 	}
 	return fx.actionError(s.Name, "the command is "+string(s.State), "use another action: retry, answer, mark or cancel")
+}
+
+func undoing(s *flow.Step) bool {
+	return s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed
+}
+
+// retry sends a step's latest command or undo again. It keeps its ID, which handlers use as the provider's key.
+func (fx *Effects) retry(s *flow.Step) error {
+	direction := flow.Do
+	if undoing(s) {
+		direction = flow.Undo
+	}
+	switch {
+	case !s.CanRetryInFlow() || flowEnded(fx.i) && !s.Outlives && direction == flow.Do:
+		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
+	case s.State == flow.Waiting || s.State == flow.Undoing:
+		fx.noteAction(s.Name, "resending the command")
+		fx.resend(s, direction, flow.Retry{})
+	default:
+		fx.noteAction(s.Name, "running the command again, with the same ID")
+		fx.clearStuck(s.Name)
+		fx.rerun(s, direction, flow.Retry{})
+		s.Text = ""
+	}
+	return nil
+}
+
+// dismiss applies an operator's answer to a step that only reports a problem, and has no command.
+func (m *flowMachine) dismiss(fx *Effects, name string) error {
+	fx.clearStuck(name)
+	fx.i.Steps = slices.DeleteFunc(fx.i.Steps, func(s flow.Step) bool { return s.Name == name })
+	if fx.in.Action.Event != nil {
+		return m.answerWithEvent(fx, name)
+	}
+	fx.noteAction(name, "dismissed")
+	return nil
 }
 
 func (m *flowMachine) onAnswer(fx *Effects, s *flow.Step) error {
@@ -59,11 +97,17 @@ func (m *flowMachine) onAnswer(fx *Effects, s *flow.Step) error {
 		fx.noteAction(s.Name, "marked as "+string(state))
 		return m.onReply(fx, fx.in.Origin, flow.Reply{State: state, Reason: "by hand"})
 	}
+	return m.answerWithEvent(fx, s.Name)
+}
+
+// answerWithEvent passes the event of an operator's answer to its reactions.
+func (m *flowMachine) answerWithEvent(fx *Effects, step string) error {
+	a := fx.in.Action
 	reactions := m.byCause[a.Event.Type]
 	payload, err := m.Decode(*a.Event)
 	if err != nil || len(reactions) == 0 {
-		return fx.actionError(s.Name, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
+		return fx.actionError(step, "the flow has no React for the event, or cannot decode it", "pass a valid event of a type that has a React")
 	}
-	fx.noteAction(s.Name, "answered by "+a.Event.Type)
+	fx.noteAction(step, "answered by "+a.Event.Type)
 	return fx.run(reactions, reactionInput{event: a.Event, payload: payload})
 }

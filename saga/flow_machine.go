@@ -112,12 +112,12 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	switch {
 	case in.Action != nil:
 		err = m.onAction(fx)
-	case i.State.Over():
+	case in.Reply != nil:
+		err = m.onReply(fx, in.Origin, *in.Reply)
+	case flowEnded(i):
 		fx.fx.Ignored++
 	case in.Event != nil:
 		err = m.onEvent(fx)
-	case in.Reply != nil:
-		err = m.onReply(fx, in.Origin, *in.Reply)
 	case in.Timer != "" && len(m.timers[in.Timer]) == 0:
 		err = mismatchError(i, "timer", in.Timer)
 	case in.Timer != "":
@@ -173,6 +173,10 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	}
 	text := replyText(&r)
 	undo, done := o.Direction == flow.Undo, r.State == flow.ReplyDone
+	if flowEnded(fx.i) && !undo && !(s.Outlives && o.Intent == s.Intent) {
+		fx.onClosedReply(s, &r)
+		return nil
+	}
 	current := !undo && o.Intent == s.Intent || undo && o.Intent == s.UndoIntent
 	awaited := current && (!undo && s.State == flow.Waiting || undo && s.State == flow.Undoing)
 	switch {
@@ -197,7 +201,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		}
 		s.Carried = s.Carried || current && !undo
 	}
-	if len(m.replies) > 0 {
+	if len(m.replies) > 0 && !flowEnded(fx.i) {
 		return fx.run(m.replies, reactionInput{reply: Reply{
 			Name: o.Step, Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
 		}})
@@ -250,4 +254,4 @@ func (m *flowMachine) Awaits(i *flow.Instance) string {
 	return strings.Join(waits, "; ")
 }
 
-func (m *flowMachine) Cancellable(*flow.Instance) bool { return len(m.cancels) > 0 }
+func (m *flowMachine) Cancellable(i *flow.Instance) bool { return len(m.cancels) > 0 && !flowEnded(i) }

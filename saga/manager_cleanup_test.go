@@ -65,3 +65,32 @@ func TestEndedInstancesAreRemoved(t *testing.T) {
 		t.Errorf("want %d distinct command IDs, got %d", before+2, got)
 	}
 }
+
+// Removing an instance would make the dispatcher skip its open command.
+func TestEndedInstanceStaysWhileItsCommandIsOpen(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	def := Define(Flow[struct{}]{
+		Name: "last", Version: 1, Events: scriptEvents, Start: StartOn(func(Event[opened]) struct{} { return struct{}{} }),
+		Reactions: []Reaction[struct{}]{React(func(s struct{}, _ Event[opened], fx *Effects) struct{} {
+			fx.Send("one", "", "one")
+			fx.Complete()
+			return s
+		})},
+	})
+	w := newScriptFixture(t, def)
+	clock := &manualClock{at: noon}
+	cfg := fastConfig()
+	cfg.Clock = clock.now
+	cfg.KeepEnded = time.Hour
+	stop := w.start(w.manager(cfg, def))
+	w.open("answered")
+	w.open("open")
+	w.awaitValue("the ended instances", "2", "SELECT count(*)::text FROM daybook.sagas WHERE ended_at IS NOT NULL")
+	w.sender.reply(commandID("last", "answered", 1, "one", 1), flow.ReplyDone)
+	w.awaitValue("the commands without a result", "1", "SELECT count(*)::text FROM daybook.saga_commands WHERE state = 'sent'")
+	stop()
+	clock.set(noon.Add(2 * time.Hour))
+	w.start(w.manager(cfg, def))
+	w.awaitValue("the remaining instances", "open", "SELECT coalesce(string_agg(key, ' '), '') FROM daybook.sagas")
+}

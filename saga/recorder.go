@@ -22,13 +22,14 @@ type recorder struct {
 	in   flow.Input
 	now  time.Time
 	fx   flow.Effects
+	over bool // the instance had ended before the input
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
 	if i.Extra == nil {
 		i.Extra = map[string]string{}
 	}
-	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: flow.Instant(in.Now)}
+	return &recorder{ctx: ctx, prep: prep, i: i, in: in, now: flow.Instant(in.Now), over: i.State.Over()}
 }
 
 // note adds an entry to the history.
@@ -70,6 +71,18 @@ func (r *recorder) resend(s *flow.Step, direction flow.Direction, retry flow.Ret
 	c.ID = flow.CommandID(r.i.Ref, s.Name, direction, c.Intent)
 	r.fx.Commands = append(r.fx.Commands, c)
 	r.note("sent again", s.Name, s.Sent)
+}
+
+// rerun records that a step's latest command or undo, which has a result, is to run again with the same ID and payload.
+func (r *recorder) rerun(s *flow.Step, direction flow.Direction, retry flow.Retry) {
+	r.resend(s, direction, retry)
+	r.fx.Commands[len(r.fx.Commands)-1].Rerun = true
+	s.State = flow.Waiting
+	if direction == flow.Undo {
+		s.State = flow.Undoing
+	}
+	s.SentAt = r.now
+	s.EndedAt = time.Time{}
 }
 
 // closeDo closes a step's command, so that dispatchers do not execute it.
@@ -174,6 +187,7 @@ func isStuck(i *flow.Instance, s *flow.Step) bool { return i.Extra[flow.StuckExt
 func (r *recorder) clearStuck(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
 
 func (r *recorder) updateStuck() {
+	r.i.Reopened = r.i.Reopened || r.over && !r.i.State.Over()
 	r.i.DateFailures(r.now)
 	r.i.UpdateStuck(r.in, r.fx)
 }

@@ -109,6 +109,9 @@ type Step struct {
 	// The times of the first failures that Attempts and UndoAttempts count. Rows of older releases lack them.
 	FailedAt     time.Time `json:"failedAt,omitzero"`
 	UndoFailedAt time.Time `json:"undoFailedAt,omitzero"`
+
+	// Outlives is set if the reaction that ended a flow sent the step's latest command. The ending leaves it open.
+	Outlives bool `json:"outlives,omitempty"`
 }
 
 // Reason codes for an instance that is stuck or delayed. Some are stored; Explain derives the others.
@@ -148,7 +151,13 @@ type Instance struct {
 	// CorrelationID is the start event's correlation ID, or else its ID.
 	CorrelationID string
 	StartedAt     time.Time
+	// Reopened is set for good once the instance has continued after its end.
+	Reopened bool
 }
+
+// HasEnded reports whether the instance has ended, even if it was reopened since. The next start event of its key then
+// begins a new run.
+func (i *Instance) HasEnded() bool { return i.State.Over() || i.Reopened }
 
 // Step returns the progress of the named step, or nil if it has not started.
 func (i *Instance) Step(name string) *Step {
@@ -205,7 +214,7 @@ type Action struct {
 
 // Operator actions. The runtime handles pause, resume and skip; machines handle the rest.
 const (
-	ActionRetry  = "retry"  // resend a pending command with the same ID, or a failed one with a new intent
+	ActionRetry  = "retry"  // resend a pending command, or repeat a failed one
 	ActionAnswer = "answer" // mark the step as done or refused
 	ActionCancel = "cancel" // compensate
 	ActionMark   = "mark"   // mark the step as undone
@@ -238,6 +247,7 @@ type Command struct {
 	Intent    int
 	Undoes    uuid.UUID // for an undo, the ID of the command that it reverses
 	Again     bool      // the command was sent before, and its stored payload is resent
+	Rerun     bool      // with Again: the command has a result, which is discarded so that the handler runs again
 	Retry     Retry     // how the dispatcher retries the handler's errors
 
 	// The Sender's Prepare method sets these fields.

@@ -58,11 +58,8 @@ type Progress struct {
 
 // WaitingSince returns when an instance started waiting for an answer without a deadline, and when a step that is
 // being retried first failed. Each is nil if there is no such wait. Both are stored in indexed columns, so that a listing can find stalled instances
-// without reading their progress.
+// without reading their progress. For an instance that has ended, answer is set while it has open commands.
 func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
-	if i.State.Over() {
-		return nil, nil
-	}
 	earliest := func(at *time.Time, s *Step) *time.Time {
 		since := cmp.Or(s.SentAt, s.BeganAt, i.StartedAt) // an early answer can fail the step before its command is sent
 		if at == nil || since.Before(*at) {
@@ -72,6 +69,12 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 	}
 	for n := range i.Steps {
 		s := &i.Steps[n]
+		if i.State.Over() {
+			if s.OpenAfterEnd() {
+				answer = earliest(answer, s)
+			}
+			continue
+		}
 		switch s.State {
 		case Waiting, Undoing:
 			if (s.Intent > 0 || s.UndoIntent > 0) && (m == nil || !m.HasDeadline(s)) {
@@ -85,6 +88,30 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 		}
 	}
 	return answer, retry
+}
+
+// OpenAfterEnd reports whether a step of an instance that has ended awaits the result of a command.
+func (s *Step) OpenAfterEnd() bool {
+	return s.State == Undoing || s.State == Waiting && (s.Outlives || IsFinalStep(s.Name))
+}
+
+// OpenAfterEndSQL is true for a row s of the table sagas that has ended with a command whose result it has yet to
+// process. It checks the commands too, because releases that ignore such a result leave waits_since set.
+const OpenAfterEndSQL = `(s.waits_since IS NOT NULL AND (s.held > 0 OR (
+  SELECT true FROM {schema}.saga_commands o
+   WHERE o.saga = s.saga AND o.key = s.key AND o.run = s.run AND o.state = 'sent' AND NOT o.closed LIMIT 1) IS NOT NULL))`
+
+// CanRetryInFlow reports whether an operator can retry a step of a flow. A command that its handler has refused would
+// get the same refusal, because it keeps its ID.
+func (s *Step) CanRetryInFlow() bool {
+	switch s.State {
+	case Waiting, RetryLater, Undoing, UndoLater:
+		return true
+	case Refused, UndoFailed:
+		state, _, _ := RefusalOf(s.Text)
+		return s.Call || state != ReplyRefused
+	}
+	return false
 }
 
 // Failure describes the failed attempts of a step that is being retried.

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -117,8 +118,8 @@ func sagaScope(saga string) string { return "saga:" + saga }
 func sagaReplies(saga string) string { return registry.SagaReplies(saga) }
 
 // Enqueue stores commands of one saga in the caller's transaction, with one round trip per 10,000 commands. meta[i] is
-// the metadata of commands[i]. Enqueuing a command ID again never has a second effect. Results are sent to the saga's
-// reply topic.
+// the metadata of commands[i]. Enqueuing a command ID again never has a second effect in the store. Results are sent to
+// the saga's reply topic.
 //
 // The errors are those of [Schema.Enqueue].
 func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
@@ -139,6 +140,12 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		}
 		m.Metadata.Headers[wire.HeaderSaga] = saga
 		wire.SetRetryHeader(m.Metadata.Headers, c.Retry)
+		if c.Rerun {
+			if err := s.discardResult(ctx, tx, saga, meta[i].Tenant, c); err != nil {
+				return fmt.Errorf("commands: retry %q of saga %q: %w", c.Type, saga, err)
+			}
+			m.Metadata.Headers[commandadmin.HeaderRetried] = uuid.NewString()
+		}
 		messages[i] = m
 	}
 	if err := s.reopenReturned(ctx, tx, commands); err != nil {
@@ -150,6 +157,17 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		}
 	}
 	return nil
+}
+
+// discardResult lets a command that has finished run again under its ID. It removes the expiry that the dispatcher stored
+// when it gave up, and the operation.
+func (s *SagaSender) discardResult(ctx context.Context, tx pgx.Tx, saga, tenant string, c flow.Command) error {
+	scopes := []string{sagaScope(saga), tenancy.Scope(tenant, sagaScope(saga))} // without tenants, and with them
+	if err := (commandadmin.Admin{DB: tx, Schema: s.Schema()}).RemoveExpiry(ctx, c.ID, scopes); err != nil {
+		return err
+	}
+	_, err := tx.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.operations WHERE id = $1::uuid`, s.Schema()), c.ID.String())
+	return err
 }
 
 // maxEnqueued is the number of messages that the outbox accepts in one call.

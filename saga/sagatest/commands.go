@@ -40,6 +40,9 @@ func (s *Scenario) recordCommands(fx flow.Effects) {
 		}
 		sent.Retry = c.Retry
 		sent.sentAt = s.now
+		if c.Rerun {
+			sent.result = ""
+		}
 		switch {
 		case sent.closed, slices.Contains(fx.Closed, c.ID):
 			s.note("not executed, because its step is over: " + describePayload(sent.Payload))

@@ -49,7 +49,7 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 		s.react(method, e.Input)
 	}
 	switch {
-	case starts && s.instance.State.Over():
+	case starts && s.instance.HasEnded():
 		s.begin(method, key, in)
 	case byCause:
 	case starts, e.ByKey:

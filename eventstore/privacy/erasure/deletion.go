@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -65,7 +66,8 @@ SELECT EXISTS (SELECT FROM `+eventlog.StreamSQL("$1")+` s WHERE s.last_version >
 }
 
 // refuseLiveSagas returns an error if the stream has started an unfinished saga instance, or has received a command from
-// one. Waiting for the instance would not help, because the closed stream already refuses its compensations.
+// one. Waiting for the instance would not help, because the closed stream already refuses its compensations. An instance
+// that has ended counts while it has an open command.
 //
 // A target has no category. It counts unless the command is known to have reached another stream.
 func (e *Erasures) refuseLiveSagas(ctx context.Context, tx pgx.Tx, stream string) error {
@@ -73,11 +75,12 @@ func (e *Erasures) refuseLiveSagas(ctx context.Context, tx pgx.Tx, stream string
 	var total int
 	var named []string
 	rows, _ := tx.Query(ctx, e.sql(`
-WITH own AS MATERIALIZED `+eventlog.OfStreamSQL("e.id, e.causation_id", "$1")+`
+WITH own AS MATERIALIZED `+eventlog.OfStreamSQL("e.id, e.causation_id", "$1")+`,
+unfinished AS (SELECT saga, key, run, started_by FROM {schema}.sagas s WHERE s.ended_at IS NULL OR `+flow.OpenAfterEndSQL+`)
 SELECT saga, key, count(*) OVER () FROM (
-  SELECT saga, key FROM {schema}.sagas WHERE ended_at IS NULL AND started_by IN (SELECT id FROM own)
-  UNION SELECT saga, key FROM {schema}.sagas s JOIN {schema}.saga_commands c USING (saga, key, run)
-   WHERE s.ended_at IS NULL AND (c.command::text IN (SELECT causation_id FROM own) OR {schema}.saga_target_key(key, c.target) IN ($1, {schema}.target_key(substring($1 FROM '-(.*)')))
+  SELECT saga, key FROM unfinished WHERE started_by IN (SELECT id FROM own)
+  UNION SELECT saga, key FROM unfinished s JOIN {schema}.saga_commands c USING (saga, key, run)
+   WHERE (c.command::text IN (SELECT causation_id FROM own) OR {schema}.saga_target_key(key, c.target) IN ($1, {schema}.target_key(substring($1 FROM '-(.*)')))
      AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1)))
 ) live ORDER BY saga, key LIMIT 5`), stream)
 	if _, err := pgx.ForEachRow(rows, []any{&saga, &key, &total}, func() error {

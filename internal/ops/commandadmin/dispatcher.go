@@ -45,6 +45,27 @@ func (a Admin) Keep(ctx context.Context, failures []Failure) error {
 	return a.DB.SendBatch(ctx, b).Close()
 }
 
+// RemoveExpiry removes the expiry of a saga's failed command, whose ID is its idempotency key in one of the scopes. a.DB
+// must be a transaction. Only the SQL function reopen_command may remove an expiry, and it finds the key among the kept
+// commands, so the command is listed there for the duration of the call.
+func (a Admin) RemoveExpiry(ctx context.Context, id uuid.UUID, scopes []string) error {
+	listed, err := a.DB.Exec(ctx, pgsql.Expand(listExpiredSQL, a.Schema), id.String(), scopes)
+	if err != nil || listed.RowsAffected() == 0 {
+		return err
+	}
+	if err := a.exec(ctx, `SELECT {schema}.reopen_command($1::uuid)`, id.String()); err != nil {
+		return err
+	}
+	return a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
+}
+
+// listExpiredSQL uses a position that no kept command and no concurrent transaction has.
+const listExpiredSQL = `
+INSERT INTO {schema}.failed_commands (id, position, scope, idempotency_key, key_used, attempts, recorded_at, key, type, content_type, tenant,
+       correlation_id, causation_id, actor, headers, data)
+SELECT o.key::uuid, -pg_backend_pid(), o.scope, o.key, false, 0, o.stored_at, '', '', '', '', '', '', '', '', ''
+  FROM {schema}.outcomes o WHERE o.scope = ANY ($2::text[]) AND o.key = $1 AND o.kind = 2 LIMIT 1`
+
 // Request is an action that waits for the dispatcher. It applies to the copies of its command up to Position.
 type Request struct {
 	ID, Command uuid.UUID

@@ -44,7 +44,7 @@ func (p *eventPlan) keysWithoutRun(routed *routedEvent, seen map[store.Delivery]
 	keys := map[string]*instance{}
 	for _, key := range rt.keys {
 		last := p.latest[key]
-		if last == nil || last.ended() && !p.predatesRun(routed, last, seen) && p.origins[routed.cause].From != last.ID {
+		if last == nil || last.freesKey() && !p.predatesRun(routed, last, seen) && p.origins[routed.cause].From != last.ID {
 			keys[key] = last
 		}
 	}
@@ -70,7 +70,8 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 // hadEffect reports whether an input reopened an ended run, was buffered by it, or made it send a command. sent is the
 // length of p.sends before the input.
 func (p *eventPlan) hadEffect(inst *instance, sent int) bool {
-	return !inst.ended() || len(inst.buffer) > 0 || slices.ContainsFunc(p.sends[sent:], func(s store.Command) bool { return s.From == inst.ID })
+	reopened := !inst.ended() && !inst.Header.Reopened
+	return reopened || len(inst.buffer) > 0 || slices.ContainsFunc(p.sends[sent:], func(s store.Command) bool { return s.From == inst.ID })
 }
 
 // deliverEarly delivers stored early events to the runs that the event at index started. A run receives only those that
@@ -139,7 +140,7 @@ func (p *eventPlan) checkLateStart(ctx context.Context, tx pgx.Tx, routed *route
 	if rt == nil || !rt.starts {
 		return nil
 	}
-	if last := p.latest[rt.startKey]; last == nil || !last.ended() || position >= last.Position || seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
+	if last := p.latest[rt.startKey]; last == nil || !last.freesKey() || position >= last.Position || seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
 		return nil
 	}
 	active, err := p.Store.ActiveAt(ctx, tx, rt.startKey, position)

@@ -302,7 +302,7 @@ func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[st
 func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	last := p.latest[rt.startKey]
 	switch {
-	case last != nil && (!last.ended() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
+	case last != nil && (!last.freesKey() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
 		own := rt
 		if last.machine != nil && last.machine != rt.machine {
 			if own = routed.routeFor(last.machine); own == nil {

@@ -85,6 +85,11 @@ func (inst *instance) ended() bool {
 	return inst.Ended
 }
 
+// freesKey reports whether the next start event begins a new run. That is so after the end, even if the run was reopened.
+func (inst *instance) freesKey() bool {
+	return inst.Ended || inst.Header.Reopened || inst.state != nil && inst.state.HasEnded()
+}
+
 // replacedTimer reports whether this transaction has cancelled or set the timer.
 func (inst *instance) replacedTimer(timer string) bool {
 	_, touched := inst.timers[timer]

@@ -14,20 +14,22 @@ type Changes struct {
 	inserted, updated, history    columns
 	inputs, inputCounts, early    columns
 	sent, resent, closed, replied columns
+	rerun                         columns
 }
 
 // Write queues one statement for each kind of change.
 func (s Store) Write(b *pgx.Batch, c *Changes) {
 	now := s.Now()
 	s.queueRows(b, repliedSQL, c.replied)
+	s.queueRows(b, updateSQL, c.updated, s.Saga, now) // a run must end before the next one of its key is inserted
 	s.queueRows(b, insertSQL, c.inserted, s.Saga, now)
-	s.queueRows(b, updateSQL, c.updated, s.Saga, now)
 	s.queueRows(b, historySQL, c.history, s.Saga, now)
 	s.queueRows(b, addEarlySQL, c.early, s.Saga, now)
 	s.queueRows(b, bufferSQL, c.inputs, s.Saga, now)
 	s.queueRows(b, countBufferedSQL, c.inputCounts, s.Saga, now)
 	s.queueRows(b, insertCommandsSQL+" ON CONFLICT (command) DO NOTHING", c.sent, s.Saga, now)
 	s.queueRows(b, resentSQL, c.resent, now)
+	s.queueRows(b, rerunSQL, c.rerun)
 	s.queueRows(b, closeSQL, c.closed)
 }
 
@@ -54,6 +56,7 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 	row := []any{
 		r.Key, r.Run, r.Header.Version, string(i.State), i.Stuck.Reason, i.Stuck.Step, safetext.Clean(i.Stuck.Text), stuckSince(i.Stuck),
 		safetext.Clean(m.Awaits(i)), contentType, pgsql.NotNull(data), pgsql.NotNull(progress), r.Entries, r.Position, i.State.Over(), waits, retries,
+		i.Reopened,
 	}
 	if r.New {
 		c.inserted.add(append(row, m.Kind(), i.StartedBy.String(), i.Tenant, i.CorrelationID, r.Began, i.StartedAt)...)
@@ -80,16 +83,16 @@ func (c *Changes) Envelopes(saga string, tenantOf func(ID) string) (payloads []p
 
 const insertSQL = `
 INSERT INTO {schema}.sagas (saga, key, run, version, kind, state, stuck, stuck_step, stuck_text, stuck_since, awaits, content_type, data, progress,
-       started_by, tenant, correlation_id, entries, began, position, started_at, changed_at, ended_at, waits_since, retries_since)
+       started_by, tenant, correlation_id, entries, began, position, started_at, changed_at, ended_at, waits_since, retries_since, reopened)
 SELECT $1, u.key, u.run, u.version, u.kind, u.state, u.stuck, u.step, u.text, coalesce(u.since, CASE WHEN u.stuck <> '' THEN n.now END), u.awaits,
        u.content_type, u.data, u.progress, u.started_by::uuid, u.tenant, u.correlation, u.entries, u.began, u.position, u.started_at, n.now,
-       CASE WHEN u.ended THEN n.now END, u.waits, u.retries
+       CASE WHEN u.ended THEN n.now END, u.waits, u.retries, u.reopened
   FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n,
        unnest($3::text[], $4::int[], $5::int[], $6::text[], $7::text[], $8::text[], $9::text[], $10::timestamptz[], $11::text[], $12::text[],
-              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[],
-              $20::text[], $21::text[], $22::text[], $23::text[], $24::bigint[], $25::timestamptz[])
+              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[], $20::boolean[],
+              $21::text[], $22::text[], $23::text[], $24::text[], $25::bigint[], $26::timestamptz[])
        AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries,
-            kind, started_by, tenant, correlation, began, started_at)`
+            reopened, kind, started_by, tenant, correlation, began, started_at)`
 
 // updateSQL marks an instance that continues after its end as reopened. The mark is permanent, because another run of
 // the key may be active at the same time.
@@ -98,13 +101,13 @@ UPDATE {schema}.sagas s
    SET state = u.state, stuck = u.stuck, stuck_step = u.step, stuck_text = u.text,
        stuck_since = CASE WHEN u.stuck <> '' THEN coalesce(u.since, CASE WHEN s.stuck = u.stuck THEN s.stuck_since END, n.now) END,
        awaits = u.awaits, content_type = u.content_type, data = u.data, progress = u.progress, entries = u.entries, position = u.position,
-       reopened = s.reopened OR s.ended_at IS NOT NULL AND NOT u.ended,
+       reopened = s.reopened OR u.reopened OR s.ended_at IS NOT NULL AND NOT u.ended,
        ended_at = CASE WHEN u.ended THEN coalesce(s.ended_at, n.now) END, changed_at = n.now, revision = s.revision + 1,
        waits_since = u.waits, retries_since = u.retries
   FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n,
        unnest($3::text[], $4::int[], $5::int[], $6::text[], $7::text[], $8::text[], $9::text[], $10::timestamptz[], $11::text[], $12::text[],
-              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[])
-       AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries)
+              $13::bytea[], $14::bytea[], $15::bigint[], $16::bigint[], $17::boolean[], $18::timestamptz[], $19::timestamptz[], $20::boolean[])
+       AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries, reopened)
  CROSS JOIN LATERAL (SELECT x.ctid AS at FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = u.key AND x.run = u.run OFFSET 0) r
  WHERE s.ctid = r.at`
 

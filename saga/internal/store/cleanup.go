@@ -5,13 +5,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Clean removes up to limit instances that ended more than retention ago. For a reactor, it removes up to limit old
-// commands instead. It also removes up to limit early events whose start event can no longer arrive. The counts are
-// stored in removed and early.
+// Clean removes up to limit instances that ended more than retention ago, and have no open command. For a reactor, it
+// removes up to limit old commands instead. It also removes up to limit early events whose start event can no longer
+// arrive. The counts are stored in removed and early.
 func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed, early *int) {
 	sql := cleanSQL
 	if reactor {
@@ -31,6 +32,7 @@ WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
   SELECT s.ctid AS at, s.key, s.run, s.began FROM {schema}.sagas s, safe
    WHERE s.saga = $1 AND s.ended_at < (SELECT coalesce($2::timestamptz, clock_timestamp()) - $3::interval) AND s.began <= safe.upto
+     AND NOT ` + flow.OpenAfterEndSQL + `
    ORDER BY s.ended_at LIMIT $4 FOR UPDATE OF s SKIP LOCKED),
 known AS (
   UPDATE {schema}.saga_names n SET cleaned = greatest(n.cleaned, (SELECT max(began) FROM old)), runs = greatest(n.runs, (SELECT max(run) FROM old))

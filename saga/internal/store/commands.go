@@ -27,8 +27,12 @@ type Command struct {
 	Executed, Closed bool
 }
 
-// Send records a new command. For a command that is sent again, it records only the time.
+// Send records a new command. For a command that is sent again, it records only the time, and discards
+// the result if the command is to run again.
 func (c *Changes) Send(s Command) {
+	if s.Rerun {
+		c.rerun.add(s.ID.String())
+	}
 	if s.Again {
 		c.resent.add(s.ID.String())
 		return
@@ -131,6 +135,9 @@ UPDATE {schema}.saga_commands
  WHERE command = ANY ($2::text[]::uuid[])`
 
 const returnedCondition = `state = 'failed' AND code = '` + flow.CodeReturned + `'`
+
+const rerunSQL = `
+UPDATE {schema}.saga_commands SET state = 'sent', code = '', reason = '', replied_at = NULL WHERE command = ANY ($1::text[]::uuid[])`
 
 const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command = ANY ($1::text[]::uuid[]) AND NOT closed`
 

@@ -55,6 +55,7 @@ func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(
 		_, err := pgx.ForEachRow(rows, []any{
 			&r.Key, &r.Run, &h.Version, &h.State, &h.Stuck.Reason, &h.Stuck.Step, &h.Stuck.Text, &stuckSince, &r.PausedAt, &r.Buffered, &r.Progress,
 			&r.ContentType, &r.Data, &h.StartedBy, &h.Tenant, &h.CorrelationID, &r.Entries, &r.Began, &r.Position, &h.StartedAt, &r.Ended,
+			&h.Reopened,
 		}, func() error {
 			h.Ref = flow.Ref{Saga: s.Saga, Key: r.Key, Run: r.Run}
 			h.Stuck.Since, h.Stuck.Cause = stuckSince.Time, flow.CauseOf(h.Stuck, r.Progress)
@@ -79,7 +80,7 @@ WITH wanted AS MATERIALIZED (
   SELECT p.key COLLATE "C", p.run FROM unnest($4::text[], $5::int[]) p(key, run))
 SELECT s.key, s.run, s.version, s.state, s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.held, s.progress,
        s.content_type, s.data, s.started_by::text, s.tenant, s.correlation_id, s.entries, s.began, s.position, s.started_at,
-       s.ended_at IS NOT NULL
+       s.ended_at IS NOT NULL, s.reopened
   FROM (SELECT key, run FROM wanted ORDER BY key COLLATE "C", run) w
   CROSS JOIN LATERAL (SELECT x.* FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = w.key AND x.run = w.run FOR UPDATE OF x) s`
 

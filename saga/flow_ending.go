@@ -1,0 +1,142 @@
+package saga
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// A flow ends at once, although the commands of its last reaction have yet to run. If one of them fails, the instance is
+// reopened, so that it can be stuck and take an operator's action. It calls no reaction then, and ends again when its
+// commands are resolved.
+
+// endingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
+const endingExtra = "ending"
+
+// flowEnded reports whether a reaction has ended the instance.
+func flowEnded(i *flow.Instance) bool { return i.State.Over() || i.Extra[endingExtra] != "" }
+
+// finish ends or reopens the instance as the input requires, and updates its stuck state.
+func (fx *Effects) finish() {
+	failing := func(s flow.Step) bool { return isStuck(fx.i, &s) }
+	unresolved := func(s flow.Step) bool { return failing(s) || s.OpenAfterEnd() }
+	switch over := fx.i.State.Over(); {
+	case fx.end != "":
+		fx.endInstance()
+	case over && slices.ContainsFunc(fx.i.Steps, failing):
+		fx.reopen()
+	case !over && flowEnded(fx.i) && !slices.ContainsFunc(fx.i.Steps, unresolved):
+		fx.i.State = flow.State(fx.i.Extra[endingExtra])
+		delete(fx.i.Extra, endingExtra)
+		fx.note(string(fx.i.State), "", "")
+	}
+	fx.updateStuck()
+}
+
+func (fx *Effects) endInstance() {
+	fx.i.State = fx.end
+	fx.cancelAllTimers()
+	fx.keepOwnCommands()
+	for n := range fx.i.Steps {
+		s := &fx.i.Steps[n]
+		if isStuck(fx.i, s) {
+			fx.clearStuck(s.Name)
+			fx.note("ignored", s.Name, "it was stuck when the instance ended")
+		}
+		if s.State != flow.Waiting || s.Intent == 0 || s.Outlives {
+			continue
+		}
+		fx.closeDo(s.Name, s.Intent)
+		if o := fx.in.Origin; o.Step != s.Name || o.Intent != s.Intent { // otherwise its event shows that it has run
+			fx.note("ignored", s.Name, "the ending closes its command, which does not run unless it has begun: "+s.Sent)
+		}
+	}
+	fx.note(string(fx.end), "", "")
+}
+
+// keepOwnCommands makes the instance await each command of the ending reaction. A step awaits only the latest command
+// of its name, so the others get steps of their own, such as "release:2".
+func (fx *Effects) keepOwnCommands() {
+	for n := range fx.fx.Commands {
+		c := &fx.fx.Commands[n]
+		s := fx.i.Step(c.Step)
+		switch {
+		case slices.Contains(fx.fx.Closed, c.ID): // the reaction has undone it
+		case c.Direction == flow.Do && c.Intent == s.Intent:
+			s.Outlives = true
+		case c.Direction == flow.Undo && c.Intent == s.UndoIntent && s.State == flow.Undoing:
+		default:
+			fx.detach(c)
+		}
+	}
+}
+
+// detach makes a new command the only one of a new step.
+func (fx *Effects) detach(c *flow.Command) {
+	s := flow.Step{
+		Name: fx.unusedName(c.Step), State: flow.Waiting, Intent: 1, Outlives: true, BeganAt: fx.now, SentAt: fx.now,
+		Sent: describeCommand(payloadName(c.Payload), c.Target),
+	}
+	if c.Direction == flow.Undo {
+		s.State = flow.Undoing
+		s.UndoIntent = 1
+	}
+	fx.i.Steps = append(fx.i.Steps, s)
+	c.Step = s.Name
+	c.Intent = 1
+	c.ID = flow.CommandID(fx.i.Ref, c.Step, c.Direction, c.Intent)
+}
+
+// unusedName returns the first of "name:2", "name:3" and so on that no step has.
+func (fx *Effects) unusedName(name string) string {
+	for n := 2; ; n++ {
+		if numbered := name + ":" + strconv.Itoa(n); fx.i.Step(numbered) == nil {
+			return numbered
+		}
+	}
+}
+
+func (fx *Effects) reopen() {
+	fx.i.Extra[endingExtra] = string(fx.i.State)
+	fx.i.State = flow.Running
+	for n := range fx.i.Steps {
+		if s := &fx.i.Steps[n]; s.State == flow.Waiting && !s.Outlives {
+			s.State = flow.Skipped // nobody must wait for it, or retry it
+			s.Text = "the ending closed its command"
+		}
+	}
+}
+
+// onClosedReply handles the result of a command that the instance stopped awaiting when it ended, or earlier.
+func (fx *Effects) onClosedReply(s *flow.Step, r *flow.Reply) {
+	if r.State == flow.ReplyDone {
+		fx.fx.Ignored++
+		return
+	}
+	fx.ignore(s.Name, replyText(r)+", after the instance had ended")
+}
+
+// resolveAfterEnd applies an operator's answer or mark to a reopened instance.
+func (fx *Effects) resolveAfterEnd(s *flow.Step) error {
+	a := fx.in.Action
+	switch {
+	case !isStuck(fx.i, s) && !s.OpenAfterEnd():
+		return fx.actionError(s.Name, "the flow has ended, and does not await the command", "name the command that is stuck")
+	case a.Event != nil && a.Event.Type != flow.ResultAnswer:
+		return fx.actionError(s.Name, "the flow has ended, and reacts to no event", "answer without an event, or retry the command")
+	case undoing(s):
+		s.State = flow.Undone
+	case a.Refuse:
+		s.State = flow.Refused
+	default:
+		s.State = flow.Done
+	}
+	s.Marked = true
+	s.EndedAt = fx.now
+	s.Outlives = false
+	fx.closeDo(s.Name, s.Intent)
+	fx.clearStuck(s.Name)
+	fx.noteAction(s.Name, "marked as "+string(s.State))
+	return nil
+}
