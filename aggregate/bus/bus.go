@@ -70,7 +70,7 @@ func New(config Config, middleware ...Middleware) *Bus {
 		if wrap == nil {
 			panic(fmt.Sprintf("bus: new: middleware %d is nil: remove it", i+1))
 		}
-		if b.chain = wrap(b.chain); b.chain == nil {
+		if b.chain = wrap(withDeferral(b.chain)); b.chain == nil {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
 		b.chain = b.withRecovery(b.chain)

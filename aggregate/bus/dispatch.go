@@ -265,6 +265,18 @@ func (b *Bus) withRecovery(h Handler) Handler {
 	}
 }
 
+// withDeferral replaces the result of a local step that was not stored. A dispatcher repeats the command, so the outer
+// middleware would otherwise report a rejection twice.
+func withDeferral(h Handler) Handler {
+	return func(ctx context.Context, c *Command) (Reply, error) {
+		reply, err := h(ctx, c)
+		if c != nil && c.state != nil && c.state.stage != nil && !c.state.stage.Stored.Load() {
+			return Reply{}, stage.ErrDeferred
+		}
+		return reply, err
+	}
+}
+
 // now returns the time of the bus's clock, or the real time outside a dispatch.
 func (c *Command) now() time.Time {
 	if c.state == nil {

@@ -24,13 +24,15 @@ import (
 // Errors that match one of refusals, by [errors.Is], count as refusals instead of failures. There is no need to list
 // the refusals of [HandleAggregate] or those that Daybook's own packages define.
 //
+// A saga's local step is logged once its events are committed. An attempt that is left to a dispatcher is not logged.
+//
 // A nil logger means [slog.Default].
 func Log(logger *slog.Logger, refusals ...error) Middleware {
 	logger = cmp.Or(logger, slog.Default())
 	for _, err := range refusals {
 		requireArg(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
 	}
-	return keydetail.Passive(func(next Handler) Handler {
+	return keydetail.Inert(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			start := c.now()
 			reply, err := next(ctx, c)

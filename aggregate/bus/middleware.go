@@ -47,9 +47,12 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 //
 // An error that means the check itself failed is returned unwrapped: a context error, [eventstore.ErrBusy], or an error
 // marked with [aggregate.Transient]. check must be safe for concurrent use. It is not called for [Bus.End].
+//
+// check also runs for a saga's local step, before the saga has committed that step or the ones before it. It may
+// therefore see a command twice, or one that is never sent.
 func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 	requireArg(check != nil, "authorize", "check is nil: pass a function that authorizes a command")
-	return keydetail.Passive(func(next Handler) Handler {
+	return keydetail.Inert(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.isEnding() {
 				return next(ctx, c)
@@ -70,7 +73,7 @@ func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 // value or a pointer. An error is wrapped in an [*InvalidCommandError]. The command is then not executed, and its
 // idempotency key stays unused.
 func Validate() Middleware {
-	return keydetail.Passive(func(next Handler) Handler {
+	return keydetail.Inert(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.state == nil || c.state.ending {
 				return next(ctx, c)

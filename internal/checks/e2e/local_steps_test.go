@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -222,13 +225,84 @@ func TestDefaultAppRunsLocalSteps(t *testing.T) {
 	t.Parallel()
 	r := newRentals(t, daybook.Config{})
 	r.run()
+	r.awaitLocalStep()
+}
+
+// awaitLocalStep requests rentals until one has a local step. A slow machine may miss the default budget.
+func (r *rentals) awaitLocalStep() {
+	r.t.Helper()
 	n := 0
-	livetest.Eventually(t, "a step meets the default budget", func() bool {
+	livetest.Eventually(r.t, "a step meets the default budget", func() bool {
 		n++
 		r.send(fmt.Sprint(n), Request{fmt.Sprint("van", n), fmt.Sprint("trailer", n)})
 		r.settle()
 		return len(r.dispatched()) < 3*n
 	})
+}
+
+// Rental a completes, the check forbids the step of banned, and the decision refuses that of closed.
+func TestLocalStepsAreAuthorizedAndLoggedOnce(t *testing.T) {
+	t.Parallel()
+	run := func(budget time.Duration) (*rentals, *commandLog) {
+		log, cfg := &commandLog{Handler: slog.DiscardHandler}, withBudget(budget)
+		cfg.Middleware = []bus.Middleware{bus.Log(slog.New(log)), bus.Authorize(func(_ context.Context, c *bus.Command) error {
+			if c.Payload == (Lend{"banned"}) && c.Metadata.Actor == "saga:rental" {
+				return errors.New("not for this customer")
+			}
+			return nil
+		})}
+		r := newRentals(t, cfg)
+		r.onLend = func(c Lend) error {
+			if c.Rental == "closed" {
+				return errClosedDepot
+			}
+			return nil
+		}
+		r.send("a", Request{"north", "south"})
+		r.send("banned", Request{"east", "east"})
+		r.send("closed", Request{"west", "west"})
+		r.run()
+		return r, log
+	}
+	_, queued := run(-1)
+	r, local := run(localBudget)
+	wantLines(t, "states", r.states(), "a completed", "banned compensated", "closed compensated")
+	wantLines(t, "loans", r.lines("SELECT stream_id FROM daybook.events WHERE type = 'depot.lent' ORDER BY 1"), "depot-north", "depot-south")
+	if got := r.dispatched(); !slices.Contains(got, "banned van do") || strings.HasPrefix(got[0], "a ") {
+		t.Errorf("dispatched %q, want the forbidden step, and no step of rental a", got)
+	}
+	want := queued.sorted()
+	livetest.Eventually(t, "the local steps are logged", func() bool { return len(local.sorted()) >= len(want) })
+	wantLines(t, "log", local.sorted(), want...)
+	if !slices.Contains(want, "depot.lend INFO forbidden") || !slices.Contains(want, "rental.confirm INFO done") {
+		t.Errorf("the log %q lacks the forbidden step or the final command", want)
+	}
+}
+
+// commandLog collects the type, level and outcome of each line of bus.Log.
+type commandLog struct {
+	slog.Handler
+	mu    sync.Mutex
+	lines []string
+}
+
+func (*commandLog) Enabled(context.Context, slog.Level) bool { return true }
+
+func (l *commandLog) Handle(_ context.Context, record slog.Record) error {
+	values := map[string]string{}
+	for a := range record.Attrs {
+		values[a.Key] = a.Value.String()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = append(l.lines, values["type"]+" "+record.Level.String()+" "+values["outcome"])
+	return nil
+}
+
+func (l *commandLog) sorted() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Sorted(slices.Values(l.lines))
 }
 
 // Rentals compete for a few depots with each other and with direct commands. Some decisions fail at first.

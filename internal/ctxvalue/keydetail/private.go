@@ -22,7 +22,20 @@ func Passive[H any](middleware func(H) H) func(H) H {
 	return func(next H) H { return middleware(next) }
 }
 
-// IsPassive reports whether middleware is a result of [Passive].
+// Inert is like [Passive], for middleware that may also see a saga's local step. Such a command may never be sent, and
+// its handler waits for the saga's commit. The middleware must leave no trace of it, and hold nothing while it waits.
+//
+//go:noinline
+func Inert[H any](middleware func(H) H) func(H) H {
+	return func(next H) H { return middleware(next) }
+}
+
+// IsPassive reports whether middleware is a result of [Passive] or [Inert].
 func IsPassive[H any](middleware func(H) H) bool {
-	return reflect.ValueOf(middleware).Pointer() == reflect.ValueOf(Passive[H](nil)).Pointer()
+	return reflect.ValueOf(middleware).Pointer() == reflect.ValueOf(Passive[H](nil)).Pointer() || IsInert(middleware)
+}
+
+// IsInert reports whether middleware is a result of [Inert].
+func IsInert[H any](middleware func(H) H) bool {
+	return reflect.ValueOf(middleware).Pointer() == reflect.ValueOf(Inert[H](nil)).Pointer()
 }

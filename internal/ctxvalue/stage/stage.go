@@ -8,6 +8,7 @@ package stage
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -29,6 +30,8 @@ type Command struct {
 	// Append hands over the events, and waits until they are committed. Its only error is ErrDeferred. next becomes
 	// Previous for the following command.
 	Append func(write eventstore.Write, next any) (eventstore.AppendResult, error)
+	// Stored is set before Append returns a success.
+	Stored atomic.Bool
 }
 
 type (
