@@ -77,7 +77,12 @@ func (t *term) growBatchLimit(took time.Duration) {
 }
 
 // limitSize returns how many of n events fit the batch limit.
-func (t *term) limitSize(n int) int { return min(n, cmp.Or(t.w.batchLimit, n)) }
+func (t *term) limitSize(n int) int {
+	if l, ok := t.w.spec.Applier.(Limiter); ok {
+		n = min(n, l.BatchLimit())
+	}
+	return min(n, cmp.Or(t.w.batchLimit, n))
+}
 
 // timeoutError returns the failure of an attempt at n events that has timed out. If n is above 1, the slow event is
 // unknown. It ignores the connection's state, because pgx closes a connection whose statement is cancelled.

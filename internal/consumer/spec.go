@@ -114,6 +114,12 @@ type Skipper interface {
 	AlreadyApplied(e *eventstore.RecordedEvent) bool
 }
 
+// Limiter is implemented by an [Applier] whose transactions may hold fewer events than Config.BatchSize.
+type Limiter interface {
+	// BatchLimit returns the most events for the next transaction. It is positive.
+	BatchLimit() int
+}
+
 // OrderSensitive is implemented by a [Plan] that relates events of different partition keys.
 type OrderSensitive interface {
 	// ExpectReordering is called before Load if the plan's events may overtake earlier ones, or may have been overtaken:

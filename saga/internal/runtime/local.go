@@ -33,8 +33,12 @@ import (
 const (
 	// maxStragglers limits the deferred commands that are still deciding. At the limit, no local step starts.
 	maxStragglers = 256
-	// handledEvents is how many events of local steps are remembered; see localState.handled.
-	handledEvents = 1 << 14
+	// handledEvents is the most events of local steps that are remembered; see localState.handled.
+	handledEvents = 1 << 18
+	// firstBatch is the value of localState.batch before any step has run.
+	firstBatch = 100
+	// batchShare is the part of a transaction's capacity that a batch should use. The rest is for a batch with more steps.
+	batchShare = 0.25
 	// After pauseAfterMisses consecutive transactions that deferred all commands of a type, the type is not tried for
 	// localPause.
 	pauseAfterMisses = 3
@@ -45,8 +49,12 @@ const (
 type localState struct {
 	*staging.Executor
 	// handled has the IDs of committed events that a local step delivered to its instance, and that concern no other
-	// instance. It only saves work: the history identifies such events as duplicates too.
-	handled *lru.Cache[uuid.UUID, struct{}]
+	// instance. It only saves work: the history identifies such events as duplicates too. Its values are their positions.
+	handled *lru.Cache[uuid.UUID, int64]
+
+	summary atomic.Pointer[backlogSummary] // never nil
+	behind  atomic.Bool                    // the backlog after the summary was long
+	batch   atomic.Int64                   // the number of events whose local steps fit one transaction
 
 	handlers atomic.Int32 // commands that are on the bus
 	deciding atomic.Int32 // those of them that have not handed over their events yet
@@ -69,8 +77,18 @@ func (sg *Saga) newLocalState(source consumer.Source) *localState {
 	if sg.executor == nil || sg.executor.Store == nil || sg.cfg.LocalBudget <= 0 || readsTopic || slices.ContainsFunc(sg.versions, hasPersonalFields) {
 		return nil
 	}
-	handled, _ := lru.New[uuid.UUID, struct{}](handledEvents) // the size is valid
-	return &localState{Executor: sg.executor, handled: handled, misses: map[string]missRecord{}}
+	handled, _ := lru.New[uuid.UUID, int64](handledEvents) // the size is valid
+	l := &localState{Executor: sg.executor, handled: handled, misses: map[string]missRecord{}}
+	l.summary.Store(&backlogSummary{})
+	l.batch.Store(firstBatch)
+	return l
+}
+
+// forgetHandled drops the handled events that the consumer has passed.
+func (l *localState) forgetHandled(checkpoint int64) {
+	for id, position, ok := l.handled.GetOldest(); ok && position <= checkpoint; id, position, ok = l.handled.GetOldest() {
+		l.handled.Remove(id)
+	}
 }
 
 // hasPersonalFields reports whether a definition's state, or one of its commands or events, has personal fields.
@@ -123,6 +141,30 @@ func (a eventApplier) AlreadyApplied(e *eventstore.RecordedEvent) bool {
 	return a.sg.local != nil && a.sg.local.handled.Contains(e.ID)
 }
 
+// BatchLimit implements [consumer.Limiter]. Commands that do not fit a transaction go through the outbox, and later
+// commands for their targets have to follow them. In a burst, that would keep busy targets out of local steps.
+func (a eventApplier) BatchLimit() int {
+	if a.sg.local == nil {
+		return a.sg.cfg.BatchSize
+	}
+	return int(a.sg.local.batch.Load())
+}
+
+// Committed implements [consumer.Committed]. It also fits the size of the next batches to the local steps of this one.
+func (p *eventPlan) Committed() {
+	p.txn.Committed()
+	if p.local == nil || len(p.events) == 0 {
+		return
+	}
+	size, limit := float64(p.events[len(p.events)-1].index+1), float64(p.local.batch.Load())
+	if p.localShare > batchShare || size >= limit {
+		p.local.batch.Store(int64(max(1, min(size*batchShare/p.localShare, 2*limit, float64(p.cfg.BatchSize)))))
+	}
+}
+
+// maxLocalTime limits each phase of local steps, so that the transaction stays within its timeouts.
+func (t *txn) maxLocalTime() time.Duration { return min(t.cfg.Timeout/4, t.cfg.Lease/2) }
+
 // runLocalSteps executes those of the transaction's commands that can be local steps, and lets their instances react.
 // after is the position up to which the transaction applies the saga's events, or 0. ended is closed when
 // the transaction has ended. It is nil if the transaction is shared with other plans, which must not hold back the safe
@@ -132,7 +174,9 @@ func (t *txn) runLocalSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after 
 		return nil
 	}
 	d := newDecider(t, ended)
-	steps, err := t.storeSteps(ctx, tx, b, d.decideAll(ctx), after)
+	decided := d.decideAll(ctx)
+	t.localShare = d.share()
+	steps, err := t.storeSteps(ctx, tx, b, decided, after)
 	for _, step := range steps {
 		d.tried[step.Type] = true
 	}

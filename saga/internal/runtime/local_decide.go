@@ -19,14 +19,18 @@ import (
 // Limits of the deciding phase of one transaction.
 const (
 	maxDeciding    = 64 // commands at once
-	maxLocalEvents = 2000
+	maxLocalEvents = 4000
+	maxLocalBytes  = pagesize.Bytes / 2
 	maxRounds      = 32 // see localStep.round
-	budgetsPerTx   = 20 // the whole phase takes at most this many times Config.LocalBudget
+	budgetsPerTx   = 50 // the whole phase takes at most this many times Config.LocalBudget
 )
 
 // localStep is one command that runs in the saga's transaction.
 type localStep struct {
 	store.Command
+
+	// after lists the steps whose answers its instance had when it sent the command.
+	after []*localStep
 
 	// The command's goroutine sets these fields before it reports to the decider.
 	decided bool
@@ -34,7 +38,7 @@ type localStep struct {
 	state   any // for stage.Command.Previous
 
 	// round orders the step's events in the log. A round is appended stream by stream, so a step gets a later round than
-	// the step before it unless both have the same stream.
+	// the steps that it comes after, unless they have the same stream.
 	round int
 
 	result *eventstore.AppendResult // set if the transaction has committed the events
@@ -52,19 +56,21 @@ type decider struct {
 	running  map[*localStep]time.Time // when each started
 	reports  chan *localStep
 
-	decided        []*localStep // in an order in which each step follows those that it depends on
-	lastOfTarget   map[string]*localStep
-	lastOfStream   map[eventstore.StreamID]*localStep
-	lastOfInstance map[store.ID]*localStep
-	events, bytes  int
-	tried          map[string]bool // its keys are the command types that were started
+	decided       []*localStep // in an order in which each step follows those that it depends on
+	lastOfTarget  map[string]*localStep
+	lastOfStream  map[eventstore.StreamID]*localStep
+	ofInstance    map[store.ID][]*localStep
+	events, bytes int
+	began         time.Time
+	timeLimit     time.Duration
+	tried         map[string]bool // its keys are the command types that were started
 }
 
 func newDecider(t *txn, ended <-chan struct{}) *decider {
 	return &decider{
 		t: t, preview: t.fork(), ended: ended, queues: map[string][]*localStep{}, deferred: map[string]bool{},
 		running: map[*localStep]time.Time{}, reports: make(chan *localStep, maxDeciding), lastOfTarget: map[string]*localStep{},
-		lastOfStream: map[eventstore.StreamID]*localStep{}, lastOfInstance: map[store.ID]*localStep{}, tried: map[string]bool{},
+		lastOfStream: map[eventstore.StreamID]*localStep{}, ofInstance: map[store.ID][]*localStep{}, tried: map[string]bool{},
 	}
 }
 
@@ -74,9 +80,10 @@ func (d *decider) decideAll(ctx context.Context) []*localStep {
 	if len(d.ready) == 0 {
 		return nil
 	}
-	cfg := d.t.cfg
-	budget := d.t.pool.Load().Latency.Extend(cfg.LocalBudget)
-	end := time.Now().Add(min(budgetsPerTx*budget, cfg.Timeout/4, cfg.Lease/2))
+	budget := d.t.pool.Load().Latency.Extend(d.t.cfg.LocalBudget)
+	d.began = time.Now()
+	d.timeLimit = min(budgetsPerTx*budget, d.t.maxLocalTime())
+	end := d.began.Add(d.timeLimit)
 	timer := time.NewTimer(budget)
 	defer timer.Stop()
 	for d.startReady(); len(d.running) > 0; d.startReady() {
@@ -95,6 +102,14 @@ func (d *decider) decideAll(ctx context.Context) []*localStep {
 	return d.decided
 }
 
+// share returns the part of the phase's tightest limit that decideAll has just used.
+func (d *decider) share() float64 {
+	if len(d.decided) == 0 {
+		return 0
+	}
+	return max(float64(d.events)/maxLocalEvents, float64(d.bytes)/maxLocalBytes, float64(time.Since(d.began))/float64(d.timeLimit))
+}
+
 // lastStart returns when the most recent of the running commands started.
 func (d *decider) lastStart() (last time.Time) {
 	for _, began := range d.running {
@@ -107,8 +122,7 @@ func (d *decider) lastStart() (last time.Time) {
 
 // offer queues the commands that can be local steps. from is the transaction that has their instances.
 //
-// Only the first attempt of a step qualifies, and only if it is the single command that its instance sends. Each
-// instance therefore runs one local step at a time, and no other input can end that step meanwhile.
+// Only the first attempt of a step qualifies, and only if it is the single command that its instance sends.
 func (d *decider) offer(from *txn, sends []store.Command) {
 	count := map[store.ID]int{}
 	for _, c := range sends {
@@ -122,7 +136,7 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 			d.deferred[c.PartitionKey] = true
 			continue
 		}
-		step := &localStep{Command: c}
+		step := &localStep{Command: c, after: d.ofInstance[c.From]}
 		if d.queues[c.PartitionKey] = append(d.queues[c.PartitionKey], step); len(d.queues[c.PartitionKey]) == 1 {
 			d.ready = append(d.ready, step)
 		}
@@ -130,7 +144,7 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 }
 
 func (d *decider) startReady() {
-	for len(d.ready) > 0 && len(d.running) < maxDeciding && d.events < maxLocalEvents && d.bytes < pagesize.Bytes/2 {
+	for len(d.ready) > 0 && len(d.running) < maxDeciding && d.events < maxLocalEvents && d.bytes < maxLocalBytes {
 		d.start(d.ready[0])
 		d.ready = d.ready[1:]
 	}
@@ -147,7 +161,8 @@ func (d *decider) start(step *localStep) {
 		local.deciding.Add(-1)
 		reports <- step
 	}
-	staged := &stage.Command{ID: step.ID, Accepts: local.Accepts, Append: func(write eventstore.Write, state any) (eventstore.AppendResult, error) {
+	staged := &stage.Command{ID: step.ID, Accepts: local.Accepts}
+	staged.Append = func(write eventstore.Write, state any) (eventstore.AppendResult, error) {
 		if reported.Swap(true) { // a middleware has called the handler again
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
@@ -156,8 +171,9 @@ func (d *decider) start(step *localStep) {
 		if <-ended; step.result == nil {
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
+		staged.Stored.Store(true)
 		return *step.result, nil
-	}}
+	}
 	if previous := d.lastOfTarget[step.PartitionKey]; previous != nil {
 		staged.Previous = previous.state
 	}
@@ -191,7 +207,8 @@ func (d *decider) finish(step *localStep) {
 		return
 	}
 	d.decided, d.lastOfTarget[step.PartitionKey] = append(d.decided, step), step
-	d.lastOfStream[step.write.Stream], d.lastOfInstance[step.From] = step, step
+	d.lastOfStream[step.write.Stream] = step
+	d.ofInstance[step.From] = append(d.ofInstance[step.From], step)
 	for _, e := range step.write.Events {
 		d.events, d.bytes = d.events+1, d.bytes+len(e.Data)
 	}
@@ -209,9 +226,11 @@ func (d *decider) finish(step *localStep) {
 // place sets the round of a step, and reports whether the step fits after the decided ones. It may have been decided on an
 // outdated version if commands with different targets address one aggregate.
 func (d *decider) place(step *localStep) bool {
-	if before := d.lastOfInstance[step.From]; before != nil {
-		if step.round = before.round; before.write.Stream != step.write.Stream {
-			step.round++
+	for _, before := range step.after {
+		if before.write.Stream == step.write.Stream {
+			step.round = max(step.round, before.round)
+		} else {
+			step.round = max(step.round, before.round+1)
 		}
 	}
 	before := d.lastOfStream[step.write.Stream]

@@ -25,7 +25,9 @@ const maxAppends = 3
 func (t *txn) storeSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, steps []*localStep, after int64) ([]*localStep, error) {
 	for n := 0; n < maxAppends && len(steps) > 0; n++ {
 		a := &stepAppend{t: t, steps: steps, applied: t.fork(), invalid: map[*localStep]bool{}}
-		if err := a.run(ctx, tx, after); err != nil {
+		if err := a.run(ctx, tx, after); errors.Is(err, errUnread) && !a.summarized {
+			t.local.behind.Store(true) // the next attempt begins with a summary
+		} else if err != nil {
 			t.log.Debug("saga: local steps are deferred to the dispatcher", "reason", err.Error())
 			steps = nil
 		} else if len(a.invalid) == 0 {
@@ -41,16 +43,19 @@ func (t *txn) storeSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, steps []*
 	return nil, nil
 }
 
-// withoutDependents removes the invalid steps, and the later steps of their instances, targets and streams.
+// withoutDependents removes the invalid steps, the steps that come after them, and the later steps of their targets and
+// streams.
 func withoutDependents(steps []*localStep, invalid map[*localStep]bool) []*localStep {
-	instances, targets, streams := map[store.ID]bool{}, map[string]bool{}, map[eventstore.StreamID]bool{}
-	return slices.DeleteFunc(steps, func(s *localStep) bool {
-		remove := invalid[s] || instances[s.From] || targets[s.PartitionKey] || streams[s.write.Stream]
-		if remove {
-			instances[s.From], targets[s.PartitionKey], streams[s.write.Stream] = true, true, true
+	removed, targets, streams := map[*localStep]bool{}, map[string]bool{}, map[eventstore.StreamID]bool{}
+	isRemoved := func(s *localStep) bool { return removed[s] }
+	for _, s := range steps {
+		if invalid[s] || targets[s.PartitionKey] || streams[s.write.Stream] || slices.ContainsFunc(s.after, isRemoved) {
+			removed[s] = true
+			targets[s.PartitionKey] = true
+			streams[s.write.Stream] = true
 		}
-		return remove
-	})
+	}
+	return slices.DeleteFunc(steps, isRemoved)
 }
 
 // stepAppend is one attempt to store local steps.
@@ -60,40 +65,64 @@ type stepAppend struct {
 	invalid map[*localStep]bool
 	results []staging.Result // by round
 	applied *txn             // holds the instances after their reactions to the stored events
+
+	summarized bool // the attempt has extended the summary of the backlog
 }
 
-var errBacklog = errors.New("earlier events or commands are waiting")
+var (
+	errHalted    = errors.New("events of the saga are blocked, or the dispatcher is paused")
+	errUnread    = errors.New("too many earlier events or commands are waiting")
+	errStepEnded = errors.New("the answer to another command has ended the step")
+)
 
 // run appends the events under a savepoint, and fills either a.invalid or a.applied.
 func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
-	targets := make([]string, len(a.steps))
-	for n, s := range a.steps {
-		targets[n] = s.PartitionKey
-	}
-	b := &pgx.Batch{}
+	local, b := a.t.local, &pgx.Batch{}
 	b.Queue("SAVEPOINT local_steps")
+	a.summarized = local.behind.Swap(false)
+	if a.summarized { // before the append, which makes all readers of the log wait
+		if err := tx.SendBatch(ctx, b).Close(); err != nil {
+			return err
+		}
+		if err := a.t.summarize(ctx, tx); err != nil {
+			return err
+		}
+		b = &pgx.Batch{}
+	}
 	var results []func() staging.Result
 	for _, writes := range writesByRound(a.steps) {
-		results = append(results, a.t.local.Queue(ctx, b, writes))
+		results = append(results, local.Queue(ctx, b, writes))
 	}
+	summary := local.summary.Load()
+	query := a.backlogQuery(summary, after)
 	var backlog store.Backlog
-	a.t.Store.ReadBacklog(b, distinct(targets), a.t.filter().Types, after, &backlog)
+	a.t.Store.ReadBacklog(b, query, &backlog)
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	if backlog.Unknown {
-		return errBacklog
+	local.summary.CompareAndSwap(summary, summary.since(backlog.Checkpoints, query.Types))
+	local.forgetHandled(backlog.Checkpoints.Events)
+	switch {
+	case backlog.Halted:
+		return errHalted
+	case backlog.TooLong || !summary.holds(backlog.Checkpoints, query.Types):
+		return errUnread
+	case max(len(backlog.Events)-query.Appended, backlog.Messages) >= longBacklog:
+		local.behind.Store(true)
 	}
 	for _, result := range results {
 		a.results = append(a.results, result())
 	}
-	stored, overtaken, err := a.sortEvents(backlog.Events)
+	stored, recent, err := a.sortEvents(backlog.Events)
 	if err != nil {
 		return err
 	}
+	overtaken := a.overtaken(summary, recent, max(after, backlog.Checkpoints.Events))
+	busy := distinct(backlog.Targets)
 	for _, s := range a.steps {
 		_, accepted := a.results[s.round].Versions[s.write.Stream]
-		if !accepted && len(s.write.Events) > 0 || overtaken[s.From.Key] || slices.Contains(backlog.Targets, s.PartitionKey) {
+		_, queued := slices.BinarySearch(busy, s.PartitionKey)
+		if !accepted && len(s.write.Events) > 0 || overtaken[s.From] || queued {
 			a.invalid[s] = true
 		}
 	}
@@ -101,6 +130,17 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 		a.applyAll(ctx, stored)
 	}
 	return nil
+}
+
+func (a *stepAppend) backlogQuery(summary *backlogSummary, after int64) store.BacklogQuery {
+	q := store.BacklogQuery{Types: a.t.filter().Types, Applied: after, Known: summary.through()}
+	for _, s := range a.steps {
+		q.Targets = append(q.Targets, s.PartitionKey)
+		q.Appended += len(s.write.Events)
+	}
+	q.Targets = distinct(q.Targets)
+	q.Queued = summary.queuedFor(q.Targets)
+	return q
 }
 
 // writesByRound returns the writes of each round. A round has one write for each stream that gets events in it.
@@ -125,58 +165,60 @@ func writesByRound(steps []*localStep) (rounds [][]eventstore.Write) {
 	return rounds
 }
 
-// sortEvents separates the events of the steps from the rest of the saga's backlog. It also returns the keys of the
-// instances that an event outside their own steps may concern. Local steps would overtake that event.
-func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (stored map[*localStep][]eventstore.RecordedEvent, overtaken map[string]bool, err error) {
+// sortEvents separates the events of the steps from the rest of the saga's backlog. It also returns what the events may
+// concern, apart from the answers that the steps deliver themselves.
+func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (map[*localStep][]eventstore.RecordedEvent, concerns, error) {
 	owners := map[uuid.UUID]*localStep{}
 	for _, s := range a.steps {
 		for _, e := range s.write.Events {
 			owners[e.ID] = s
 		}
 	}
-	stored, overtaken = map[*localStep][]eventstore.RecordedEvent{}, map[string]bool{}
-	var senders map[uuid.UUID]string
+	stored, found := map[*localStep][]eventstore.RecordedEvent{}, newConcerns()
 	for n := range events {
 		e := &events[n]
 		owner := owners[e.ID]
 		if owner != nil {
 			stored[owner] = append(stored[owner], *e)
-		} else if a.t.local.handled.Contains(e.ID) {
-			continue
 		}
-		parts, err := a.t.safeRoute(e)
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, part := range parts {
-			if owner == nil && part.cause != uuid.Nil {
-				if senders == nil {
-					senders = a.senders()
-				}
-				overtaken[senders[part.cause]] = true
-			}
-			for _, key := range part.otherKeys(owner) {
-				overtaken[key] = true
-			}
+		if err := a.t.note(found, e, owner); err != nil {
+			return nil, concerns{}, err
 		}
 	}
-	return stored, overtaken, nil
+	return stored, found, nil
 }
 
-// senders maps the IDs of all earlier commands of the steps' instances to their keys.
-func (a *stepAppend) senders() map[uuid.UUID]string {
-	keys, seen := map[uuid.UUID]string{}, map[store.ID]bool{}
-	for _, s := range a.steps {
-		if state := a.t.instances[s.From].state; !seen[s.From] {
-			for _, step := range state.Steps {
-				for intent := 1; intent <= step.Intent; intent++ {
-					keys[flow.CommandID(state.Ref, step.Name, flow.Do, intent)] = state.Key
-				}
-			}
-		}
-		seen[s.From] = true
+// overtaken reports for the instance of each step whether an event after the position applied may concern it.
+func (a *stepAppend) overtaken(summary *backlogSummary, recent concerns, applied int64) map[store.ID]bool {
+	all := []concerns{recent}
+	for _, page := range summary.pages {
+		all = append(all, page.concerns)
 	}
-	return keys
+	answers := slices.ContainsFunc(all, func(c concerns) bool { return len(c.causes) > 0 })
+	overtaken := map[store.ID]bool{}
+	for _, s := range a.steps {
+		if _, known := overtaken[s.From]; known {
+			continue
+		}
+		var sent []uuid.UUID
+		if answers { // computing the IDs takes time
+			sent = sentCommands(a.t.instances[s.From].state)
+		}
+		overtaken[s.From] = slices.ContainsFunc(all, func(c concerns) bool {
+			return c.keys[s.From.Key] > applied || slices.ContainsFunc(sent, func(id uuid.UUID) bool { return c.causes[id] > applied })
+		})
+	}
+	return overtaken
+}
+
+// sentCommands returns the IDs of the commands of an instance's steps.
+func sentCommands(i *flow.Instance) (ids []uuid.UUID) {
+	for _, step := range i.Steps {
+		for intent := 1; intent <= step.Intent; intent++ {
+			ids = append(ids, flow.CommandID(i.Ref, step.Name, flow.Do, intent))
+		}
+	}
+	return ids
 }
 
 // otherKeys returns the keys that the event starts or is routed to. It omits the key of the instance that receives the
@@ -198,20 +240,25 @@ func (routed *routedEvent) otherKeys(s *localStep) (keys []string) {
 // applyAll lets copies of the instances react to the stored events. A step is invalid if the reaction before it sends
 // another command than in the deciding phase, as it does if the command has an event's position or time.
 func (a *stepAppend) applyAll(ctx context.Context, stored map[*localStep][]eventstore.RecordedEvent) {
-	pending := map[store.ID][]store.Command{} // the commands of each instance's latest reaction
+	sent := map[uuid.UUID]store.Command{}
 	for _, s := range a.steps {
-		sends, reacted := pending[s.From]
-		same := !reacted || len(sends) == 1 && sends[0].ID == s.ID && sends[0].Target == s.Target && reflect.DeepEqual(sends[0].Payload, s.Payload)
-		sent := len(a.applied.sends)
+		c, found := sent[s.ID]
+		same := len(s.after) == 0 || found && c.Target == s.Target && reflect.DeepEqual(c.Payload, s.Payload)
+		before := len(a.applied.sends)
 		if !same || a.applied.applyStep(ctx, a.t, s, stored[s]) != nil {
 			a.invalid[s] = true
 		}
-		pending[s.From] = a.applied.sends[sent:]
+		for _, c := range a.applied.sends[before:] {
+			sent[c.ID] = c
+		}
 	}
 }
 
 // applyStep delivers the events and the reply of a step to t's copy of its instance, as the consumers would.
 func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events []eventstore.RecordedEvent) error {
+	if t.closed[s.ID] {
+		return errStepEnded
+	}
 	inst, err := t.copyOf(original, s.From)
 	if err != nil {
 		return err
@@ -226,16 +273,21 @@ func (t *txn) applyStep(ctx context.Context, original *txn, s *localStep, events
 		private := true
 		for _, part := range parts {
 			rt := part.routeFor(inst.machine)
-			if private = private && rt != nil && rt.answers && len(part.otherKeys(s)) == 0; rt == nil || !rt.answers {
+			concerned := rt != nil && (rt.answers || part.hasKey(rt, inst.Key))
+			private = private && concerned && len(part.otherKeys(s)) == 0
+			if !concerned {
 				continue
 			}
-			in := flow.Input{Event: rt.Event, Stored: e, Payload: rt.Payload, Origin: origin, ByKey: part.hasKey(rt, inst.Key)}
+			in := flow.Input{Event: rt.Event, Stored: e, Payload: rt.Payload, ByKey: part.hasKey(rt, inst.Key)}
+			if rt.answers {
+				in.Origin = origin
+			}
 			if err := t.apply(ctx, inst, input{Input: in, index: inst.lastInput, causation: e.ID.String()}); err != nil {
 				return err
 			}
 		}
 		if private {
-			t.handled = append(t.handled, e.ID)
+			t.handled = append(t.handled, e)
 		}
 	}
 	reply := flow.Input{Reply: &flow.Reply{Command: s.ID, State: flow.ReplyDone, At: t.Now}, Origin: origin}
@@ -275,8 +327,8 @@ func (a *stepAppend) adopt() {
 
 // committed releases the handlers of the steps with their result, and wakes the readers of the log.
 func (a *stepAppend) committed() {
-	for _, id := range a.applied.handled {
-		a.t.local.handled.Add(id, struct{}{})
+	for _, e := range a.applied.handled {
+		a.t.local.handled.Add(e.ID, e.Position.Ordinal())
 	}
 	for _, s := range a.steps {
 		if s.result = new(eventstore.AppendResult); len(s.write.Events) > 0 {

@@ -40,8 +40,9 @@ type txn struct {
 	stuck   []stuckChange
 	removed int // the number of buffered inputs removed
 
-	appended *stepAppend // the stored local steps, or nil
-	handled  []uuid.UUID // in a fork: the events for localState.handled
+	appended   *stepAppend                 // the stored local steps, or nil
+	localShare float64                     // the part of the capacity for local steps that was used
+	handled    []*eventstore.RecordedEvent // in a fork: the events for localState.handled
 
 	timerSoon bool // a timer was set that polling would claim too late
 }

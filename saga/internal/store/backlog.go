@@ -1,6 +1,7 @@
 package store
 
 import (
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -11,54 +12,163 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
+// Checkpoints are the positions after which unfinished work begins.
+type Checkpoints struct {
+	// Log changes whenever positions may have got another meaning, as after a failover or a restore.
+	Log      string
+	Events   int64 // of the saga's event consumer
+	Commands int64 // of the dispatcher
+}
+
+// QueuedCommand is a command in the outbox.
+type QueuedCommand struct {
+	Position int64
+	ID       uuid.UUID
+	Target   string // in its stored form
+}
+
+// BacklogQuery selects a [Backlog].
+type BacklogQuery struct {
+	Targets, Types []string
+	// Applied is the position up to which the transaction is applying the saga's events, or 0.
+	Applied int64
+	// Appended is the number of events that the transaction has appended.
+	Appended int
+	// Known is the position up to which the caller has the backlog from [Store.ReadAhead], or 0. Queued lists the
+	// commands for Targets up to there.
+	Known  int64
+	Queued []QueuedCommand
+}
+
 // Backlog is the unfinished work that a command could overtake if it ran in the saga's transaction.
 type Backlog struct {
-	// Unknown is set if the other fields may be incomplete: the backlog is too long, or events of the saga are blocked. It
-	// is also set if an operator has paused the dispatcher.
-	Unknown bool
+	Checkpoints
+	// Halted is set if events of the saga are blocked, or if an operator has paused the dispatcher.
+	Halted bool
+	// TooLong is set if Targets and Events may be incomplete.
+	TooLong bool
+	// Messages is the number of outbox rows that were searched.
+	Messages int
 	// Targets lists the targets that have unfinished commands in the outbox.
 	Targets []string
-	// Events holds the saga's events after its checkpoint, including those that this transaction has appended.
+	// Events holds the saga's unread events after BacklogQuery.Known, including those that this transaction has appended.
 	Events []eventstore.RecordedEvent
 }
 
-// Limits of a [Backlog]. They bound the cost of reading it.
+// Limits of one read of the backlog. They bound its cost.
 const (
-	maxBacklogMessages  = "10000"
-	maxBacklogPositions = "20000"
+	maxBacklogMessages  = 10000
+	maxBacklogPositions = 20000
 	maxBacklogEvents    = 5000
 )
 
-// ReadBacklog fills into for the given targets and event types. It omits the events up to the position after, which the
-// transaction is applying.
-func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, into *Backlog) {
-	consumer := EventsConsumer(s.Saga)
-	b.Queue(s.sql(backlogSQL), consumer, after, targets).QueryRow(scan(&into.Unknown, &into.Targets))
-	b.Queue(s.sql(backlogEventsSQL), consumer, after, types, maxBacklogEvents).Query(func(rows pgx.Rows) (err error) {
+// ReadBacklog fills into.
+func (s Store) ReadBacklog(b *pgx.Batch, q BacklogQuery, into *Backlog) {
+	consumer, after := EventsConsumer(s.Saga), max(q.Applied, q.Known)
+	positions, ids, targets := make([]int64, len(q.Queued)), make([]string, len(q.Queued)), make([]string, len(q.Queued))
+	for n, c := range q.Queued {
+		positions[n] = c.Position
+		ids[n] = c.ID.String()
+		targets[n] = c.Target
+	}
+	window, limit := maxBacklogPositions+q.Appended, maxBacklogEvents+q.Appended
+	var drawn int64
+	b.Queue(s.sql(backlogSQL), consumer, q.Known, maxBacklogMessages, q.Targets, positions, ids, targets).
+		QueryRow(scan(&into.Log, &into.Checkpoints.Events, &into.Commands, &drawn, &into.Halted, &into.Messages, &into.Targets))
+	b.Queue(s.sql(backlogEventsSQL), consumer, after, q.Types, limit, window).Query(func(rows pgx.Rows) (err error) {
 		var size int
 		into.Events, size, err = eventlog.Collect(rows, 0)
-		into.Unknown = into.Unknown || len(into.Events) == maxBacklogEvents || size >= pagesize.Bytes
+		into.TooLong = into.Messages == maxBacklogMessages || drawn > max(after, into.Checkpoints.Events)+int64(window) ||
+			len(into.Events) == limit || size >= pagesize.Bytes
 		return err
 	})
 }
 
-var (
-	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments_of($1, 1) g WHERE g.segment = 0))`
-	dispatchedSQL = `coalesce((SELECT g.floor FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0), 0)`
+// ReadCheckpoints reads the checkpoints and the safe head.
+func (s Store) ReadCheckpoints(b *pgx.Batch, into *Checkpoints, safeHead *int64) {
+	b.Queue(s.sql(`SELECT `+checkpointsSQL), EventsConsumer(s.Saga)).QueryRow(scan(&into.Log, &into.Events, &into.Commands))
+	b.Queue(s.sql(eventlog.SafeHeadSQL), 0).QueryRow(func(row pgx.Row) error {
+		var safe *int64 // NULL for an empty log
+		err := row.Scan(nil, &safe, nil, nil, nil, nil)
+		if safe != nil {
+			*safeHead = *safe
+		}
+		return err
+	})
+}
 
-	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
-	backlogSQL = `
-WITH queued AS MATERIALIZED ` + eventlog.NextRowsSQL("o.id, o.topic, o.key", dispatchedSQL, maxBacklogMessages) + `
-SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
-       OR coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) > ` + checkpointSQL + ` + ` + maxBacklogPositions + `
-       OR ` + parking.HasBlockedSQL("$1", "1") + `
-       OR (` + registry.StateSQL("'commands'", "1") + ` <> 'running') IS TRUE,
-       ARRAY(SELECT q.key FROM queued q
-              WHERE CASE WHEN q.topic = 'commands' AND (q.key IN (SELECT unnest($3::text[]))) IS TRUE
-                         THEN (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = q.id) IS NULL END)`
+// BacklogPage is a part of the backlog that no transaction can add to.
+type BacklogPage struct {
+	// Through is the position up to which the page is complete. It may also have later entries.
+	Through int64
+	Events  []eventstore.RecordedEvent
+	Queued  []QueuedCommand // finished or not
+}
+
+// ReadAhead reads the events of the given types and the commands that follow from, as far as one read and the safe head allow.
+func (s Store) ReadAhead(b *pgx.Batch, types []string, from Checkpoints, safeHead int64, into *BacklogPage) {
+	into.Through = min(safeHead, from.Events+maxBacklogPositions)
+	b.Queue(s.sql(eventsAheadSQL), from.Events, into.Through, types, maxBacklogEvents).Query(func(rows pgx.Rows) (err error) {
+		var size int
+		into.Events, size, err = eventlog.Collect(rows, 0)
+		if n := len(into.Events); n == maxBacklogEvents || size >= pagesize.Bytes {
+			into.Through = into.Events[n-1].Position.Ordinal()
+		}
+		return err
+	})
+	b.Queue(s.sql(commandsAheadSQL), from.Commands, maxBacklogMessages).Query(func(rows pgx.Rows) error {
+		var c QueuedCommand
+		var id *uuid.UUID // NULL unless the row is a command
+		read, err := pgx.ForEachRow(rows, []any{&c.Position, &id, &c.Target}, func() error {
+			if id != nil {
+				c.ID = *id
+				into.Queued = append(into.Queued, c)
+			}
+			return nil
+		})
+		if read.RowsAffected() == maxBacklogMessages {
+			into.Through = min(into.Through, c.Position)
+		}
+		return err
+	})
+}
+
+const (
+	checkpointSQL  = `coalesce((SELECT g.floor FROM {schema}.segments_of($1, 1) g WHERE g.segment = 0), 0)`
+	dispatchedSQL  = `coalesce((SELECT g.floor FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0), 0)`
+	checkpointsSQL = `concat(extract(epoch FROM pg_postmaster_start_time()), ' ', '{schema}.log_position'::regclass::oid) AS log, ` +
+		checkpointSQL + ` AS events, ` + dispatchedSQL + ` AS commands`
+	unfinishedSQL = `(SELECT o.finished_at FROM {schema}.operations o WHERE o.id = q.id) IS NULL`
+	unreadSQL     = `greatest($2::bigint, ` + checkpointSQL + `)`
 )
 
-var backlogEventsSQL = pagesize.SQL(eventlog.Columns, `
-SELECT e.* FROM `+eventlog.RangeSQL("e.*", "(SELECT "+checkpointSQL+")", "(SELECT "+checkpointSQL+" + "+maxBacklogPositions+")")+` e
+var (
+	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
+	backlogSQL = `
+WITH c AS MATERIALIZED (SELECT ` + checkpointsSQL + `),
+queued AS MATERIALIZED ` + eventlog.NextRowsSQL("o.id, o.topic, o.key", "(SELECT greatest($2::bigint, c.commands) FROM c)", "$3") + `
+SELECT c.log, c.events, c.commands, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0),
+       ` + parking.HasBlockedSQL("$1", "1") + ` OR (` + registry.StateSQL("'commands'", "1") + ` <> 'running') IS TRUE,
+       (SELECT count(*) FROM queued),
+       ARRAY(SELECT q.key FROM queued q
+              WHERE CASE WHEN q.topic = 'commands' AND (q.key IN (SELECT unnest($4::text[]))) IS TRUE THEN ` + unfinishedSQL + ` END
+             UNION ALL
+             SELECT q.key FROM unnest($5::bigint[], $6::text[]::uuid[], $7::text[]) q(position, id, key)
+              WHERE CASE WHEN q.position > c.commands THEN ` + unfinishedSQL + ` END)
+  FROM c`
+
+	backlogEventsSQL = eventsSQL("(SELECT "+unreadSQL+")", "(SELECT "+unreadSQL+" + $5::bigint)")
+	eventsAheadSQL   = eventsSQL("$1::bigint", "$2::bigint")
+
+	commandsAheadSQL = `
+SELECT q.first_position, CASE WHEN q.topic = 'commands' THEN q.id::text END, q.key
+  FROM ` + eventlog.NextRowsSQL("o.first_position, o.id, o.topic, o.key", "$1::bigint", "$2") + ` q ORDER BY 1`
+)
+
+// eventsSQL selects one page of at most $4 events of the types $3 in (after, through].
+func eventsSQL(after, through string) string {
+	return pagesize.SQL(eventlog.Columns, `
+SELECT e.* FROM `+eventlog.RangeSQL("e.*", after, through)+` e
  WHERE `+upcast.SelectsSQL("$3::text[]")+`
  ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)
+}
