@@ -54,6 +54,7 @@ var tableRules = map[string]tableRule{
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
+	"internal/flow":                 {reads: "saga_commands"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
 	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
@@ -62,7 +63,7 @@ var tableRules = map[string]tableRule{
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/worker/timers":        {reads: "tenants"},
-	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs sagas stream_snapshots"},
+	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
 	"outbox": {
