@@ -90,7 +90,11 @@ const (
 	ReplyFailed = flow.ReplyFailed
 )
 
-// React returns a reaction to the events of type E that start the instance or that its commands caused.
+// React returns a reaction to the events of type E that start the instance or that its commands caused. For an
+// event that a user or another system causes, such as a cancellation, use [ReactKey].
+//
+// If such an event is appended to the stream that started the instance, and E has no ReactKey, the instance reports it by
+// becoming stuck. The exception is an instance whose own commands have already caused an E in that stream.
 func React[S, E any](f func(S, Event[E], *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: eventReaction, event: reflect.TypeFor[E]()}
 	if f != nil {

@@ -95,6 +95,7 @@ func (m *flowMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Re
 	}
 	fx := m.newEffects(ctx, prep, i, in)
 	fx.note("started", "", in.Event.Type)
+	i.Extra[streamExtra] = streamDigest(in.Event)
 	r := reactionInput{event: in.Event, payload: in.Payload}
 	if err = fx.run(m.byCause[in.Event.Type], r); err == nil {
 		err = fx.run(m.byKey[in.Event.Type], r)
@@ -135,6 +136,13 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 
 func (m *flowMachine) onEvent(fx *Effects) error {
 	e := fx.in.Event
+	if m.Watches(e.Type) && m.StartedIn(fx.i, e) {
+		if fx.in.Origin.Step == "" {
+			fx.onUnmatched(e.Type)
+			return nil
+		}
+		fx.i.Extra[causedExtra+e.Type] = "1"
+	}
 	var reactions []reactionPlan
 	if fx.in.Origin.Step != "" {
 		reactions = append(reactions, m.byCause[e.Type]...)

@@ -181,6 +181,9 @@ type Stats struct {
 	Acted, Refused int64
 	// Cleaned counts the instances, or a reactor's commands, that were deleted after Config.KeepEnded.
 	Cleaned int64
+	// Unmatched counts the events that have a reaction but reached no instance: those that a [React] has missed in the
+	// stream that started an instance, and those of Process.CancelOn whose key has none. They are logged like Stuck.
+	Unmatched int64
 }
 
 // Stats returns the counters of each saga, in the order in which the sagas were passed to [NewManager].
@@ -191,7 +194,7 @@ func (m *Manager) Stats() []Stats {
 			Saga: s.Store.Saga, Started: s.Total(runtime.Started), Ended: s.Total(runtime.Ended), Reactions: s.Total(runtime.Reactions), Ignored: s.Total(runtime.Ignored),
 			Held: s.Total(runtime.Held), Sent: s.Total(runtime.Sent), TimersSet: s.Total(runtime.TimersSet), TimersFired: s.Total(runtime.TimersFired),
 			TimersIgnored: s.Total(runtime.TimersIgnored), TimersFailed: s.Total(runtime.TimersFailed), Stuck: s.Total(runtime.Stuck), Acted: s.Total(runtime.Acted), Refused: s.Total(runtime.Refused),
-			Cleaned: s.Total(runtime.Cleaned), Local: s.Total(runtime.Local),
+			Cleaned: s.Total(runtime.Cleaned), Local: s.Total(runtime.Local), Unmatched: s.Total(runtime.Unmatched),
 		}
 	}
 	return all

@@ -38,6 +38,7 @@ func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEven
 			return nil, inputError(i, err)
 		}
 	}
+	p.findStreamKeys(ctx)
 	return p, nil
 }
 
@@ -58,6 +59,8 @@ type route struct {
 	startKey string   // the key of the instance that it starts
 	keys     []string // the keys that it is routed to
 	answers  bool     // it may answer a command
+
+	streamKeys []string // for a watched event, the keys of the instances that its stream may have started
 }
 
 // route computes an event's route in each version that reads it, and returns the event's parts in order.
@@ -149,12 +152,14 @@ type eventPlan struct {
 	bufferEarly bool // an early event failed, so new runs buffer their early events
 	early       earlyEvents
 	ended       <-chan struct{} // see [consumer.Sole]
+	unmatched   []unmatchedEvent
 }
 
 func (p *eventPlan) OwnsTransaction(ended <-chan struct{}) { p.ended = ended }
 
 func (p *eventPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
+	p.unmatched = nil
 	var keys, starts, causes []string
 	for _, routed := range p.events {
 		if routed.cause != uuid.Nil {
@@ -162,6 +167,7 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 		}
 		for _, rt := range routed.routes {
 			keys = append(keys, rt.keys...)
+			keys = append(keys, rt.streamKeys...)
 			if rt.starts {
 				starts = append(starts, rt.startKey)
 			}
@@ -273,7 +279,11 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 		}
 		for _, key := range rt.keys {
 			inst := p.latest[key]
-			if inst == nil || inst.machine != nil && inst.machine != rt.machine || p.predatesRun(routed, inst, seen) {
+			if inst == nil {
+				p.noteMissingInstance(rt, key)
+				continue
+			}
+			if inst.machine != nil && inst.machine != rt.machine || p.predatesRun(routed, inst, seen) {
 				continue
 			}
 			in := in
@@ -281,6 +291,9 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 			if err := deliver(inst, rt, in); err != nil {
 				return err
 			}
+		}
+		if err := p.deliverUnmatched(routed, rt, seen, func(inst *instance) error { return deliver(inst, rt, in) }); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -340,7 +353,7 @@ func (p *eventPlan) duplicates(ctx context.Context, tx pgx.Tx) (map[store.Delive
 			if last := p.latest[rt.startKey]; rt.starts && last != nil && routed.event.Position.Ordinal() <= last.Position {
 				suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: rt.startKey}.Delivery(routed.event.ID))
 			}
-			for _, key := range rt.keys {
+			for _, key := range slices.Concat(rt.keys, rt.streamKeys) {
 				if last := p.latest[key]; last != nil && routed.event.Position.Ordinal() <= last.Position {
 					suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: key}.Delivery(routed.event.ID))
 				}

@@ -208,6 +208,9 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	t.warnOfCopies(source, inst.state.Data, fx.Commands)
 	t.counts[Reactions]++
 	t.counts[Ignored] += int64(fx.Ignored)
+	if fx.Unmatched != "" {
+		t.counts[Unmatched]++
+	}
 	if e := in.StoredEvent(); e != nil {
 		for n := range fx.History {
 			if fx.History[n].Event == in.Event.ID {

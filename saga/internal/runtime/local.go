@@ -152,6 +152,7 @@ func (a eventApplier) BatchLimit() int {
 
 // Committed implements [consumer.Committed]. It also fits the size of the next batches to the local steps of this one.
 func (p *eventPlan) Committed() {
+	p.logUnmatched()
 	p.txn.Committed()
 	if p.local == nil || len(p.events) == 0 {
 		return

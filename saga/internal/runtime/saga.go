@@ -77,6 +77,7 @@ type Saga struct {
 	gate          timerGate
 	versionWatch  versionWatch
 	stuckLog      logLimiter
+	unmatchedLog  logLimiter
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool
@@ -198,6 +199,7 @@ const (
 	Acted
 	Refused
 	Cleaned
+	Unmatched
 	counters // the number of counters
 )
 

@@ -1,0 +1,23 @@
+package store
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// startWindow limits the search for start events to the beginning of a stream, so that long streams cost no more.
+const startWindow = 100
+
+var startEventsSQL = `
+SELECT ` + eventlog.Columns + ` FROM unnest($1::text[]) u(stream), LATERAL ` + eventlog.OfStreamSQL("e.*", "u.stream") + ` e
+ WHERE e.version <= $3 AND e.type = ANY ($2::text[])`
+
+// StartEvents reads the events of the given types among the first events of each stream.
+func (s Store) StartEvents(ctx context.Context, db pgsql.DB, streams, types []string) ([]eventstore.RecordedEvent, error) {
+	rows, _ := db.Query(ctx, s.sql(startEventsSQL), streams, types, startWindow) // Collect returns the error
+	events, _, err := eventlog.Collect(rows, len(streams))
+	return events, s.wrap("read start events", err)
+}
