@@ -149,7 +149,7 @@ func (c *validator) checkTrigger(field string, t Trigger) {
 		c.addError("", "pass a function", "field %s: the trigger of %s has no function", field, t.event)
 	}
 	if t.payload != nil {
-		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, build: func(struct{}) (string, any) { return "", nil }})
+		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, build: func(struct{}, string) (string, any) { return "", nil }})
 	}
 }
 

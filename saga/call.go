@@ -24,6 +24,8 @@ type Invocation struct {
 	Key string
 	// Undoes is set for an undo. It is the Key of the call to compensate, or the command's ID if the step is a [Send].
 	Undoes string
+	// Item is the key of the item in a step with [Step.Each], for its call and its undo.
+	Item string
 }
 
 // Call returns a Command that calls f, usually to reach another service. It needs no command type, handler or event:
@@ -108,8 +110,10 @@ func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
 		}
 		calls = append(calls, flow.Call{
 			Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Result: call.results, Options: call.options,
-			Run: func(ctx context.Context, state any, key, undoes uuid.UUID) (flow.CallResult, error) {
-				return call.invoke(ctx, state, newInvocation(key, undoes, undoesCall))
+			Run: func(ctx context.Context, state any, key, undoes uuid.UUID, item string) (flow.CallResult, error) {
+				in := newInvocation(key, undoes, undoesCall)
+				in.Item = item
+				return call.invoke(ctx, state, in)
 			},
 		})
 	}
@@ -119,6 +123,7 @@ func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
 	}
 	bind("", "Completed", string(flow.Completed), m.completed.call, false)
 	bind("", "Compensated", string(flow.Compensated), m.compensated.call, false)
+	bind("", "CancelRefused", flow.CancelRefusedStep, m.cancelRefused.call, false)
 	return calls
 }
 
@@ -179,7 +184,7 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 		m.types = []string{eventType}
 	}
 	call := flow.Call{Type: m.callType, Saga: name, Field: "f", Payload: stateChain[calledEvent](c, nil), Options: opts}
-	call.Run = func(ctx context.Context, payload any, key, _ uuid.UUID) (flow.CallResult, error) {
+	call.Run = func(ctx context.Context, payload any, key, _ uuid.UUID, _ string) (flow.CallResult, error) {
 		return flow.CallResult{}, m.callWithEvent(payload.(calledEvent), key, func(part flow.EventPart, in Invocation) error {
 			e, err := typedEvent[E](part.Payload, part.Event)
 			if err != nil {

@@ -144,7 +144,7 @@ type callDriver struct {
 
 func (*callDriver) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
 	if r, ok := payload.(flow.CallRequest); ok {
-		return flow.Command{Type: r.Type, Target: r.Seed.String(), Data: r.Data}, nil
+		return flow.Command{Type: r.Type, Target: flow.CallTarget(r.Seed.String(), r.Item), Data: r.Data}, nil
 	}
 	return flow.Command{Target: to}, nil
 }
@@ -368,9 +368,9 @@ func TestCallOnGetsEachPartOfASplitEvent(t *testing.T) {
 		livetest.Check(t, err)
 		payload, _, err := reactor.Calls[0].Payload.Decode(eventstore.Msgpack, 1, sent[0].Data)
 		livetest.Check(t, err)
-		_, err = reactor.Calls[0].Run(t.Context(), payload, uuid.MustParse(sent[0].Target), uuid.Nil)
+		_, err = reactor.Calls[0].Run(t.Context(), payload, uuid.MustParse(sent[0].Target), uuid.Nil, "")
 		livetest.Check(t, err)
-		if _, err := define(renamedFines).Calls[0].Run(t.Context(), payload, uuid.Nil, uuid.Nil); err == nil {
+		if _, err := define(renamedFines).Calls[0].Run(t.Context(), payload, uuid.Nil, uuid.Nil, ""); err == nil {
 			t.Error("the call succeeded although the catalog no longer yields its event")
 		}
 	}

@@ -1,11 +1,14 @@
 package saga
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // chart builds a Mermaid flowchart.
@@ -73,6 +76,7 @@ type processChart struct {
 	node      map[*stepPlan]string // the node of each step
 	undo      map[*stepPlan]string // the node of each step's undo, if it has one
 	onRefusal map[*stepPlan]string // the node at which compensation starts if the step is refused
+	firstUndo string               // the node at which the longest compensation starts
 }
 
 const (
@@ -94,9 +98,10 @@ func (m *processMachine) diagram() string {
 	}
 	c.add("%s([%s])", completedNode, label("completed", m.completed.name))
 	c.drawForward()
-	if len(c.undo) > 0 || m.pivot == nil || len(m.steps) > 0 && m.steps[0] != m.pivot {
+	if len(c.undo) > 0 || m.pivot == nil || len(m.steps) > 0 && m.steps[0] != m.pivot || len(m.cancelOn) > 0 {
 		c.drawCompensation()
 	}
+	c.drawCancel()
 	return c.String()
 }
 
@@ -127,7 +132,20 @@ func (c *processChart) drawStep(indent string, s *stepPlan) {
 	if s.pivot {
 		shape, pivot = [2]string{"{{", "}}"}, "no way back from here"
 	}
-	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.send.name, condition, s.attemptsLabel(), pivot), shape[1])
+	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.actionLabel(s.send), condition, s.attemptsLabel(), pivot), shape[1])
+}
+
+// actionLabel describes what a step does, or what its undo does.
+func (s *stepPlan) actionLabel(command commandPlan) string {
+	switch {
+	case s.kind == flow.KindEach:
+		return command.name + " for each item"
+	case s.kind == flow.KindUntil:
+		return "pauses until a time"
+	case s.kind == flow.KindWait && !command.isSet():
+		return "waits up to " + s.deadline.String()
+	}
+	return command.name
 }
 
 // entryNode returns the node or subgraph that arrows to and from entry n attach to.
@@ -149,12 +167,36 @@ func (c *processChart) drawForward() {
 		}
 		text := "all are done"
 		if !e.group {
-			if text = answerNames(e.steps[0], succeeded); text == "" {
-				text = "carried out"
-			}
+			text = successLabel(e.steps[0])
 		}
 		c.add("%s -->|%s| %s", c.entryNode(n), label(text), to)
 	}
+}
+
+// successLabel describes what completes a step.
+func successLabel(s *stepPlan) string {
+	text := cmp.Or(answerNames(s, succeeded), "carried out")
+	switch s.kind {
+	case flow.KindEach:
+		return text + ", for all items"
+	case flow.KindUntil:
+		return "the time has come"
+	}
+	return text
+}
+
+// drawCancel draws the two results of a request to cancel.
+func (c *processChart) drawCancel() {
+	if len(c.m.cancelOn) == 0 {
+		return
+	}
+	inTime, tooLate := "before all steps are done", "afterwards"
+	if c.m.pivot != nil {
+		inTime = "before " + c.m.pivot.name + " is done"
+	}
+	c.add("cancel([%s])", label(strings.Join(slices.Sorted(maps.Keys(c.m.cancelOn)), " or ")))
+	c.add("cancel -.->|%s| %s", label(inTime, "undoes what has started"), c.firstUndo)
+	c.add("cancel -.->|%s| late([%s])", label(tooLate), label("too late", c.m.cancelRefused.name))
 }
 
 // drawCompensation draws the undo commands, in the order in which they are sent.
@@ -165,7 +207,7 @@ func (c *processChart) drawCompensation() {
 		before := to
 		for _, s := range e.steps {
 			if u := c.undo[s]; u != "" {
-				c.add("%s[/%s/]", u, label("undo "+s.name, s.undo.name))
+				c.add("%s[/%s/]", u, label("undo "+s.name, s.actionLabel(s.undo)))
 				c.add("%s --> %s", u, to)
 				to = u
 			} else if s.nothingToUndo != "" {
@@ -174,14 +216,15 @@ func (c *processChart) drawCompensation() {
 			}
 		}
 		for _, s := range e.steps {
-			if c.onRefusal[s] = before; e.group {
+			if c.onRefusal[s] = before; e.group || s.kind == flow.KindEach {
 				c.onRefusal[s] = to
 			}
 		}
 	}
+	c.firstUndo = to
 	c.add("%s([%s])", compensatedNode, label("compensated", c.m.compensated.name))
 	for _, s := range c.m.steps {
-		if s.afterPivot {
+		if s.afterPivot || s.kind == flow.KindUntil {
 			continue
 		}
 		text := "refused"
@@ -191,10 +234,12 @@ func (c *processChart) drawCompensation() {
 		if names := answerNames(s, failed); names != "" {
 			text += ", or " + names + " once too often"
 		}
-		c.add("%s -.->|%s| %s", c.node[s], label(text), c.onRefusal[s])
+		if s.kind != flow.KindWait || answerNames(s, refused) != "" {
+			c.add("%s -.->|%s| %s", c.node[s], label(text), c.onRefusal[s])
+		}
 		if s.deadline > 0 {
 			target := c.undo[s]
-			if target == "" || s.group != "" { // the other members of a group are undone too
+			if target == "" || s.group != "" || s.kind == flow.KindWait { // the other members of a group are undone too; a wait is not
 				target = c.onRefusal[s]
 			}
 			c.add("%s -.->|%s| %s", c.node[s], label("no outcome within "+s.deadline.String()), target)

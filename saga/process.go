@@ -39,6 +39,13 @@ type Process[S any] struct {
 	// Completed and Compensated are optional final commands, which report the result to the aggregate concerned.
 	// Completed is sent when all steps are done, and Compensated when all are undone.
 	Completed, Compensated Command[S]
+	// CancelOn lists the events that ask to cancel an instance, each matched with [OnKey]. Its fold is applied, and the
+	// instance compensates. If the pivot is done or all steps are, it sends CancelRefused instead. While a pivot that
+	// cannot be undone is in progress, the request waits for its outcome. Further requests are only noted in the history.
+	CancelOn []Answer[S]
+	// CancelRefused is the command that answers a request that comes too late, for example by offering a return. CancelOn
+	// requires it. It is sent once, even if the instance has completed, and is retried like a final command.
+	CancelRefused Command[S]
 	// UndoRetry is the retry policy for undo commands, as [Step.Retry] is for steps. By default, the saga sends up to 5
 	// commands with a backoff from 1 s to 60 s, and the dispatcher retries each by its own policy.
 	UndoRetry Retry

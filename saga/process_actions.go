@@ -27,7 +27,7 @@ func (t *transition) onAction() error {
 		eligible = t.canAnswer
 	case flow.ActionMark:
 		eligible = func(s *flow.Step) bool {
-			return t.m.byName[s.Name] != nil &&
+			return t.m.declared(s.Name) != nil &&
 				(s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed)
 		}
 	default:
@@ -37,7 +37,10 @@ func (t *transition) onAction() error {
 	if err != nil {
 		return err
 	}
-	step := t.m.byName[s.Name] // nil for the final command
+	if t.hasInvalidItems(s) {
+		return t.onInvalidItemsAction(t.m.each[s.Name], s)
+	}
+	step := t.m.plan(s.Name) // nil for the final command
 	switch {
 	case a.Name == flow.ActionRetry && step == nil:
 		return t.retryFinal(s)
@@ -54,8 +57,7 @@ func (t *transition) onAction() error {
 		}
 		s.Marked = true
 		t.noteAction(s.Name, "marked as executed")
-		t.completeFinal(s, "by hand")
-		return nil
+		return t.completeFinal(s, "by hand")
 	}
 	return t.answerStep(step, s)
 }
@@ -69,10 +71,14 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 			found, names = s, append(names, s.Name)
 		}
 	}
+	const maxNames = 10
 	named := t.in.Action.Step
 	remedy := "check what the instance is waiting for"
 	if len(names) > 0 {
-		remedy = "name one of " + strings.Join(names, ", ")
+		remedy = "name one of " + strings.Join(names[:min(len(names), maxNames)], ", ")
+	}
+	if len(names) > maxNames {
+		remedy += fmt.Sprintf(" and %d more", len(names)-maxNames)
 	}
 	if named == "" {
 		if len(names) != 1 {
@@ -91,8 +97,12 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 }
 
 func (t *transition) canRetry(s *flow.Step) bool {
-	if t.m.byName[s.Name] == nil && !flow.IsFinalStep(s.Name) {
-		return false
+	step := t.m.declared(s.Name)
+	if step == nil && !flow.IsFinalStep(s.Name) {
+		return t.hasInvalidItems(s)
+	}
+	if step != nil && step.onlyWaits() && s.State == flow.Waiting {
+		return isStuck(t.i, s)
 	}
 	switch s.State {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
@@ -109,8 +119,8 @@ func (t *transition) canAnswer(s *flow.Step) bool {
 	if flow.IsFinalStep(s.Name) {
 		return s.State != flow.Done
 	}
-	if t.m.byName[s.Name] == nil || t.i.State != flow.Running {
-		return false
+	if t.m.declared(s.Name) == nil || t.i.State != flow.Running {
+		return t.hasInvalidItems(s)
 	}
 	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(t.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
 }
@@ -118,6 +128,10 @@ func (t *transition) canAnswer(s *flow.Step) bool {
 func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
+		if step.kind == flow.KindWait {
+			t.retryWait(step, s)
+			return nil
+		}
 		if isStuck(t.i, s) { // the call has returned an unusable result, which a resend would only repeat
 			break
 		}
@@ -204,44 +218,4 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	}
 	t.noteAction(s.Name, "marked as done")
 	return t.succeed(step, s, text)
-}
-
-func (t *transition) onCancel() error {
-	if step, reason, remedy := t.m.cancelObstacle(t.i); reason != "" {
-		return t.actionError(step, reason, remedy)
-	}
-	t.noteAction("", "compensating all steps")
-	return t.compensate("")
-}
-
-// cancelObstacle returns why an instance cannot be cancelled, and a remedy. The reason is empty if it can be cancelled.
-func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy string) {
-	if i.State != flow.Running {
-		return "", "the instance is " + string(i.State), "nothing is left to cancel"
-	}
-	if i.Step(string(flow.Completed)) != nil {
-		return "", "all steps are done", "wait for the instance to complete"
-	}
-	for n := range i.Steps {
-		s := &i.Steps[n]
-		step := m.byName[s.Name]
-		if step != nil && (step.afterPivot || step.pivot && (s.State == flow.Done || s.State == flow.Skipped)) {
-			return "", fmt.Sprintf("the pivot %q is done, so the saga cannot compensate", m.pivot.name), "retry or answer the pending step"
-		}
-		if step == nil || !step.pivot || step.undo.isSet() || step.nothingToUndo != "" {
-			continue
-		}
-		switch {
-		case s.State == flow.Waiting, s.State == flow.RetryLater && s.KeyIntent > 0:
-			return s.Name, "the pivot's command was sent and cannot be undone", "wait for its outcome, or answer it"
-		case s.State == flow.Refused: // a real refusal would have started compensation, so the command failed with an unknown outcome
-			return s.Name, "the pivot's outcome is unknown and it cannot be undone", "answer it with its actual outcome; a refusal starts compensation"
-		}
-	}
-	return "", "", ""
-}
-
-func (m *processMachine) Cancellable(i *flow.Instance) bool {
-	_, reason, _ := m.cancelObstacle(i)
-	return reason == ""
 }

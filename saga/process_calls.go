@@ -20,8 +20,9 @@ import (
 // addPlanned builds a command from state, records it, and returns its description. If the command is a call, it gets
 // the idempotency key of the step's intent keyIntent.
 func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, keyIntent int) (string, error) {
+	_, item := flow.SplitItem(c.Step)
 	if plan.call == nil {
-		to, payload := plan.build(state)
+		to, payload := plan.build(state, item)
 		return t.addCommand(c, to, payload)
 	}
 	data, err := stored.EncodeState(t.m.state, state, nil)
@@ -30,12 +31,12 @@ func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, key
 	}
 	id := flow.CommandID(t.i.Ref, c.Step, flow.Do, keyIntent)
 	request := flow.CallRequest{
-		Type: plan.call.commandType, Seed: uuid.NewSHA1(t.i.StartedBy, id[:]), ContentType: stored.ContentType(t.m.state), Data: data,
+		Type: plan.call.commandType, Seed: uuid.NewSHA1(t.i.StartedBy, id[:]), Item: item, ContentType: stored.ContentType(t.m.state), Data: data,
 	}
 	if _, err := t.addCommand(c, "", request); err != nil {
 		return "", err
 	}
-	key := t.fx.Commands[len(t.fx.Commands)-1].Target
+	key, _ := flow.SplitCallTarget(t.fx.Commands[len(t.fx.Commands)-1].Target)
 	if c.Direction == flow.Undo {
 		return callName + " that undoes key " + key, nil
 	}

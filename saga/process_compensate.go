@@ -19,26 +19,34 @@ const (
 // first.
 func (t *transition) compensate(first string) error {
 	t.i.State = flow.Compensating
+	t.stopSettling()
 	if err := t.takeEarlySuccesses(); err != nil {
 		return err
 	}
 	scheduleUndo := func(s *flow.Step) {
 		s.State, s.Place = flow.Waiting, t.nextPlace()
-		t.cancelStepTimers(t.m.byName[s.Name], s)
+		t.cancelStepTimers(t.m.plan(s.Name), s)
 		t.clearStuck(s.Name)
 	}
 	for n := range t.i.Steps {
 		s := &t.i.Steps[n]
-		step := t.m.byName[s.Name]
+		step := t.m.plan(s.Name)
 		if step == nil && s.State == flow.Waiting {
 			s.State = flow.Undoing // a group has no commands of its own
+		}
+		if s.Kind == flow.KindEach {
+			t.clearStuck(s.Name)
 		}
 		if step == nil || s.Name == first {
 			continue
 		}
 		switch s.State {
 		case flow.Waiting:
-			scheduleUndo(s)
+			if step.onlyWaits() {
+				t.abandonWait(step, s)
+			} else {
+				scheduleUndo(s)
+			}
 		case flow.RetryLater:
 			if s.State = flow.Refused; undoSent(s) {
 				s.State = flow.Undone
@@ -67,14 +75,14 @@ func (t *transition) nextPlace() int {
 	return last + 1
 }
 
-// undoNext undoes the most recently completed step, unless an undo is in progress. It finishes the instance when no
-// step is left.
+// undoNext undoes the most recently completed step, with all its items, unless an undo is in progress. It finishes the
+// instance when no step is left.
 func (t *transition) undoNext() error {
 	for t.i.State == flow.Compensating {
 		var next *flow.Step
 		for n := range t.i.Steps {
 			s := &t.i.Steps[n]
-			if t.m.byName[s.Name] == nil {
+			if t.m.declared(s.Name) == nil {
 				continue
 			}
 			switch s.State {
@@ -89,13 +97,16 @@ func (t *transition) undoNext() error {
 		if next == nil {
 			return t.finish(flow.Compensated)
 		}
-		step := t.m.byName[next.Name]
+		step := t.m.plan(next.Name)
+		if step.undo.isSet() && step.item != "" {
+			return t.undoItems(step.group)
+		}
 		if step.undo.isSet() {
 			return t.sendUndo(step, next, true)
 		}
 		next.State, next.EndedAt = flow.Undone, t.now
 		t.closeStep(step, next)
-		t.note("undone", step.name, "nothing to undo: "+step.nothingToUndo)
+		t.note("undone", step.name, "nothing to undo: "+cmp.Or(step.nothingToUndo, "it only waits"))
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 
 // appendDone records a step as done although its command was never sent.
 func (t *transition) appendDone(step *stepPlan) {
-	t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, State: flow.Done, Place: t.nextPlace(), BeganAt: t.now})
+	t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, Kind: step.kind, State: flow.Done, Place: t.nextPlace(), BeganAt: t.now})
 }
 
 // takeEarly removes a step's stored early answer and applies it to the state. It returns the event type, which is empty

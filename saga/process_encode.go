@@ -6,7 +6,7 @@ import "github.com/daybook-go/daybook/internal/flow"
 func (m *processMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
 	for n := range i.Steps {
 		s := &i.Steps[n]
-		step := m.byName[s.Name] // nil for a group or the final command
+		step := m.declared(s.Name) // nil for a group or the final command
 		s.LacksResult = step != nil && lacksResult(step, s)
 	}
 	return m.baseMachine.Encode(i)

@@ -33,6 +33,9 @@ func (t *transition) advance() error {
 
 // enter starts a step or group unless it has already started, and reports whether it is done.
 func (t *transition) enter(entry *entryPlan) (bool, error) {
+	if step := t.m.each[entry.name]; step != nil {
+		return t.enterEach(step)
+	}
 	if entry.group && t.i.Step(entry.name) == nil {
 		g := flow.Step{Name: entry.name, State: flow.Waiting, BeganAt: t.now}
 		if entry.cond != nil && !entry.cond(t.i.Data) {
@@ -68,21 +71,37 @@ func (t *transition) enter(entry *entryPlan) (bool, error) {
 	return true, nil
 }
 
-// startStep sends a step's command, unless the step is skipped or already has an early answer.
-func (t *transition) startStep(step *stepPlan) error {
+// begin adds a step to the instance's progress. It returns false if the step is skipped.
+func (t *transition) begin(step *stepPlan) bool {
 	if step.cond != nil && !step.cond(t.i.Data) {
 		t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, State: flow.Skipped, BeganAt: t.now, EndedAt: t.now})
 		t.note("skipped", step.name, "its condition is false")
 		t.dropEarly(step, "its step was skipped")
+		return false
+	}
+	t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, Kind: step.kind, State: flow.Waiting, BeganAt: t.now})
+	return true
+}
+
+// startStep sends a step's command or starts its wait, unless the step is skipped or already has an early answer.
+func (t *transition) startStep(step *stepPlan) error {
+	if !t.begin(step) {
 		return nil
 	}
-	t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, State: flow.Waiting, BeganAt: t.now})
-	s := t.i.Step(step.name)
+	s := &t.i.Steps[len(t.i.Steps)-1]
 	earlyType, answer, err := t.takeEarly(step)
 	if err != nil {
 		return err
 	}
-	if earlyType == "" {
+	switch {
+	case earlyType != "":
+	case step.kind == flow.KindWait:
+		t.startWait(step)
+		return nil
+	case step.kind == flow.KindUntil:
+		t.startPause(step, s)
+		return nil
+	default:
 		return t.sendDo(step, s, true)
 	}
 	t.setDeadline(step)
@@ -130,7 +149,12 @@ func (t *transition) setDeadline(step *stepPlan) {
 		return
 	}
 	does := "undoes " + step.name + ", then compensates"
-	if step.afterPivot {
+	switch {
+	case step.kind == flow.KindWait && step.afterPivot:
+		does = "reports that " + step.name + " has no answer"
+	case step.kind == flow.KindWait:
+		does = "stops waiting for " + step.name + ", then compensates"
+	case step.afterPivot:
 		does = "undoes " + step.name + ", then tries it again or reports it"
 	}
 	t.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Description: does})
@@ -161,6 +185,9 @@ func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 	if step.deadline > 0 {
 		t.cancelTimers(step.name + deadlineTimer)
 	}
+	if step.kind == flow.KindUntil {
+		t.cancelTimers(step.name + untilTimer)
+	}
 	t.cancelRetries(s)
 }
 
@@ -186,6 +213,9 @@ func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
 		return t.undoNext()
 	case step.afterPivot:
 		t.markStuck(step.name, flow.DeadLetter, text)
+		return nil
+	case step.item != "":
+		t.onItemRefused(step)
 		return nil
 	}
 	return t.compensate("")
@@ -257,84 +287,4 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 		t.i.Extra[reasonExtra+step.name] = flow.DeadLetter
 	}
 	return t.sendUndo(step, s, true)
-}
-
-// finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
-func (t *transition) finish(state flow.State) error {
-	name := string(state)
-	if s := t.i.Step(name); s != nil {
-		if s.State == flow.Done {
-			t.end(state)
-		}
-		return nil // the command was sent before a late answer reopened compensation
-	}
-	if !t.finalCommand(name).isSet() {
-		t.end(state)
-		return nil
-	}
-	t.i.Steps = append(t.i.Steps, flow.Step{Name: name, BeganAt: t.now})
-	return t.sendFinal(t.i.Step(name))
-}
-
-func (t *transition) finalCommand(name string) commandPlan {
-	if name == string(flow.Completed) {
-		return t.m.completed
-	}
-	return t.m.compensated
-}
-
-func (t *transition) sendFinal(s *flow.Step) error {
-	return t.send(s, flow.End, t.finalCommand(s.Name), Retry{})
-}
-
-func (t *transition) onFinalReply(text string) error {
-	s := t.i.Step(t.in.Origin.Step)
-	if s == nil || t.in.Origin.Intent != s.Intent || s.State != flow.Waiting {
-		t.fx.Ignored++
-		return nil
-	}
-	switch t.in.Reply.State {
-	case flow.ReplyDone:
-		t.completeFinal(s, flow.ExecutedText)
-	case flow.ReplyRefused:
-		s.State, s.Text, s.KeyIntent = flow.Refused, text, 0
-		t.note("refused", s.Name, text)
-		t.markStuck(s.Name, flow.DeadLetter, text)
-	default:
-		t.retryIndefinitely(s, flow.End, text, "sends the final command again")
-	}
-	return nil
-}
-
-// completeFinal records that the final command was executed, and ends the instance.
-func (t *transition) completeFinal(s *flow.Step, text string) {
-	s.State, s.EndedAt, s.Text, s.Carried = flow.Done, t.now, "", true
-	t.cancelRetries(s)
-	t.clearStuck(s.Name)
-	t.note("answered", s.Name, text)
-	for n := range t.i.Steps {
-		other := &t.i.Steps[n]
-		if step := t.m.byName[other.Name]; step != nil && t.i.State == flow.Compensating && needsUndo(other) {
-			return // a step that succeeded late must be undone before the instance ends
-		}
-	}
-	t.end(flow.State(s.Name))
-}
-
-// needsUndo reports whether compensation has yet to finish undoing a step.
-func needsUndo(s *flow.Step) bool {
-	return s.State != flow.Refused && s.State != flow.Skipped && s.State != flow.Undone
-}
-
-func (t *transition) end(state flow.State) {
-	t.i.State = state
-	t.cancelAllTimers()
-	for n := range t.i.Steps {
-		s := &t.i.Steps[n]
-		t.clearStuck(s.Name)
-		if t.m.byName[s.Name] == nil && s.Name != string(state) && state == flow.Compensated && s.State != flow.Skipped {
-			s.State, s.EndedAt = flow.Undone, t.now // the entry of a group
-		}
-	}
-	t.note(string(state), "", "")
 }

@@ -18,6 +18,9 @@ type transition struct {
 
 func (t *transition) onEvent() error {
 	e := t.in.Event
+	if request, ok := t.m.cancelOn[e.Type]; ok && t.in.ByKey {
+		return t.onCancelEvent(request)
+	}
 	step, answer, ok := t.findAnswer(e.Type)
 	if !ok {
 		if _, starts := t.m.starts[e.Type]; starts {
@@ -49,7 +52,7 @@ func (t *transition) onEvent() error {
 		return t.onSuccess(step, s, intent, answer)
 	}
 	// This answer resolves the unknown outcome of a pivot that was given up, or of a call that waits for a retry.
-	outcomeUnknown := t.i.State == flow.Running && (s.State == flow.Refused && !step.afterPivot || s.State == flow.RetryLater && s.KeyIntent > 0)
+	outcomeUnknown := t.i.State == flow.Running && (s.State == flow.Refused && step.pivot || s.State == flow.RetryLater && s.KeyIntent > 0)
 	if intent != s.Intent || s.State != flow.Waiting && !outcomeUnknown {
 		t.ignore(step.name, fmt.Sprintf("%s, when the step was %s", e.Type, s.State))
 		return nil
@@ -72,7 +75,7 @@ func (t *transition) onEvent() error {
 // that awaits the event by key.
 func (t *transition) findAnswer(eventType string) (*stepPlan, answerPlan, bool) {
 	if t.in.Origin.Direction == flow.Do {
-		if step, ok := t.m.byName[t.in.Origin.Step]; ok {
+		if step := t.m.plan(t.in.Origin.Step); step != nil {
 			if answer, ok := step.answers[eventType]; ok {
 				return step, answer, true
 			}
@@ -91,10 +94,10 @@ func (t *transition) findAnswer(eventType string) (*stepPlan, answerPlan, bool) 
 // AnsweredBy implements [flow.AnswerMatcher].
 func (m *processMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
 	var names []string
-	for _, step := range m.steps {
-		if _, ok := step.answers[eventType]; ok {
-			if s := i.Step(step.name); s != nil && s.Intent > 0 {
-				names = append(names, step.name)
+	for _, s := range i.Steps {
+		if step := m.declared(s.Name); step != nil && s.Intent > 0 {
+			if _, ok := step.answers[eventType]; ok {
+				names = append(names, s.Name)
 			}
 		}
 	}
@@ -144,7 +147,7 @@ func (t *transition) onReply() error {
 	if o.Direction == flow.End {
 		return t.onFinalReply(text)
 	}
-	step := t.m.byName[o.Step]
+	step := t.m.plan(o.Step)
 	s := t.i.Step(o.Step)
 	if step == nil || s == nil {
 		t.ignore(o.Step, "reply for a step that this version lacks: "+text)
@@ -165,7 +168,7 @@ func (t *transition) onReply() error {
 	}
 	s.KeyIntent = 0
 	if step.onRefusal != nil && r.State == flow.ReplyRefused {
-		t.i.Data = step.onRefusal(t.i.Data, r.Code)
+		t.i.Data = step.onRefusal(t.i.Data, step.item, r.Code)
 	}
 	return t.refuse(step, s, text)
 }
@@ -200,7 +203,11 @@ func (t *transition) onTimer() error {
 		return nil
 	}
 	name, suffix := t.in.Timer[:slash], t.in.Timer[slash:]
-	s, step := t.i.Step(name), t.m.byName[name]
+	if suffix == settleTimer && t.i.Extra[settleExtra] == name {
+		t.note("timer", name, fmt.Sprintf("items are still unanswered %v after a refusal", settleTime))
+		return t.compensate("")
+	}
+	s, step := t.i.Step(name), t.m.plan(name)
 	if step == nil && s != nil && suffix == flow.RetryTimer && s.State == flow.RetryLater {
 		return t.sendFinal(s)
 	}
@@ -211,6 +218,8 @@ func (t *transition) onTimer() error {
 	switch {
 	case suffix == flow.RetryTimer && s.State == flow.RetryLater && t.i.State == flow.Running:
 		return t.sendDo(step, s, step.afterPivot)
+	case suffix == untilTimer && s.State == flow.Waiting:
+		return t.succeed(step, s, "its time has come")
 	case suffix == flow.UndoTimer && s.State == flow.UndoLater:
 		return t.sendUndo(step, s, false)
 	case suffix == undoDeadlineTimer && (s.State == flow.Undoing || s.State == flow.UndoLater):
@@ -242,6 +251,9 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 	}
 	t.note("timer", step.name, text)
 	s.Text = text
+	if step.kind == flow.KindWait {
+		return t.onWaitDeadline(step, s, text)
+	}
 	if !step.afterPivot {
 		if s.State == flow.RetryLater && undoSent(s) {
 			return t.compensate("")
@@ -259,6 +271,6 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 }
 
 func (m *processMachine) HasDeadline(s *flow.Step) bool {
-	step := m.byName[s.Name] // nil for the final command
+	step := m.declared(s.Name) // nil for the final command
 	return step != nil && (s.State == flow.Undoing || step.deadline > 0)
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -17,15 +15,18 @@ import (
 
 type processMachine struct {
 	baseMachine
-	entries      []*entryPlan
-	steps        []*stepPlan // in order, including the members of groups
-	byName       map[string]*stepPlan
-	byKey        map[string]*stepPlan // the step that each event type answers by key
-	pivot        *stepPlan            // nil if there is none
-	completed    commandPlan
-	compensated  commandPlan
-	undoRetry    Retry
-	undoDeadline time.Duration
+	entries       []*entryPlan
+	steps         []*stepPlan          // in order, including the members of groups
+	byName        map[string]*stepPlan // the steps without Each
+	each          map[string]*stepPlan // the steps with Each
+	byKey         map[string]*stepPlan // the step that each event type answers by key
+	pivot         *stepPlan            // nil if there is none
+	completed     commandPlan
+	compensated   commandPlan
+	cancelOn      map[string]answerPlan // by event type
+	cancelRefused commandPlan
+	undoRetry     Retry
+	undoDeadline  time.Duration
 }
 
 // entryPlan is a compiled element of Process.Steps: a single step or a group.
@@ -39,16 +40,38 @@ type entryPlan struct {
 // stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
 type stepPlan struct {
 	name              string
-	group             string         // the name of its group, if any
-	cond              func(any) bool // its If, or nil
+	kind              flow.StepKind
+	group             string             // the name of its group, or of the step whose item it is
+	item              string             // the key of its item, if any
+	items             func(any) []string // its Each, or nil
+	cond              func(any) bool     // its If, or nil
 	send, undo        commandPlan
-	onRefusal         func(state any, code string) any // or nil
-	answers           map[string]answerPlan            // by event type
-	succeedsOnReply   bool                             // Succeeded is empty, so a successful reply completes the step
+	onRefusal         func(state any, item, code string) any // or nil
+	answers           map[string]answerPlan                  // by event type
+	succeedsOnReply   bool                                   // Succeeded is empty, so a successful reply completes the step
 	deadline          time.Duration
 	retry             Retry
 	nothingToUndo     string
 	pivot, afterPivot bool
+}
+
+// declared returns the declaration of a step in an instance's progress. All items of a step share one. It returns nil
+// for what has no command, answer or undo of its own: a group, and the entry of a step with Each. It also does so for a
+// final command.
+func (m *processMachine) declared(name string) *stepPlan {
+	if step, item := flow.SplitItem(name); item != "" {
+		return m.each[step]
+	}
+	return m.byName[name]
+}
+
+// plan is like declared, but gives each item its own plan.
+func (m *processMachine) plan(name string) *stepPlan {
+	step := m.declared(name)
+	if _, item := flow.SplitItem(name); step != nil && item != "" {
+		return step.forItem(item)
+	}
+	return step
 }
 
 // mayRetry reports whether the input allows another attempt of a step that has failed the given number of times.
@@ -58,8 +81,9 @@ func (t *transition) mayRetry(step *stepPlan, attempts int) bool {
 
 type commandPlan struct {
 	name  string // the name of the Go type, for display
-	build func(any) (to string, payload any)
-	call  *callPlan // set instead of build for a Call
+	build func(state any, item string) (to string, payload any)
+	call  *callPlan           // set instead of build for a Call
+	until func(any) time.Time // set instead for an Until
 }
 
 func (c commandPlan) isSet() bool { return c.build != nil || c.call != nil }
@@ -110,6 +134,12 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 	default:
 		err = errors.New("saga: react: there is no input")
 	}
+	if err == nil {
+		err = t.compensateIfSettled()
+	}
+	if err == nil {
+		err = t.resolveCancel()
+	}
 	if err != nil {
 		return flow.Effects{}, err
 	}
@@ -127,15 +157,21 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		return nil
 	}
 	for _, s := range i.Steps {
-		known := m.byName[s.Name] != nil || flow.IsFinalStep(s.Name) ||
+		known := m.declared(s.Name) != nil || flow.IsFinalStep(s.Name) ||
 			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
 		}
+		if s.State != flow.Skipped && !m.hasKindOf(s) {
+			return mismatchError(i, "the same use of Each, Wait or Until in step", s.Name)
+		}
 		// The undo would get a key that the provider has never seen, or the step would lose its result.
-		if step := m.byName[s.Name]; step != nil && s.Intent > 0 && s.Call != (step.send.call != nil) {
+		if step := m.declared(s.Name); step != nil && s.Intent > 0 && s.Call != (step.send.call != nil) {
 			return mismatchError(i, "the same choice of Send or Call in step", s.Name)
 		}
+	}
+	if !m.cancelRefused.isSet() && (i.Extra[flow.CancelExtra] != "" || owesCancelRefusal(i)) {
+		return mismatchError(i, "field", "CancelRefused")
 	}
 	for key := range i.Extra {
 		if step, early := strings.CutPrefix(key, earlyExtra); early && m.byName[step] == nil {
@@ -143,6 +179,15 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		}
 	}
 	return nil
+}
+
+// hasKindOf reports whether a step is declared as the kind that it started as.
+func (m *processMachine) hasKindOf(s flow.Step) bool {
+	step := cmp.Or(m.byName[s.Name], m.each[s.Name])
+	if step == nil {
+		return s.Kind == ""
+	}
+	return step.kind == s.Kind
 }
 
 func mismatchError(i *flow.Instance, kind, name string) error {
@@ -153,10 +198,12 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 	if i.State.Over() {
 		return ""
 	}
+	const maxItems = 3 // the number of items to name
 	var waits []string
+	items := 0
 	for n := range i.Steps {
 		s := &i.Steps[n]
-		step := m.byName[s.Name]
+		step := m.declared(s.Name)
 		final := step == nil && flow.IsFinalStep(s.Name)
 		switch {
 		case final && s.State == flow.Waiting:
@@ -165,11 +212,23 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 			waits = append(waits, "the next attempt at its final command, "+s.Sent)
 		case final && s.State == flow.Refused:
 			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
-		case step != nil:
-			if text := describeWait(i, s); text != "" {
+		case step != nil && step.onlyWaits() && s.State == flow.Waiting:
+			waits = append(waits, describeOnlyWait(step, s))
+		case step != nil || isStuck(i, s):
+			text := describeWait(i, s)
+			if text != "" && step != nil && step.kind == flow.KindEach {
+				items++
+				if items > maxItems {
+					continue
+				}
+			}
+			if text != "" {
 				waits = append(waits, text)
 			}
 		}
+	}
+	if items > maxItems {
+		waits = append(waits, fmt.Sprintf("%d more of the items", items-maxItems))
 	}
 	return strings.Join(waits, "; ")
 }
@@ -191,109 +250,4 @@ func describeWait(i *flow.Instance, s *flow.Step) string {
 		return "an answer to " + s.Name + " (" + s.Sent + ")"
 	}
 	return ""
-}
-
-func (p Process[S]) define() *definition {
-	c := &validator{saga: p.Name, version: p.Version, catalog: p.Events}
-	checkProcess(c, &p)
-	m := p.compile()
-	m.state = stateChain[S](c, p.StateUpcasters)
-	parts := flow.Parts{Machine: m, State: m.state, Calls: m.bindCalls(c), StartTypes: slices.Collect(maps.Keys(m.starts))}
-	return c.definition(parts, m.diagram)
-}
-
-// compile converts the process to a machine without type parameters. It skips invalid parts, which checkProcess
-// reports.
-func (p *Process[S]) compile() *processMachine {
-	m := &processMachine{
-		baseMachine: newBaseMachine[S](p.Name, p.Version, "process", p.Events, p.Start),
-		byName:      map[string]*stepPlan{},
-		byKey:       map[string]*stepPlan{},
-		completed:   compileCommand(p.Completed), compensated: compileCommand(p.Compensated),
-		undoRetry: p.UndoRetry, undoDeadline: cmp.Or(p.UndoDeadline, defaultUndoDeadline),
-	}
-	for n := range p.Steps {
-		s := &p.Steps[n]
-		entry := &entryPlan{name: s.Name}
-		if s.Together == nil {
-			entry.steps = []*stepPlan{addStep(m, s, "")}
-		} else {
-			entry.group, entry.cond = true, untypedCondition(s.If)
-			for k := range s.Together {
-				entry.steps = append(entry.steps, addStep(m, &s.Together[k], s.Name))
-			}
-		}
-		m.entries = append(m.entries, entry)
-	}
-	m.collectTypes()
-	return m
-}
-
-func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
-	command, _ := s.command()
-	plan := &stepPlan{
-		name: s.Name, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
-		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
-		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
-	}
-	if fold := s.OnRefusal; fold != nil {
-		plan.onRefusal = func(state any, code string) any { return fold(state.(S), code) }
-	}
-	for _, list := range answerLists(s) {
-		for _, a := range list.answers {
-			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: list.outcome, fold: untypedFold(a)})
-		}
-	}
-	m.steps = append(m.steps, plan)
-	m.stepNames = append(m.stepNames, plan.name)
-	m.byName[plan.name] = plan
-	if s.Pivot {
-		m.pivot = plan
-	}
-	return plan
-}
-
-func (m *processMachine) addAnswer(plan *stepPlan, event reflect.Type, key *untypedKey, a answerPlan) {
-	eventType, ok := m.typeName(event)
-	if !ok {
-		return
-	}
-	plan.answers[eventType] = a
-	m.answers[eventType] = true
-	if key != nil {
-		m.keys[eventType] = append(m.keys[eventType], *key)
-		m.byKey[eventType] = plan
-	}
-}
-
-// answerList is one of a step's fields Succeeded, Refused and Failed.
-type answerList[S any] struct {
-	field   string
-	outcome outcome
-	answers []Answer[S]
-}
-
-func answerLists[S any](s *Step[S]) []answerList[S] {
-	return []answerList[S]{{"Succeeded", succeeded, s.Succeeded}, {"Refused", refused, s.Refused}, {"Failed", failed, s.Failed}}
-}
-
-func untypedFold[S any](a Answer[S]) func(any, any, *eventstore.RecordedEvent) (any, error) {
-	return func(s, payload any, e *eventstore.RecordedEvent) (any, error) { return a.fold(s.(S), payload, e) }
-}
-
-func untypedCondition[S any](f func(S) bool) func(any) bool {
-	if f == nil {
-		return nil
-	}
-	return func(s any) bool { return f(s.(S)) }
-}
-
-func compileCommand[S any](c Command[S]) commandPlan {
-	if c.call != nil {
-		return commandPlan{name: callName, call: &callPlan{callSpec: c.call}}
-	}
-	if c.build == nil {
-		return commandPlan{}
-	}
-	return commandPlan{name: c.payload.Name(), build: func(s any) (string, any) { return c.build(s.(S)) }}
 }

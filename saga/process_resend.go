@@ -4,7 +4,7 @@ import "github.com/daybook-go/daybook/internal/flow"
 
 // RetryOf implements [flow.RetryPolicies].
 func (m *processMachine) RetryOf(i *flow.Instance, o flow.Origin) flow.Retry {
-	step, s := m.byName[o.Step], i.Step(o.Step)
+	step, s := m.declared(o.Step), i.Step(o.Step)
 	switch {
 	case step == nil || s == nil: // the final command has no policy
 		return flow.Retry{}

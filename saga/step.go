@@ -17,7 +17,18 @@ type Step[S any] struct {
 	// If is an optional condition, evaluated when the step would start. The step is skipped if it returns false. It
 	// must be pure.
 	If func(S) bool
-	// Do performs the step. It is a [Call] of a function, or a command created by [Send].
+	// Each repeats the step for each item of a list, such as the lines of a basket. It returns their keys when the step
+	// starts, and must be pure. Do and Undo are then a [SendEach], or a [Call], which gets [Invocation.Item].
+	//
+	// All items start at once. Each is stored as a step named "NAME:KEY", with its own answers, retries and deadline. The
+	// step is done when all items are, or if there are none. If an item is refused, the saga waits up to 10 s for the
+	// answers of the others, and then undoes together all that were not refused.
+	//
+	// A list has at most [MaxItems] distinct keys, each with 1 to 200 bytes of text. Keys are stored unencrypted, so they
+	// must not be personal values. Any other list makes the instance stuck before an item starts.
+	Each func(S) []string
+	// Do performs the step. It is a [Call] of a function, a command created by [Send] or [SendEach], a [Wait] for an
+	// event, or a pause created by [Until].
 	Do Command[S]
 	// Send is another name for Do. Set only one of them.
 	Send Command[S]
@@ -30,11 +41,13 @@ type Step[S any] struct {
 	// OnRefusal optionally returns the state after the step's handler or function has refused, so that a later command
 	// can say why. code is the refusal's code, such as the argument of bus.Refuse. It must be pure.
 	OnRefusal func(state S, code string) S
+	// OnItemRefusal is OnRefusal for a step with Each. It also gets the key of the item.
+	OnItemRefusal func(state S, item, code string) S
 	// Failed lists the events that report a temporary failure. The step is then retried according to Retry.
 	Failed []Answer[S]
 	// Deadline limits how long the step may take, including retries. A missed deadline means that the outcome is
 	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
-	// Undo, even if it is the pivot. The default is no deadline.
+	// Undo, even if it is the pivot, unless it is a [Wait]. The default is no deadline.
 	Deadline time.Duration
 	// Retry is the policy for the errors of the step's handler or function, and for its Failed events. Attempts counts
 	// both together, so Attempts: 10 means at most ten calls. A dispatcher retries errors under the same command ID and
@@ -48,7 +61,8 @@ type Step[S any] struct {
 	// can no longer take effect in the store. The handler finds that command's ID in bus.CommandFrom(ctx).Undoes, and
 	// should use it as the idempotency key for external effects. The function of a [Call] gets [Invocation.Undoes].
 	Undo Command[S]
-	// NothingToUndo explains why the step needs no Undo, for example "reads only". Such a step cannot have a deadline.
+	// NothingToUndo explains why the step needs no Undo, for example "reads only". Such a step cannot have a deadline,
+	// unless it is a [Wait].
 	NothingToUndo string
 	// Pivot marks the point of no return: once this step is done, the saga does not compensate. At most one step is the
 	// pivot. If the dispatcher gives up on a pivot that has no Undo, the instance is stuck until an operator or a late
@@ -93,12 +107,15 @@ func (r Retry) remaining(failed int) flow.Retry {
 	return left
 }
 
-// Command builds a command from the saga's state at the time of sending. Create one with [Send] or [Call]. The
-// zero value sends nothing. It is immutable and safe for concurrent use.
+// Command builds a command from the saga's state at the time of sending. Create one with [Send], [SendEach] or
+// [Call]. Those of [Wait] and [Until] send nothing, like the zero value. It is immutable and safe for concurrent use.
 type Command[S any] struct {
 	payload reflect.Type
-	build   func(S) (to string, payload any)
-	call    *callSpec // set instead of payload and build by Call
+	build   func(state S, item string) (to string, payload any)
+	perItem bool          // set by SendEach
+	call    *callSpec     // set instead of payload and build by Call
+	kind    flow.StepKind // set instead by Wait and Until
+	until   func(S) time.Time
 }
 
 // Send returns a Command that calls f, a pure function of the state and usually a method:
@@ -132,12 +149,12 @@ type Command[S any] struct {
 func Send[S, C any](f func(S) (to string, command C)) Command[S] {
 	c := Command[S]{payload: reflect.TypeFor[C]()}
 	if f != nil {
-		c.build = func(s S) (string, any) { return f(s) }
+		c.build = func(s S, _ string) (string, any) { return f(s) }
 	}
 	return c
 }
 
-func (c Command[S]) isSet() bool { return c.payload != nil || c.call != nil }
+func (c Command[S]) isSet() bool { return c.payload != nil || c.call != nil || c.kind != "" }
 
 // command returns the command that performs the step, and the name of its field.
 func (s *Step[S]) command() (_ Command[S], field string) {

@@ -16,8 +16,9 @@ type Call struct {
 	Payload     *upcast.Chain
 	Result      *upcast.Chain // nil if the result is discarded
 	Options     any           // a []bus.TypeOption
-	// Run calls the function. key is the command's target, and undoes is the ID of the command that it undoes, if any.
-	Run func(ctx context.Context, payload any, key, undoes uuid.UUID) (CallResult, error)
+	// Run calls the function. key and item are the parts of the command's target, and undoes is the ID of the command that
+	// it undoes, if any.
+	Run func(ctx context.Context, payload any, key, undoes uuid.UUID, item string) (CallResult, error)
 }
 
 // CallResult is the encoded result of a [Call]. It is zero if the result is discarded.
@@ -31,6 +32,7 @@ type CallResult struct {
 type CallRequest struct {
 	Type        string
 	Seed        uuid.UUID // identifies the call within one store; the sender derives the command's target from it
+	Item        string    // the item of a step with Each, which the target also holds; see [CallTarget]
 	ContentType string
 	Data        []byte
 }

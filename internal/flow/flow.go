@@ -85,6 +85,7 @@ const (
 // Step is the progress of one step. It is stored as JSON, so its names and values must not change.
 type Step struct {
 	Name         string    `json:"name"`
+	Kind         StepKind  `json:"kind,omitempty"`
 	State        StepState `json:"state"`
 	Intent       int       `json:"intent,omitempty"`       // intent of the latest command; 0 if none was sent
 	Attempts     int       `json:"attempts,omitempty"`     // number of failed attempts
@@ -105,6 +106,7 @@ type Step struct {
 	BeganAt      time.Time `json:"beganAt,omitzero"`
 	SentAt       time.Time `json:"sentAt,omitzero"` // when the latest command or undo was sent
 	EndedAt      time.Time `json:"endedAt,omitzero"`
+	Until        time.Time `json:"until,omitzero"` // when a step of KindUntil ends
 
 	// The times of the first failures that Attempts and UndoAttempts count. Rows of older releases lack them.
 	FailedAt     time.Time `json:"failedAt,omitzero"`
@@ -282,7 +284,7 @@ type Timer struct {
 
 // Entry is an entry in the history of an instance.
 type Entry struct {
-	Kind string // started, sent, sent again, answered, late, refused, failed, retry, timer, skipped, undo, undone, stuck, completed, compensated, action, ignored
+	Kind string // started, sent, sent again, waiting, cancel, answered, late, refused, failed, retry, timer, skipped, undo, undone, stuck, completed, compensated, action, ignored
 	Step string
 	Text string
 	// These fields identify the event or operator action that caused the entry, if any.

@@ -46,6 +46,16 @@ const (
 // NoCancelExtra is set in Instance.Extra while the instance cannot be cancelled, so that Explain does not suggest it.
 const NoCancelExtra = "onward:"
 
+// The stored names of a cancellation by an event.
+const (
+	// CancelExtra is set in Instance.Extra while the answer to a request depends on the pivot. It holds the event's type.
+	CancelExtra = "cancel:"
+	// CancelEntry is the kind of the request's entry in the history.
+	CancelEntry = "cancel"
+	// CancelRefusedStep is the step of the final command that says "too late". No declared step has an underscore.
+	CancelRefusedStep = "cancel_refused"
+)
+
 // Progress is the stored JSON form of an instance's steps.
 type Progress struct {
 	Steps []Step            `json:"steps"`
@@ -155,4 +165,6 @@ func (i *Instance) DateFailures(now time.Time) {
 }
 
 // IsFinalStep reports whether name is one of the step names that are reserved for the final commands.
-func IsFinalStep(name string) bool { return name == string(Completed) || name == string(Compensated) }
+func IsFinalStep(name string) bool {
+	return name == string(Completed) || name == string(Compensated) || name == CancelRefusedStep
+}

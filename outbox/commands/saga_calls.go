@@ -35,11 +35,12 @@ func HandleCalls[D interface{ Parts() (flow.Parts, error) }](b *bus.Bus, definit
 
 func callHandler(call flow.Call) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-		key, err := uuid.Parse(c.Target)
+		keyText, item := flow.SplitCallTarget(c.Target)
+		key, err := uuid.Parse(keyText)
 		if err != nil || c.Scope != sagaScope(call.Saga) {
 			return bus.Reply{}, &bus.InvalidCommandError{Type: c.Type, ID: c.ID, Err: fmt.Errorf("only saga %q may send it", call.Saga)}
 		}
-		result, err := call.Run(ctx, c.Payload, key, c.Undoes)
+		result, err := call.Run(ctx, c.Payload, key, c.Undoes, item)
 		switch {
 		case err != nil && !sentinel.Marked[*sentinel.Refusal](err): // the function may have had effects
 			return bus.Reply{}, &sentinel.Failure{Err: err}
@@ -54,8 +55,8 @@ func callHandler(call flow.Call) bus.Handler {
 // that its definitions declare.
 func (s *SagaSender) HandlesCall(commandType string) bool { return s.bus.RouteInfo(commandType).Call }
 
-// prepareCall returns the command of a call. Its target is the call's idempotency key. Providers store that key, so its
-// derivation must not change.
+// prepareCall returns the command of a call. Its target holds the call's idempotency key. Providers store that key, so
+// its derivation must not change.
 func (s *SagaSender) prepareCall(ctx context.Context, r flow.CallRequest) (bus.Command, error) {
 	epoch := s.firstEpoch.Load()
 	if epoch == nil {
@@ -67,5 +68,5 @@ func (s *SagaSender) prepareCall(ctx context.Context, r flow.CallRequest) (bus.C
 		s.firstEpoch.Store(epoch)
 	}
 	key := uuid.NewSHA1(*epoch, r.Seed[:])
-	return bus.Command{ID: key, Type: r.Type, Target: key.String(), ContentType: r.ContentType, Data: r.Data}, nil
+	return bus.Command{ID: key, Type: r.Type, Target: flow.CallTarget(key.String(), r.Item), ContentType: r.ContentType, Data: r.Data}, nil
 }

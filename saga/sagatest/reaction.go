@@ -112,7 +112,7 @@ func (p preparer) Prepare(ctx context.Context, to string, payload any) (flow.Com
 		return flow.Command{}, errors.New("the payload is nil")
 	}
 	if call, ok := payload.(flow.CallRequest); ok {
-		return flow.Command{Type: call.Type, Target: call.Seed.String(), ContentType: call.ContentType, Data: call.Data}, nil
+		return flow.Command{Type: call.Type, Target: flow.CallTarget(call.Seed.String(), call.Item), ContentType: call.ContentType, Data: call.Data}, nil
 	}
 	data, err := encodeLossless("command", payload)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -87,6 +88,28 @@ func CheckCopies(input any, outputs ...any) (err error) {
 		})
 	}
 	return err
+}
+
+// SourceOf returns a personal string field of v that one of texts was copied from, or "" if there is none. A short value
+// counts only if it is the whole text and nothing else explains it: it is no number, and no other field has it.
+func SourceOf(v any, texts []string) (source string) {
+	if !Has(reflect.TypeOf(v)) {
+		return ""
+	}
+	public := map[string]bool{}
+	walkStrings(v, func(value, _ string, role Role) { public[value] = public[value] || role != RolePersonal })
+	walkStrings(v, func(value, field string, role Role) {
+		copied := func(text string) bool {
+			if len(value) >= minCopy {
+				return strings.Contains(text, value)
+			}
+			return text == value && !public[value] && strings.Trim(value, "0123456789") != ""
+		}
+		if source == "" && role == RolePersonal && slices.ContainsFunc(texts, copied) {
+			source = field
+		}
+	})
+	return source
 }
 
 // Holds reports whether v has personal fields or invalid privacy tags. Unlike [Has], it also looks inside interface

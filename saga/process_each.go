@@ -1,0 +1,195 @@
+package saga
+
+import (
+	"fmt"
+	"iter"
+	"reflect"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// MaxItems is the largest number of items that [Step.Each] may return. The progress of all items is written at each
+// reaction.
+const MaxItems = 200
+
+const (
+	maxItemKey = 200 // in bytes
+
+	// settleTime is how long a refused item waits for the answers of the other items before the instance compensates.
+	settleTime = 10 * time.Second
+	// settleTimer is the suffix of the timer for settleTime, and settleExtra is the entry of Instance.Extra that names its
+	// step. Both are stored.
+	settleTimer = "/settle"
+	settleExtra = "settle:"
+)
+
+// SendEach is [Send] for a step with [Step.Each]. f builds the command of one item:
+//
+//	func (o Order) reserve(sku string) (string, Reserve) { return sku, Reserve{o.ID, o.Quantities[sku]} }
+func SendEach[S, C any](f func(state S, item string) (to string, command C)) Command[S] {
+	c := Command[S]{payload: reflect.TypeFor[C](), perItem: true}
+	if f != nil {
+		c.build = func(s S, item string) (string, any) { return f(s, item) }
+	}
+	return c
+}
+
+// forItem returns the plan of one item of a step with Each.
+func (s *stepPlan) forItem(item string) *stepPlan {
+	bound := *s
+	bound.name, bound.group, bound.item = flow.ItemStep(s.name, item), s.name, item
+	bound.kind, bound.items, bound.cond = "", nil, nil
+	return &bound
+}
+
+// itemsOf yields the progress of the items of the named step.
+func itemsOf(i *flow.Instance, step string) iter.Seq[*flow.Step] {
+	prefix := flow.ItemStep(step, "")
+	return func(yield func(*flow.Step) bool) {
+		for n := range i.Steps {
+			if strings.HasPrefix(i.Steps[n].Name, prefix) && !yield(&i.Steps[n]) {
+				return
+			}
+		}
+	}
+}
+
+// enterEach starts a step with Each unless it has already started, and reports whether it is done.
+func (t *transition) enterEach(step *stepPlan) (bool, error) {
+	if t.i.Step(step.name) == nil && t.begin(step) {
+		if err := t.startItems(step); err != nil {
+			return false, err
+		}
+	}
+	s := t.i.Step(step.name)
+	if s.State != flow.Waiting {
+		return s.State == flow.Done || s.State == flow.Skipped, nil
+	}
+	if t.i.Extra[settleExtra] != "" {
+		return false, nil
+	}
+	for item := range itemsOf(t.i, step.name) {
+		if item.State != flow.Done {
+			return false, nil
+		}
+	}
+	s.State, s.EndedAt = flow.Done, t.now
+	return true, nil
+}
+
+// startItems chooses the items of a step and sends their commands. If the list is invalid, it sends none and makes the
+// instance stuck.
+func (t *transition) startItems(step *stepPlan) error {
+	items := step.items(t.i.Data)
+	if fault := checkItems(items, t.i.Data); fault != "" {
+		s := t.i.Step(step.name)
+		s.State, s.Text = flow.Refused, "invalid_items: "+fault
+		t.markStuck(step.name, flow.DeadLetter, s.Text)
+		return nil
+	}
+	if len(items) == 0 {
+		t.note("answered", step.name, "it has no items")
+	}
+	for _, item := range items {
+		if err := t.startStep(step.forItem(item)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkItems describes the first fault in the result of Each, with its remedy. It returns "" if there is none.
+func checkItems(items []string, state any) string {
+	if len(items) > MaxItems {
+		return fmt.Sprintf("Each returned %d items, more than %d: limit the list where it enters the system, or let an item stand for several", len(items), MaxItems)
+	}
+	// This comes first, because the other faults quote the key.
+	if field := personal.SourceOf(state, items); field != "" {
+		return fmt.Sprintf("Each returned a key with the personal value of %s, and keys are stored unencrypted: return an ID or an index instead", field)
+	}
+	seen := make(map[string]bool, len(items))
+	for n, item := range items {
+		switch {
+		case item == "":
+			return fmt.Sprintf("Each returned an empty key at index %d: give every item a key", n)
+		case len(item) > maxItemKey:
+			return fmt.Sprintf("Each returned the key %.40q, which has %d bytes, more than %d: return a shorter ID", item, len(item), maxItemKey)
+		case !safetext.Valid(item) || strings.ContainsFunc(item, unicode.IsControl):
+			return fmt.Sprintf("Each returned the key %q, which is not printable UTF-8 text: encode it", item)
+		case seen[item]:
+			return fmt.Sprintf("Each returned the key %q twice: merge the items, or give each its own key", item)
+		}
+		seen[item] = true
+	}
+	return ""
+}
+
+// onItemRefused lets the other items of the step answer before the instance compensates. An item whose outcome is known
+// needs one undo or none, where an item in flight may need two. The state also learns of every refusal.
+func (t *transition) onItemRefused(item *stepPlan) {
+	if t.i.Extra[settleExtra] == "" {
+		t.i.Extra[settleExtra] = item.group
+		t.setTimer(flow.Timer{Name: item.group + settleTimer, After: settleTime, Description: "stops waiting for the items of " + item.group + ", then compensates"})
+	}
+}
+
+// compensateIfSettled starts compensation if an item was refused, and no other item awaits its answer.
+func (t *transition) compensateIfSettled() error {
+	step := t.i.Extra[settleExtra]
+	if step == "" {
+		return nil
+	}
+	for item := range itemsOf(t.i, step) {
+		if item.State == flow.Waiting && !isStuck(t.i, item) {
+			return nil
+		}
+	}
+	return t.compensate("")
+}
+
+func (t *transition) stopSettling() {
+	if step := t.i.Extra[settleExtra]; step != "" {
+		delete(t.i.Extra, settleExtra)
+		t.cancelTimers(step + settleTimer)
+	}
+}
+
+// undoItems sends the undos of all items of the named step that may have had an effect.
+func (t *transition) undoItems(step string) error {
+	for item := range itemsOf(t.i, step) {
+		if item.State != flow.Done && item.State != flow.Waiting {
+			continue
+		}
+		if err := t.sendUndo(t.m.plan(item.Name), item, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasInvalidItems reports whether s is a step whose list of items has made the instance stuck.
+func (t *transition) hasInvalidItems(s *flow.Step) bool {
+	return t.m.each[s.Name] != nil && t.i.State == flow.Running && isStuck(t.i, s)
+}
+
+// onInvalidItemsAction applies an operator's retry or answer to a step whose list of items is invalid.
+func (t *transition) onInvalidItemsAction(step *stepPlan, s *flow.Step) error {
+	switch a := t.in.Action; {
+	case a.Name == flow.ActionRetry:
+		t.noteAction(s.Name, "listing the items again")
+		t.clearStuck(s.Name)
+		s.State, s.Text = flow.Waiting, ""
+		if err := t.startItems(step); err != nil {
+			return err
+		}
+		return t.advance()
+	case a.Event != nil:
+		return t.actionError(s.Name, "no item has started, so an event answers nothing", "answer it without an event, or retry it")
+	}
+	return t.answerStep(step, s)
+}

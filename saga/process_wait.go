@@ -1,0 +1,80 @@
+package saga
+
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// untilTimer is the suffix of the timer that ends a pause. It is stored.
+const untilTimer = "/until"
+
+// Wait returns the Do of a step that sends nothing, and waits for one of its Succeeded or Refused events:
+//
+//	{Name: "review", Do: saga.Wait[Order](), Succeeded: answers{saga.OnKey(byOrder, Order.approved)},
+//		Deadline: 48 * time.Hour, NothingToUndo: "only waits"}
+//
+// The step needs a Deadline, and its answers must be matched with [OnKey]. An answer that arrives before the step starts
+// is kept for it.
+//
+// At the deadline, the saga compensates. The step's Undo is sent only if it has succeeded, however late: for example, to
+// return a bank transfer. After the pivot, a missed deadline makes the instance stuck until the event arrives.
+func Wait[S any]() Command[S] { return Command[S]{kind: flow.KindWait} }
+
+// Until returns the Do of a step that pauses until the time that f returns. f is called when the step starts, and must
+// be pure: derive the time from an event. If the time has passed, the step is done at once.
+//
+// The step needs no Undo, and the saga can be cancelled while it pauses.
+func Until[S any](f func(S) time.Time) Command[S] { return Command[S]{kind: flow.KindUntil, until: f} }
+
+// onlyWaits reports whether the step is a [Wait] or an [Until].
+func (s *stepPlan) onlyWaits() bool { return s.kind == flow.KindWait || s.kind == flow.KindUntil }
+
+// startWait starts a step that waits for an event.
+func (t *transition) startWait(step *stepPlan) {
+	t.note("waiting", step.name, "for "+answerNames(step, succeeded))
+	t.setDeadline(step)
+}
+
+// startPause starts a step that waits for a time.
+func (t *transition) startPause(step *stepPlan, s *flow.Step) {
+	s.Until = flow.Instant(step.send.until(t.i.Data))
+	if !s.Until.After(t.now) {
+		t.markDone(step, s, "its time had passed")
+		return
+	}
+	t.note("waiting", step.name, "until "+s.Until.Format(time.RFC3339))
+	t.setTimer(flow.Timer{Name: step.name + untilTimer, From: s.Until, Description: "ends the pause " + step.name})
+}
+
+// onWaitDeadline handles the expired deadline of a step that waits for an event. text describes the deadline.
+func (t *transition) onWaitDeadline(step *stepPlan, s *flow.Step, text string) error {
+	if !step.afterPivot {
+		return t.compensate("")
+	}
+	t.markStuck(s.Name, flow.ReplyOverdue, text)
+	return nil
+}
+
+// retryWait gives a step that has missed its deadline a new one.
+func (t *transition) retryWait(step *stepPlan, s *flow.Step) {
+	t.noteAction(s.Name, "waiting again")
+	t.clearStuck(s.Name)
+	s.Text, s.BeganAt = "", t.now
+	t.startWait(step)
+}
+
+// abandonWait ends a step that is still waiting when compensation starts. Nothing has happened that needs an undo.
+func (t *transition) abandonWait(step *stepPlan, s *flow.Step) {
+	s.State, s.EndedAt = flow.Undone, t.now
+	t.closeStep(step, s)
+	t.note("undone", s.Name, "nothing to undo: it was still waiting")
+}
+
+// describeOnlyWait describes what a [Wait] or an [Until] is waiting for.
+func describeOnlyWait(step *stepPlan, s *flow.Step) string {
+	if step.kind == flow.KindUntil {
+		return "the end of " + s.Name + " (" + s.Until.Format(time.RFC3339) + ")"
+	}
+	return "an answer to " + s.Name + " (" + answerNames(step, succeeded) + ")"
+}
