@@ -70,6 +70,14 @@ type callSpec struct {
 	options []bus.TypeOption
 }
 
+// storedType returns the type as which the call's result is stored; see [flow.StoredResult].
+func (c *callSpec) storedType() reflect.Type {
+	if c.result.Kind() == reflect.Pointer {
+		return c.result.Elem()
+	}
+	return c.result
+}
+
 // callPlan is a compiled [Call].
 type callPlan struct {
 	*callSpec
@@ -88,7 +96,7 @@ func (c *validator) checkCall(step, field string, call *callSpec) {
 	case call.fold == nil:
 	case field != "Do" && field != "Send":
 		c.addError(step, "pass nil as the fold", "field %s: only the result of a step's own call can be folded into the state", field)
-	case call.result.Kind() == reflect.Interface:
+	case call.storedType().Kind() == reflect.Interface:
 		c.addError(step, "return a concrete type", "field %s: the result %s is an interface", field, call.result)
 	default:
 		c.checkStorable(step, "the result", call.result)
@@ -104,12 +112,12 @@ func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
 		call.commandType = fmt.Sprintf("saga.%s.v%d.%s", m.name, m.version, name)
 		if call.fold != nil && len(c.errs) == 0 {
 			var err error
-			if call.results, err = stored.NewChain(call.result, eventstore.Msgpack, nil); err != nil {
+			if call.results, err = stored.NewChain(call.storedType(), eventstore.Msgpack, nil); err != nil {
 				c.addError(step, "return another type", "field %s: the result %s cannot be stored: %v", field, call.result, err)
 			}
 		}
 		calls = append(calls, flow.Call{
-			Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Result: call.results, Options: call.options,
+			Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Returns: call.result, Result: call.results, Options: call.options,
 			Run: func(ctx context.Context, state any, key, undoes uuid.UUID, item string) (flow.CallResult, error) {
 				in := newInvocation(key, undoes, undoesCall)
 				in.Item = item
@@ -146,11 +154,31 @@ func (c *callPlan) invoke(ctx context.Context, state any, in Invocation) (flow.C
 		return flow.CallResult{}, err
 	}
 	encoded := flow.CallResult{ContentType: stored.ContentType(c.results)}
+	value, ok := flow.StoredResult(result)
+	if !ok {
+		encoded.Data = []byte(flow.NilResult)
+		return encoded, nil
+	}
 	encoded.Err = catchPanic(func() (err error) {
-		encoded.Data, err = personal.Marshal(c.results.Codec(), result)
+		encoded.Data, err = personal.Marshal(c.results.Codec(), value)
 		return err
 	})
 	return encoded, nil
+}
+
+// decodeResult reverses the encoding of invoke. Like [stored.Decode], it may return a result together with an error.
+func (c *callPlan) decodeResult(data string) (any, error) {
+	pointer := c.result.Kind() == reflect.Pointer
+	if pointer && data == flow.NilResult {
+		return reflect.Zero(c.result).Interface(), nil
+	}
+	value, _, err := stored.Decode(c.results, eventstore.Msgpack, 1, []byte(data))
+	if !pointer || value == nil {
+		return value, err
+	}
+	result := reflect.New(c.storedType())
+	result.Elem().Set(reflect.ValueOf(value))
+	return result.Convert(c.result).Interface(), err
 }
 
 // catchPanic returns the error of f, or its panic as an error.

@@ -87,7 +87,7 @@ func (t *transition) foldResult(call *callPlan) (state any, _ error) {
 	if r.ContentType == "" {
 		return nil, errors.New(cmp.Or(r.Reason, "the call succeeded, but its result is no longer stored"))
 	}
-	result, _, err := stored.Decode(call.results, eventstore.Msgpack, 1, []byte(r.Result))
+	result, err := call.decodeResult(r.Result)
 	if misread := stored.EvidenceOf(err); misread > stored.Weak {
 		err = fmt.Errorf("it has a field that %s lacks, and lacks one of its fields", call.result)
 	} else if misread == stored.Weak {

@@ -110,8 +110,12 @@ func checkState[S any](c *validator) {
 
 // checkStorable rejects a type that cannot be stored completely. role is "the state" or "the result".
 func (c *validator) checkStorable(step, role string, t reflect.Type) {
-	// The codec checks the whole type before it encodes a value. With a nil pointer, only the type can cause an error.
-	if _, err := eventstore.Msgpack.Marshal(reflect.New(reflect.PointerTo(t)).Interface()); err != nil {
+	// The codec checks the whole type before it encodes a value. With a nil value, only the type can cause an error.
+	nilable := t
+	if !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind()) {
+		nilable = reflect.PointerTo(t)
+	}
+	if _, err := eventstore.Msgpack.Marshal(reflect.New(nilable).Interface()); err != nil {
 		c.addError(step, "change the field's type, or store an ID instead", "%s %s cannot be stored: %v", role, t, err)
 		return
 	}

@@ -2,6 +2,7 @@ package flow
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/google/uuid"
 
@@ -14,7 +15,8 @@ type Call struct {
 	Saga        string
 	Step, Field string
 	Payload     *upcast.Chain
-	Result      *upcast.Chain // nil if the result is discarded
+	Returns     reflect.Type  // the type of the function's result
+	Result      *upcast.Chain // nil if the result is discarded; see [StoredResult]
 	Options     any           // a []bus.TypeOption
 	// Run calls the function. key and item are the parts of the command's target, and undoes is the ID of the command that
 	// it undoes, if any.
@@ -26,6 +28,22 @@ type CallResult struct {
 	ContentType string
 	Data        []byte
 	Err         error // why the result of the successful call cannot be encoded
+}
+
+// NilResult is the stored form of a result that is a nil pointer: nil in MessagePack.
+const NilResult = "\xc0"
+
+// StoredResult returns the value to store for the result of a [Call]. For a pointer, that is the value that it points to.
+// ok is false for a nil pointer, which is stored as [NilResult].
+func StoredResult(result any) (_ any, ok bool) {
+	v := reflect.ValueOf(result)
+	switch {
+	case v.Kind() != reflect.Pointer:
+		return result, true
+	case v.IsNil():
+		return nil, false
+	}
+	return v.Elem().Interface(), true
 }
 
 // CallRequest is the payload that a machine passes to [Preparer.Prepare] for a [Call].
