@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -99,6 +100,9 @@ type Config struct {
 	Privacy privacy.Config
 
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
+	//
+	// Middleware other than [bus.Authorize], [bus.Log] and [bus.Validate] turns the local steps of sagas off, unless
+	// Sagas.LocalBudget is set.
 	Middleware []bus.Middleware
 	// Idempotency holds options for [bus.Idempotent].
 	Idempotency []bus.IdempotentOption
@@ -163,7 +167,7 @@ func (c *Config) setDefaults() {
 		inherit(c.sharedConns(), &c.Store.MaxConns)
 	}
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
-	if len(c.Middleware) == 0 { // middleware could act on a local step that is never sent
+	if !slices.ContainsFunc(c.Middleware, actsOnLocalSteps) {
 		inherit(defaultLocalBudget, &c.Sagas.LocalBudget)
 	}
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
@@ -186,6 +190,9 @@ func (c *Config) setDefaults() {
 		}
 	}
 }
+
+// actsOnLocalSteps reports whether m could act on a local step that is never sent.
+func actsOnLocalSteps(m bus.Middleware) bool { return !keydetail.IsInert(m) }
 
 // inherit sets the fields that are zero to value.
 func inherit[T comparable](value T, fields ...*T) {

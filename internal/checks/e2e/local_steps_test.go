@@ -240,6 +240,14 @@ func (r *rentals) awaitLocalStep() {
 	})
 }
 
+func TestAuthorizeAndLogKeepLocalSteps(t *testing.T) {
+	t.Parallel()
+	allow := bus.Authorize(func(context.Context, *bus.Command) error { return nil })
+	r := newRentals(t, daybook.Config{Middleware: []bus.Middleware{bus.Log(slog.New(slog.DiscardHandler)), allow, bus.Validate()}})
+	r.run()
+	r.awaitLocalStep()
+}
+
 // Rental a completes, the check forbids the step of banned, and the decision refuses that of closed.
 func TestLocalStepsAreAuthorizedAndLoggedOnce(t *testing.T) {
 	t.Parallel()
