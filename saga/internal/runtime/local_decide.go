@@ -122,7 +122,8 @@ func (d *decider) lastStart() (last time.Time) {
 
 // offer queues the commands that can be local steps. from is the transaction that has their instances.
 //
-// Only the first attempt of a step qualifies, and only if it is the single command that its instance sends.
+// Only the first attempt of a step qualifies, and only if it is an item or the single command that its instance sends.
+// The answer to one member of a parallel group could end the others.
 func (d *decider) offer(from *txn, sends []store.Command) {
 	count := map[store.ID]int{}
 	for _, c := range sends {
@@ -130,8 +131,9 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 	}
 	for _, c := range sends {
 		inst := from.instances[c.From]
+		_, item := flow.SplitItem(c.Step)
 		_, copyable := inst.machine.(flow.Copier)
-		if !copyable || count[c.From] > 1 || c.Again || c.Intent != 1 || c.Direction == flow.Undo || from.closed[c.ID] ||
+		if !copyable || count[c.From] > 1 && item == "" || c.Again || c.Intent != 1 || c.Direction == flow.Undo || from.closed[c.ID] ||
 			inst.state.State != flow.Running || len(inst.buffer) > 0 || d.deferred[c.PartitionKey] || !d.t.local.worthTrying(c.Type) {
 			d.deferred[c.PartitionKey] = true
 			continue
