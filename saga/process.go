@@ -73,9 +73,9 @@ type starter[S any] struct {
 // StartOn starts an instance for each event of type E. The function begin returns its initial state. The instance key
 // is the ID of the event's stream.
 //
-// A key has at most one active run. A start event that arrives during that run is only noted in its history. After the
-// run ends, the next start event begins a new run with a new state, and the old history is retained. The same event
-// never starts two runs.
+// A key has at most one active run. A start event that arrives during that run is only noted in its history, unless
+// a [ReactKey] routes it to the run. After the run ends, the next start event begins a new run with a new state, and the
+// old history is retained. The same event never starts two runs.
 func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
 	s := starter[S]{event: reflect.TypeFor[E]()}
 	if begin != nil {

@@ -322,6 +322,7 @@ func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, i
 				return nil // the run's version does not read the event
 			}
 		}
+		in.ByKey = routed.hasKey(own, last.Key)
 		return deliver(last, own, in)
 	case in.Event.Position.Ordinal() <= p.Cleaned:
 		p.counts[Ignored]++
