@@ -10,12 +10,12 @@ import (
 )
 
 // Call represents a call of a function in [Scenario.ThenSends]. It is the name of a step, such as "charge", or that
-// name with the suffix ".undo". A final call is "completed" or "compensated". The call of a [saga.CallOn] has the
+// name with the suffix ".undo". A final call is "completed", "compensated" or "cancel_refused". The call of an item is "label:sku-1". The call of a [saga.CallOn] has the
 // reactor's name.
 type Call string
 
 // WhenCallReturns delivers what the function of a step's last [saga.Call] returns, without running it. While the step
-// is being compensated, it applies to the undo. result is ignored if err is not nil or the call has no fold.
+// is being compensated, it applies to the undo. step has the forms of [Scenario.WhenReply]. result is ignored if err is not nil or the call has no fold.
 //
 // An error that is marked with bus.Refuse refuses the step, and one marked with bus.Permanent fails it for good. Any
 // other error means that the function failed in every attempt that the dispatcher made.
@@ -63,7 +63,7 @@ func (s *Scenario) callName(c flow.Command) Call {
 	case s.parts.Reactor != nil:
 		return Call(s.def.Name())
 	case c.Direction == flow.Undo:
-		return Call(c.Step + ".undo")
+		return Call(c.Step + undoSuffix)
 	}
 	return Call(c.Step)
 }

@@ -16,7 +16,7 @@ import (
 func (s *Scenario) inferCause(method string, e routedEvent) *sentCommand {
 	s.t.Helper()
 	isFlow := s.parts.Machine.Kind() == "flow"
-	if e.starts || len(e.keys) > 0 || isFlow && e.answers && s.instance.State.Over() { // an ended flow ignores every event
+	if e.starts || len(e.keys) > 0 || isFlow && e.answers && s.instance.HasEnded() { // an ended flow ignores every event
 		return nil
 	}
 	remedy := "if no command causes it, declare it with OnKey"

@@ -73,6 +73,9 @@ func (s *Scenario) payloadOf(c flow.Command) any {
 // commandOf returns the nth command of a step, or the last one if n is 0. It fails the test if there is none.
 func (s *Scenario) commandOf(method, step string, n int) *sentCommand {
 	s.t.Helper()
+	if s.hasItems(step) {
+		s.fatalf("%s: step %q has no command of its own: name one of its items: %s", method, step, strings.Join(s.stepsNamed(step), ", "))
+	}
 	p := s.instance.Step(step)
 	if p == nil || p.Intent == 0 {
 		s.fatalf("%s: no command of step %q was sent", method, step)
@@ -123,8 +126,15 @@ func (s *Scenario) requireExecutable(method string, c *sentCommand) {
 }
 
 // WhenReply delivers the dispatcher's result for the last command of a step, or for its undo while the step is being
-// compensated. reason is the handler's explanation. To reply to the saga's final command, use the step "completed" or
-// "compensated". As in a manager, a repeated result and any result after a success are ignored.
+// compensated. reason is the handler's explanation. As in a manager, a repeated result and any result after a success
+// are ignored. step has one of these forms:
+//
+//	"charge"         a step, or the name of a flow's command
+//	"reserve:sku-1"  one item of a step with Each
+//	"reserve"        each item of that step whose command awaits its result, in order
+//	"charge#1"       the first command of a step, even if it has been replaced or is being undone
+//	"charge.undo#1"  its first undo
+//	"completed"      a final command: also "compensated" and "cancel_refused"
 //
 // [saga.ReplyFailed] counts as one attempt of the step's Retry, as when a handler hangs. A dispatcher retries an
 // ordinary error itself; see [Scenario.WhenHandlerReturns].
@@ -143,15 +153,21 @@ func (s *Scenario) WhenHandlerReturns(step string, err error) *Scenario {
 	return s.whenResult("WhenHandlerReturns", step, func(c *sentCommand) flow.Reply { return replyOf(c, err) })
 }
 
-// whenResult delivers the result of a step's last command.
+// whenResult delivers a result for each command that step names.
 func (s *Scenario) whenResult(method, step string, result func(*sentCommand) flow.Reply) *Scenario {
 	s.t.Helper()
 	s.requireChecked(method)
-	c := s.lastCommand(step)
-	if c == nil {
+	named := s.commandsNamed(step)
+	switch {
+	case len(named) > 0:
+	case s.hasItems(step):
+		s.fatalf("%s: no item of step %q awaits a result", method, step)
+	default:
 		s.fatalf("%s: no command of step %q was sent", method, step)
 	}
-	s.deliverReply(method, c, result(c))
+	for _, c := range named {
+		s.deliverReply(method, c, result(c))
+	}
 	s.afterWhen = true
 	return s
 }

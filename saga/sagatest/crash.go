@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -34,12 +33,18 @@ type Crashes struct {
 	Define func(w World) saga.Definition
 	// Start appends the events that start the instance, and any data that must exist before them.
 	Start func(ctx context.Context, w World) error
+	// Answers holds, by the name of a [saga.Wait] step, a function that appends an event that ends the wait. It may be
+	// called at any time after Start, and twice. A wait without one needs its event from Start or from a handler.
+	Answers map[string]func(ctx context.Context, w World) error
+	// Cancel, if set, appends an event of the saga's CancelOn. It may be called at any time after Start, and twice. If
+	// your aggregate turns the request down and appends nothing, return its error marked with bus.Refuse.
+	Cancel func(ctx context.Context, w World) error
 	// Effects returns the effects of the saga's commands as lines of text, in any order. Every run must produce the
 	// same lines. By default there is one line per event in the log, with its stream, type and payload. Set Effects to include
 	// the effects of a [saga.Call].
 	Effects func(ctx context.Context, w World) ([]string, error)
 	// Check, if set, verifies your invariants, such as account totals, at the end of each run. It is also called for
-	// runs in which a deadline expired, whose effects may differ.
+	// runs with an expired deadline or a cancellation, whose effects may differ.
 	Check func(ctx context.Context, w World, ended State) error
 }
 
@@ -56,17 +61,24 @@ type State = flow.State
 //   - The command of one step is executed after its deadline, or delivered after its compensation.
 //   - All commands are delivered again after the instance has ended.
 //   - Idempotency keys expire at once, or before commands are delivered again.
+//   - The manager is killed while a [saga.Wait] or a [saga.Until] waits.
+//   - The event of Crashes.Answers arrives before its step starts, twice, after the deadline, or never.
+//   - Crashes.Cancel is called at the start, before and after each command, during each wait, and after the end.
+//
+// The clock skips the pause of a [saga.Until]. It does not skip the timers of a [saga.Flow], so keep those short.
 //
 // If the saga has local steps (saga.Config.LocalBudget) or calls, the crashes and redeliveries are repeated with the
 // shorter paths that these take in an App.
 //
 // The instance must always end, in the same state and with the same effects as without faults. The exception is an
 // expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
-// must then have been undone.
+// must then have been undone. A cancelled [saga.Process] must be compensated in that way too, or else complete and
+// execute CancelRefused exactly once.
 //
-// By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. With FULL=1 in
-// the environment, every crash point is tested, and the commands of each step are also duplicated in a run of their
-// own.
+// By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. Of a step with
+// Each, only the first and the last item get faults of their own, and cancellations surround at most five commands of
+// one type. With FULL=1 in the environment, all are tested, and the commands of each step are also duplicated in a run
+// of their own.
 //
 // The definition must be deterministic. So must the handlers, apart from the effects of a repeated command.
 func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
@@ -77,31 +89,46 @@ func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
 	if err := def.Validate(); err != nil {
 		t.Fatalf("sagatest: invalid definition:\n%v", err)
 	}
-	baseline := newCrashRun(t, def, s, disturbance{name: baselineName})
-	want := baseline.run()
-	if t.Failed() {
-		return
-	}
-	t.Logf("without faults the saga is %s, with %d effects and %d crash points", want.state, len(want.effects), baseline.totalVisits())
-
-	all := disturbances(baseline)
-	local := newCrashRun(t, def, s, disturbance{name: baselineName, local: true})
-	parts, _ := local.def.Parts() // the definition is valid
-	if local.run().checkAgainst(t, want, false); local.localSteps.Load() > 0 || len(parts.Calls) > 0 {
-		for _, d := range disturbances(local) {
-			if d.slowStep+d.lateStep+d.duplicateStep == "" { // those faults need the step's command in the outbox
-				d.name, d.local = "local steps, "+d.name, true
-				all = append(all, d)
-			}
-		}
-	}
+	want, all := planRuns(t, def, s)
 	for _, d := range all {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			got := newCrashRun(t, def, s, d).run()
-			got.checkAgainst(t, want, d.lateStep != "")
+			newCrashRun(t, def, s, d).run().checkAgainst(t, want, d)
 		})
 	}
+}
+
+// planRuns runs the scenario without faults. It returns the outcome, and the faults to test.
+func planRuns(t testing.TB, def saga.Definition, s Crashes) (result, []disturbance) {
+	t.Helper()
+	baseline := newCrashRun(t, def, s, disturbance{name: baselineName})
+	want := baseline.run()
+	if t.Failed() {
+		return want, nil
+	}
+	if s.Cancel == nil && declares(baseline.parts, "", "CancelRefused") {
+		t.Log("the saga has CancelOn: set Crashes.Cancel to test cancellations")
+	}
+	t.Logf("without faults the saga is %s, with %d effects and %d crash points", want.state, len(want.effects), baseline.totalVisits())
+
+	all := slices.Concat(disturbances(baseline), waitDisturbances(baseline), cancellations(baseline))
+	local := newCrashRun(t, def, s, disturbance{name: baselineName, local: true})
+	local.run().checkAgainst(t, want, local.fault)
+	if local.localSteps.Load() == 0 && len(local.parts.Calls) == 0 {
+		return want, all
+	}
+	faults := disturbances(local)
+	if local.localSteps.Load() > 0 { // a local step must not overtake a cancellation
+		faults = append(faults, cancellations(local)...)
+	}
+	for _, d := range faults {
+		if d.slowStep+d.lateStep+d.duplicateStep == "" { // those faults need the step's command in the outbox
+			d.name = "local steps, " + d.name
+			d.local = true
+			all = append(all, d)
+		}
+	}
+	return want, all
 }
 
 const baselineName = "no faults"
@@ -121,6 +148,19 @@ type disturbance struct {
 	expireKeysAtEnd  bool           // expire the idempotency keys before that redelivery
 	expireKeysAtOnce bool           // expire the idempotency keys after every command
 	slowConsumer     string         // the consumer that waits for the other: eventsConsumer or repliesConsumer
+	waitStep         string         // the Wait or Until to which waitFault applies
+	waitFault        waitFault
+	cancelAt         moment // call Crashes.Cancel at this moment
+}
+
+func (d disturbance) expiresDeadline() bool {
+	return d.lateStep != "" || d.waitFault == answerLate || d.waitFault == answerNever
+}
+
+// moment is one visit to a crash point, counted from 1.
+type moment struct {
+	name  string
+	visit int
 }
 
 // disturbances lists the faults to test, based on the steps and crash points that the run without faults reached.
@@ -134,7 +174,7 @@ func disturbances(baseline *crashRun) []disturbance {
 		{name: "replies come before events", slowConsumer: eventsConsumer},
 		{name: "events come before replies", slowConsumer: repliesConsumer},
 	}
-	for _, step := range baseline.startedSteps() {
+	for _, step := range sampleItems(baseline.startedSteps()) {
 		all = append(all, disturbance{name: step + " is slow", slowStep: step})
 		if testscale.Factor() >= 1 {
 			all = append(all, disturbance{name: step + " twice", duplicateStep: step})
@@ -146,17 +186,13 @@ func disturbances(baseline *crashRun) []disturbance {
 			disturbance{name: step + " is delivered after its undo", lateStep: step, withhold: true},
 			disturbance{name: step + " is delivered after its undo, keys expired", lateStep: step, withhold: true, expireKeysAtEnd: true})
 	}
-	type crashPoint struct {
-		name  string
-		visit int
-	}
-	var points []crashPoint
+	var points []moment
 	for point, visits := range baseline.visits() {
 		for visit := 1; visit <= visits; visit++ {
-			points = append(points, crashPoint{point, visit})
+			points = append(points, moment{point, visit})
 		}
 	}
-	slices.SortFunc(points, func(a, b crashPoint) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	slices.SortFunc(points, func(a, b moment) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	stride := max(1, len(points)/max(1, testscale.N(len(points)))) // sample the points evenly
 	for n := 0; n < len(points); n += stride {
 		p := points[n]
@@ -169,29 +205,25 @@ func disturbances(baseline *crashRun) []disturbance {
 	return all
 }
 
-type result struct {
-	state     State
-	effects   []string
-	notUndone []string // steps that were executed and not undone
+// sampleItems drops all but the first and the last item of each step with Each from sorted step names, unless the tests
+// run at full size.
+func sampleItems(steps []string) []string {
+	if testscale.Factor() >= 1 {
+		return steps
+	}
+	var sample []string
+	for n, step := range steps {
+		between := n > 0 && n+1 < len(steps) && declaredName(steps[n-1]) == declaredName(step) && declaredName(steps[n+1]) == declaredName(step)
+		if !between {
+			sample = append(sample, step)
+		}
+	}
+	return sample
 }
 
-// checkAgainst compares a run with the run without faults. If a step was late, a complete compensation is acceptable
-// too.
-func (got result) checkAgainst(t *testing.T, want result, late bool) {
-	t.Helper()
-	if t.Failed() {
-		return
-	}
-	if late && got.state == flow.Compensated {
-		if len(got.notUndone) > 0 {
-			t.Errorf("the saga is compensated, but these steps were not undone: %s", strings.Join(got.notUndone, ", "))
-		}
-		return
-	}
-	if got.state != want.state {
-		t.Errorf("got state %s, want %s as in the run without faults", got.state, want.state)
-	}
-	if diff := gocmp.Diff(want.effects, got.effects); diff != "" {
-		t.Errorf("effects differ from the run without faults (-want +got):\n%s", diff)
-	}
+// declares reports whether a definition has a command or call in the given field of a step, or of the process if step is
+// empty.
+func declares(parts flow.Parts, step, field string) bool {
+	return slices.ContainsFunc(parts.Sends, func(s flow.Send) bool { return s.Step == step && s.Field == field }) ||
+		slices.ContainsFunc(parts.Calls, func(c flow.Call) bool { return c.Step == step && c.Field == field })
 }

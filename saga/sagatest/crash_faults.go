@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -76,9 +75,7 @@ func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
 		other = store.RepliesConsumer(r.def.Name())
 	}
 	return delayedSource{s, func(ctx context.Context) {
-		r.poll(ctx, maxDelay, func() bool {
-			return r.queryInt("SELECT coalesce(min(floor), 0) FROM daybook.segments WHERE consumer = $1", other) >= r.safeHead(ctx)
-		})
+		r.poll(ctx, maxDelay, func() bool { return r.floor(other) >= r.safeHead(ctx) })
 	}}
 }
 
@@ -96,6 +93,18 @@ func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, 
 func (r *crashRun) disturbAfterEnd(ctx context.Context) {
 	r.t.Helper()
 	d := r.fault
+	if d.waitFault == answerLate && r.queryInt(stuckOnceSQL) == 0 { // otherwise the instance needed its answer to end
+		r.answer(ctx, d.waitStep)
+		r.awaitEvents(ctx)
+		r.awaitIdle(ctx)
+	}
+	if d.cancelAt == afterEnd {
+		for range 2 {
+			r.cancel(ctx)
+			r.awaitEvents(ctx)
+			r.awaitIdle(ctx)
+		}
+	}
 	if d.expireKeysAtEnd {
 		r.expireKeys(ctx)
 	}
@@ -135,23 +144,43 @@ func (r *crashRun) redeliverCommands(ctx context.Context) {
 	r.world.Store.Wake()
 }
 
-// reach counts a visit to a crash point, and kills the process if the disturbance names this visit. The server
-// terminates the process's connections first, so that no open transaction commits. reach then blocks until ctx ends.
+// reach counts a visit to a crash point, and injects the cancellation or the crash that the disturbance has for this
+// visit. After a crash, it blocks until ctx ends.
 func (r *crashRun) reach(ctx context.Context, process, point string) {
 	r.mu.Lock()
 	r.visitCounts[point]++
-	crashes := r.fault.crashAt[point] == r.visitCounts[point]
-	kill := r.cancels[process]
+	now := moment{point, r.visitCounts[point]}
 	r.mu.Unlock()
-	if !crashes {
-		return
+	if r.fault.cancelAt == now {
+		r.cancel(ctx)
+		r.awaitEvents(ctx)
 	}
+	if r.fault.crashAt[point] == now.visit {
+		r.kill(process)
+		<-ctx.Done()
+	}
+}
+
+// reachCommand is reach for a point before or after a command.
+func (r *crashRun) reachCommand(ctx context.Context, point string) {
+	r.mu.Lock()
+	if !slices.Contains(r.commandPoints, point) {
+		r.commandPoints = append(r.commandPoints, point)
+	}
+	r.mu.Unlock()
+	r.reach(ctx, dispatcherProcess, point)
+}
+
+// kill stops a process. The server terminates its connections first, so that no open transaction commits.
+func (r *crashRun) kill(process string) {
+	r.mu.Lock()
+	stop := r.cancels[process]
+	r.mu.Unlock()
 	r.terminateConnections(process)
 	if r.fault.rewind && process == managerProcess {
 		r.rewind()
 	}
-	kill()
-	<-ctx.Done()
+	stop()
 }
 
 func (r *crashRun) terminateConnections(process string) {
@@ -206,7 +235,7 @@ func (r *crashRun) delayCommand(ctx context.Context, c *bus.Command) {
 
 func (r *crashRun) recordDeadline(c *bus.Command) {
 	for _, step := range r.startedSteps() {
-		if c.ID == r.firstCommandID(step) && r.queryInt(deadlineSQL, step) > 0 {
+		if c.ID == r.firstCommandID(step) && r.hasTimer(step+deadlineTimer) {
 			r.mu.Lock()
 			r.deadlineSteps[step] = true
 			r.mu.Unlock()
@@ -224,21 +253,10 @@ func (r *crashRun) hasDeadline(step string) bool {
 // be gone by then, because the refusal of a parallel step cancels it.
 func (r *crashRun) expireDeadline(ctx context.Context, step string) {
 	r.poll(ctx, runTimeout, func() bool { return slices.Contains(r.startedSteps(), step) })
-	if ms := r.queryInt(deadlineSQL, step); ms > 0 {
-		r.clockOffset.Store(ms * int64(time.Millisecond))
-	}
+	r.advanceClock(step + deadlineTimer)
 }
 
-// deadlineSQL returns the milliseconds until one second after a step's deadline, by the database's clock. It returns 0
-// if the step has no deadline.
-const deadlineSQL = `SELECT coalesce(max(extract(epoch FROM t.due_at - clock_timestamp()) * 1000 + 1000), 0)::bigint
-  FROM daybook.timers t WHERE t.name LIKE '%' || $1::text || '/deadline'`
-
-// firstCommandID returns the ID of a step's first command, or the zero ID if no instance has started.
-func (r *crashRun) firstCommandID(step string) (id [16]byte) {
-	var key string
-	if err := r.world.Pool.QueryRow(context.Background(), "SELECT key FROM daybook.sagas WHERE saga = $1 LIMIT 1", r.def.Name()).Scan(&key); err != nil {
-		return id
-	}
-	return flow.CommandID(flow.Ref{Saga: r.def.Name(), Key: key, Run: 1}, step, flow.Do, 1)
+// firstCommandID returns the ID of a step's first command.
+func (r *crashRun) firstCommandID(step string) [16]byte {
+	return flow.CommandID(r.ref(), step, flow.Do, 1)
 }

@@ -2,11 +2,9 @@ package sagatest
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,19 +14,18 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 const (
@@ -39,14 +36,19 @@ const (
 )
 
 type crashRun struct {
-	t           *testing.T
-	def         saga.Definition
-	scenario    Crashes
-	fault       disturbance
-	world       World
-	clockOffset atomic.Int64            // how far the manager's clock is ahead, in nanoseconds
-	managerBus  atomic.Pointer[bus.Bus] // of the current manager process
-	localSteps  atomic.Int64            // counted when a manager stops
+	t            testing.TB
+	def          saga.Definition
+	parts        flow.Parts
+	scenario     Crashes
+	fault        disturbance
+	world        World
+	clockOffset  atomic.Int64            // how far the manager's clock is ahead, in nanoseconds
+	managerBus   atomic.Pointer[bus.Bus] // of the current manager process
+	localSteps   atomic.Int64            // counted when a manager stops
+	cancelled    atomic.Bool             // Crashes.Cancel has appended its event
+	frozen       sync.RWMutex            // while it is locked, the manager commits nothing
+	waits        []flow.Step             // the Wait and Until steps that were seen waiting
+	secondAnswer []string                // the effects that a repeated answer had by itself
 
 	mu              sync.Mutex
 	visitCounts     map[string]int    // by crash point
@@ -54,9 +56,10 @@ type crashRun struct {
 	commandsStarted int
 	deadlineSteps   map[string]bool // the steps that have a deadline
 	sender          *faultySender
+	commandPoints   []string // the crash points of commands
 }
 
-func newCrashRun(t *testing.T, def saga.Definition, s Crashes, d disturbance) *crashRun {
+func newCrashRun(t testing.TB, def saga.Definition, s Crashes, d disturbance) *crashRun {
 	return &crashRun{t: t, def: def, scenario: s, fault: d, visitCounts: map[string]int{}, deadlineSteps: map[string]bool{}, cancels: map[string]func(){}}
 }
 
@@ -83,19 +86,28 @@ func (r *crashRun) run() result {
 	if r.scenario.Define != nil {
 		r.def = r.scenario.Define(r.world)
 	}
+	r.parts, err = r.def.Parts()
+	r.must("define the saga", err)
 	r.must("install the saga", saga.Install(ctx, r.world.Pool, r.def))
 	r.sender = &faultySender{r: r}
 
+	early := r.fault.cancelAt == atStart || r.fault.waitFault == answerEarly
+	if early {
+		r.startWithEarlyEvent(ctx)
+	}
 	running, end := context.WithCancel(ctx)
 	var processes sync.WaitGroup
 	processes.Go(func() { r.supervise(running, managerProcess, r.runManager) })
 	processes.Go(func() { r.supervise(running, dispatcherProcess, r.runDispatcher) })
 	defer processes.Wait()
 	defer end()
-	r.must("start", r.scenario.Start(ctx, r.world))
-	if r.fault.withhold {
-		r.expireDeadline(ctx, r.fault.lateStep)
+	if !early {
+		r.must("start", r.scenario.Start(ctx, r.world))
 	}
+	if r.fault.withhold {
+		processes.Go(func() { r.expireDeadline(running, r.fault.lateStep) })
+	}
+	r.serveWaits(ctx)
 	r.awaitIdle(ctx)
 	r.disturbAfterEnd(ctx)
 	return r.readResult(ctx)
@@ -160,19 +172,27 @@ type probedSender struct {
 	ctx context.Context
 }
 
-func (p probedSender) Reach(at runtime.CrashPoint) { p.r.reach(p.ctx, managerProcess, string(at)) }
+func (p probedSender) Reach(at runtime.CrashPoint) {
+	p.r.awaitThaw()
+	p.r.reach(p.ctx, managerProcess, string(at))
+}
+
+func (r *crashRun) awaitThaw() {
+	r.frozen.RLock()
+	defer r.frozen.RUnlock()
+}
 
 func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.scenario.Bus(r.world, func(next bus.Handler) bus.Handler {
 		return func(commandCtx context.Context, c *bus.Command) (bus.Reply, error) {
 			name := "command " + c.Type
-			r.reach(ctx, dispatcherProcess, name+" received")
+			r.reachCommand(ctx, name+" received")
 			r.delayCommand(commandCtx, c)
 			reply, err := next(commandCtx, c)
 			if r.fault.expireKeysAtOnce {
 				r.expireKeys(context.WithoutCancel(commandCtx)) // a lost lease must not fail the test
 			}
-			r.reach(ctx, dispatcherProcess, name+" executed")
+			r.reachCommand(ctx, name+" executed")
 			return reply, err
 		}
 	})
@@ -206,7 +226,7 @@ func (r *crashRun) handResultsToManager(b *bus.Bus) {
 // lease returns the lease duration. It is short only in runs that wait for a takeover, because a slow machine can lose
 // a short lease, which repeats commands.
 func (r *crashRun) lease() time.Duration {
-	if len(r.fault.crashAt) > 0 || r.fault.rewind {
+	if len(r.fault.crashAt) > 0 || r.fault.rewind || r.fault.waitFault == killWaiting {
 		return crashLease
 	}
 	return steadyLease
@@ -214,6 +234,33 @@ func (r *crashRun) lease() time.Duration {
 
 // now is the manager's clock.
 func (r *crashRun) now() time.Time { return time.Now().Add(time.Duration(r.clockOffset.Load())) }
+
+// advanceClock moves the manager's clock past a timer, if that is set. The clock never goes back.
+func (r *crashRun) advanceClock(timer string) {
+	ahead := r.queryInt(aheadSQL, flow.TimerName(r.ref(), timer)) * int64(time.Millisecond)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.clockOffset.Store(max(r.clockOffset.Load(), ahead))
+}
+
+// aheadSQL returns the milliseconds until one second after a timer is due, by the database's clock. It returns 0 if the
+// timer is not set.
+const aheadSQL = `SELECT coalesce(max(extract(epoch FROM t.due_at - clock_timestamp()) * 1000 + 1000), 0)::bigint
+  FROM daybook.timers t WHERE t.name = $1`
+
+func (r *crashRun) hasTimer(timer string) bool {
+	return r.queryInt("SELECT count(*) FROM daybook.timers WHERE name = $1", flow.TimerName(r.ref(), timer)) > 0
+}
+
+// ref identifies the instance. Its key is empty until the instance has started.
+func (r *crashRun) ref() flow.Ref {
+	ref := flow.Ref{Saga: r.def.Name(), Run: 1}
+	err := r.world.Pool.QueryRow(context.Background(), "SELECT coalesce(min(key), '') FROM daybook.sagas WHERE saga = $1", ref.Saga).Scan(&ref.Key)
+	if err != nil {
+		r.t.Errorf("sagatest: read the instance's key: %v", err)
+	}
+	return ref
+}
 
 // awaitIdle waits until the instance has ended, every command has a result and every consumer has caught up.
 func (r *crashRun) awaitIdle(ctx context.Context) {
@@ -233,6 +280,22 @@ func (r *crashRun) safeHead(ctx context.Context) int64 {
 	return head.Ordinal()
 }
 
+// awaitEvents waits until the saga has processed all events that are committed now.
+func (r *crashRun) awaitEvents(ctx context.Context) {
+	token, err := r.world.Store.HeadToken(ctx)
+	if err != nil && ctx.Err() == nil {
+		r.t.Errorf("sagatest: %v", err)
+	}
+	if !token.IsZero() {
+		r.poll(ctx, runTimeout, func() bool { return r.floor(store.EventsConsumer(r.def.Name())) >= token.Marks()[0].Position.Ordinal() })
+	}
+}
+
+// floor returns the position up to which a consumer has processed its input.
+func (r *crashRun) floor(consumer string) int64 {
+	return r.queryInt("SELECT coalesce(min(floor), 0) FROM daybook.segments WHERE consumer = $1", consumer)
+}
+
 // unsettledSQL counts unfinished work: a missing or active instance, commands without a result, blocked keys and
 // consumers behind position $1.
 var unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
@@ -240,67 +303,6 @@ var unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 E
   + (SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed)
   + (SELECT count(*) FROM (` + pgsql.Expand(parking.CountsSQL, pgsql.DefaultSchema) + `) k)
   + (SELECT count(*) FROM daybook.segments g JOIN daybook.consumers c USING (consumer, version) WHERE c.kind IN ('saga', 'dispatcher') AND g.floor < $1)`
-
-// readResult returns the outcome of an idle run, and calls Crashes.Check.
-func (r *crashRun) readResult(ctx context.Context) (got result) {
-	r.t.Helper()
-	err := r.world.Pool.QueryRow(ctx, "SELECT state FROM daybook.sagas WHERE saga = $1 ORDER BY run DESC LIMIT 1", r.def.Name()).Scan(&got.state)
-	r.must("read the state", err)
-	if n := r.queryInt("SELECT count(*) FROM daybook.sagas"); n != 1 {
-		r.t.Errorf("sagatest: got %d saga runs, want 1", n)
-	}
-	effects := r.scenario.Effects
-	if effects == nil {
-		effects = formatEvents
-	}
-	got.effects, err = effects(ctx, r.world)
-	r.must("read the effects", err)
-	slices.Sort(got.effects)
-	// A step whose command was executed but whose answer was a refusal has nothing to undo.
-	rows, _ := r.world.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
-		AND NOT EXISTS (SELECT FROM daybook.saga_commands u WHERE u.undoes = d.command AND u.state = 'done')
-		AND NOT EXISTS (SELECT FROM daybook.saga_history h WHERE h.kind = 'refused' AND h.step = d.step)`)
-	got.notUndone, err = pgx.CollectRows(rows, pgx.RowTo[string])
-	r.must("list the steps that were not undone", err)
-	if r.scenario.Check != nil {
-		if err := r.scenario.Check(ctx, r.world, got.state); err != nil {
-			r.t.Errorf("sagatest: Check: %v\n%s", err, r.report())
-		}
-	}
-	return got
-}
-
-// formatEvents is the default of Crashes.Effects.
-func formatEvents(ctx context.Context, w World) (lines []string, err error) {
-	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
-		if err != nil {
-			return nil, err
-		}
-		if e.Data, _, err = personal.Reveal(e.Data); err != nil { // ciphertext differs in every run
-			return nil, err
-		}
-		lines = append(lines, fmt.Sprintf("%s %s %q", e.Stream, e.Type, e.Data))
-	}
-	return lines, nil
-}
-
-// report returns the instance's explanation and history, for a failure message.
-func (r *crashRun) report() string {
-	var key, history string
-	ctx := context.Background()
-	if err := r.world.Pool.QueryRow(ctx, "SELECT key FROM daybook.sagas LIMIT 1").Scan(&key); err != nil {
-		return "no instance has started"
-	}
-	e, err := admin.Explain(ctx, r.world.Pool, r.def.Name(), key)
-	if err != nil {
-		return err.Error()
-	}
-	err = r.world.Pool.QueryRow(ctx, "SELECT string_agg(kind || ' ' || step || ' ' || text, E'\\n' ORDER BY run, entry) FROM daybook.saga_history").Scan(&history)
-	if err != nil {
-		return e.Sentence + "\n" + err.Error()
-	}
-	return e.Sentence + "\n" + history
-}
 
 func (r *crashRun) queryInt(sql string, args ...any) (n int64) {
 	if err := r.world.Pool.QueryRow(context.Background(), sql, args...).Scan(&n); err != nil {

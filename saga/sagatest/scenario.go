@@ -100,7 +100,7 @@ func (s *Scenario) When(event any) *Scenario {
 }
 
 // WhenCausedBy delivers an event that was caused by the last command of a step, or of that name in a
-// [saga.Flow]. An item of a step with Each is named "step:key", here and in all other methods.
+// [saga.Flow]. An item of a step with Each is named "step:key".
 func (s *Scenario) WhenCausedBy(step string, event any) *Scenario {
 	s.t.Helper()
 	return s.WhenCausedByAttempt(step, 0, event)
@@ -148,7 +148,7 @@ func (s *Scenario) requireChecked(method string) {
 // withoutFinal returns the commands that a test must check. It omits the saga's final command, which the final state
 // implies.
 func withoutFinal(commands []flow.Command) []flow.Command {
-	return slices.DeleteFunc(slices.Clone(commands), func(c flow.Command) bool { return c.Direction == flow.End })
+	return slices.DeleteFunc(slices.Clone(commands), func(c flow.Command) bool { return c.Direction == flow.End && c.Step != flow.CancelRefusedStep })
 }
 
 // record encodes an event and returns it as a recorded event, together with its decoded payload.
@@ -181,6 +181,7 @@ func (s *Scenario) begin(method, key string, in flow.Input) {
 		ref.Run = s.instance.Run + 1
 	}
 	s.startEvent = in.Event
+	clear(s.timers) // of a reopened run, which the scenario no longer follows
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)
 	})

@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	gocmp "github.com/google/go-cmp/cmp"
@@ -50,7 +51,8 @@ func (s *Scenario) ThenNothing() *Scenario {
 }
 
 // ThenCompensates checks that exactly these steps are compensated, in this order. It confirms each undo command, so
-// that the saga sends the next. Omit the steps that have no Undo.
+// that the saga sends the next. Omit the steps that have no Undo. The name of a step with Each stands for all its
+// items that are undone. To check which those are, name them in their order: "reserve:sku-1", "reserve:sku-3".
 func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 	s.t.Helper()
 	s.requireWhen("ThenCompensates")
@@ -59,10 +61,13 @@ func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 		if undo == nil {
 			s.fatalf("ThenCompensates: want an undo of %q, but none was sent%s", step, s.describeUnchecked())
 		}
-		if undo.Step != step {
+		if !slices.Contains(s.stepsNamed(step), undo.Step) {
 			s.fatalf("ThenCompensates: want an undo of %q, got an undo of %q (%s)", step, undo.Step, describePayload(undo.Payload))
 		}
 		s.confirm("ThenCompensates", s.commandsByID[undo.ID])
+		for s.hasItems(step) && slices.Contains(s.stepsNamed(step), s.nextUndoStep()) {
+			s.confirm("ThenCompensates", s.commandsByID[s.takeUndo().ID])
+		}
 	}
 	if undo := s.takeUndo(); undo != nil {
 		s.fatalf("ThenCompensates: unexpected undo of %q (%s)", undo.Step, describePayload(undo.Payload))
@@ -81,6 +86,16 @@ func (s *Scenario) takeUndo() *flow.Command {
 	return nil
 }
 
+// nextUndoStep returns the step of the first unchecked undo command, or "" if there is none.
+func (s *Scenario) nextUndoStep() string {
+	for _, c := range s.unchecked {
+		if c.Direction == flow.Undo {
+			return c.Step
+		}
+	}
+	return ""
+}
+
 func (s *Scenario) describeUnchecked() string {
 	if len(s.unchecked) == 0 {
 		return ""
@@ -88,8 +103,8 @@ func (s *Scenario) describeUnchecked() string {
 	return ", only " + describeCommands(s.unchecked)
 }
 
-// ThenCompleted checks that the saga has completed. If the saga is waiting for the result of its final command, that
-// command is confirmed first.
+// ThenCompleted checks that the saga has completed. If the saga is waiting for the result of its final command or of
+// CancelRefused, that command is confirmed first.
 func (s *Scenario) ThenCompleted() *Scenario {
 	s.t.Helper()
 	return s.requireEnded("ThenCompleted", flow.Completed)
@@ -105,11 +120,11 @@ func (s *Scenario) ThenCompensated() *Scenario {
 func (s *Scenario) requireEnded(method string, want flow.State) *Scenario {
 	s.t.Helper()
 	s.requireInstance(method)
-	if p := s.instance.Step(string(want)); p != nil && p.State == flow.Waiting && !s.instance.State.Over() {
-		if n := len(s.unchecked); n > 0 && s.unchecked[n-1].Direction == flow.End {
-			s.unchecked = s.unchecked[:n-1]
+	for _, final := range []string{string(want), flow.CancelRefusedStep} {
+		if p := s.instance.Step(final); p != nil && p.State == flow.Waiting && !s.instance.State.Over() {
+			s.confirm(method, s.lastCommand(final))
+			s.unchecked = slices.DeleteFunc(s.unchecked, func(c flow.Command) bool { return c.Step == string(want) })
 		}
-		s.confirm(method, s.lastCommand(string(want)))
 	}
 	if s.instance.State != want {
 		s.fatalf("%s: the saga is %s%s", method, s.instance.State, stuckText(s.instance))

@@ -17,22 +17,28 @@ import (
 var maxTimers = 10_000
 
 // WhenDeadline advances the clock to a step's deadline and fires it. While the step is being compensated, it uses the
-// deadline of the undo. Timers that are due earlier fire first.
+// deadline of the undo. For a step with Each, it uses the first item that has a deadline. Timers that are due earlier fire
+// first.
 func (s *Scenario) WhenDeadline(step string) *Scenario {
 	s.t.Helper()
-	for _, name := range []string{step + "/deadline", step + "/undo-deadline"} {
-		if due, ok := s.timers[name]; ok {
-			return s.advance("WhenDeadline", due, name)
+	for _, member := range s.stepsNamed(step) {
+		for _, name := range []string{member + deadlineTimer, member + undoDeadlineTimer} {
+			if due, ok := s.timers[name]; ok {
+				return s.advance("WhenDeadline", due, name)
+			}
 		}
 	}
 	s.fatalf("WhenDeadline: step %q has no deadline at the moment: the timers are %s", step, s.timerNames())
 	return s
 }
 
-// WhenTimer advances the clock to a timer that a reaction of a [saga.Flow] has set, and fires it. Timers that are due
-// earlier fire first.
+// WhenTimer advances the clock to a timer that a reaction of a [saga.Flow] has set, and fires it. With the name of a
+// [saga.Until] step, it advances the clock to the end of that pause. Timers that are due earlier fire first.
 func (s *Scenario) WhenTimer(name string) *Scenario {
 	s.t.Helper()
+	if _, pauses := s.timers[name+untilTimer]; pauses && s.parts.Machine.Kind() == "process" {
+		name += untilTimer
+	}
 	due, ok := s.timers[name]
 	if !ok {
 		s.fatalf("WhenTimer: %q is not set: the timers are %s", name, s.timerNames())

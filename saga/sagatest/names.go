@@ -1,0 +1,72 @@
+package sagatest
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// Suffixes that turn the name of a step into the name of its timer, or of its undo.
+const (
+	deadlineTimer     = "/deadline"
+	undoDeadlineTimer = "/undo-deadline"
+	untilTimer        = "/until"
+	undoSuffix        = ".undo"
+)
+
+// declaredName returns the name of a step without its item.
+func declaredName(step string) string {
+	name, _ := flow.SplitItem(step)
+	return name
+}
+
+// stepsNamed returns the steps that a name stands for: the items of a step with Each, or else the step itself.
+func (s *Scenario) stepsNamed(name string) (steps []string) {
+	if !s.hasItems(name) {
+		return []string{name}
+	}
+	for _, p := range s.instance.Steps {
+		if p.Name != name && declaredName(p.Name) == name {
+			steps = append(steps, p.Name)
+		}
+	}
+	return steps
+}
+
+func (s *Scenario) hasItems(name string) bool {
+	return s.instance != nil && s.instance.Step(name) != nil && s.instance.Step(name).Kind == flow.KindEach
+}
+
+// commandsNamed returns the commands whose result a When method delivers for a name; see [Scenario.WhenReply].
+func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
+	for _, step := range s.stepsNamed(name) {
+		found = append(found, s.lastCommand(step))
+	}
+	if s.instance != nil && s.instance.Step(name) == nil { // the key of an item may look like a number
+		found = append(found, s.numberedCommand(name))
+	}
+	return slices.DeleteFunc(found, func(c *sentCommand) bool {
+		return c == nil || s.hasItems(name) && (c.result != "" || c.closed)
+	})
+}
+
+// numberedCommand returns the command with a name such as "charge#1" or "charge.undo#1", or nil if there is none.
+func (s *Scenario) numberedCommand(name string) *sentCommand {
+	hash := strings.LastIndexByte(name, '#')
+	n, err := strconv.Atoi(name[hash+1:])
+	if hash < 0 || err != nil {
+		return nil
+	}
+	step := name[:hash]
+	direction := flow.Do
+	switch {
+	case flow.IsFinalStep(step):
+		direction = flow.End
+	case s.instance.Step(step) == nil:
+		step = strings.TrimSuffix(step, undoSuffix)
+		direction = flow.Undo
+	}
+	return s.commandsByID[flow.CommandID(s.instance.Ref, step, direction, n)]
+}
