@@ -75,26 +75,33 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 	return found, nil
 }
 
-// stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed between Send and Call
-// while instances were unfinished.
+// stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed in kind while
+// instances were unfinished.
 func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	for _, d := range a.wiring.sagas {
 		parts, _ := d.Parts() // validated with the wiring
-		process, ok := parts.Machine.(interface{ StepNames() []string })
+		process, ok := parts.Machine.(interface {
+			StepNames() []string
+			HasKindOf(flow.Step) bool
+		})
 		if !ok {
 			continue
 		}
 		var other []string
-		var retyped string // a step that was changed from Send to Call, or back
+		var retyped string // describes a step whose kind was changed
 		err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, d.Name(), d.Version(), func(data []byte) {
 			var progress flow.Progress
 			if json.Unmarshal(data, &progress) == nil && len(progress.Plan) > 0 && !slices.Equal(progress.Plan, process.StepNames()) {
 				other = progress.Plan
 			}
 			for _, s := range progress.Steps {
-				isCall := slices.ContainsFunc(parts.Calls, func(c flow.Call) bool { return c.Step == s.Name && c.Field == "Do" })
-				if s.Intent > 0 && !flow.IsFinalStep(s.Name) && s.Call != isCall {
-					retyped = s.Name
+				name, _ := flow.SplitItem(s.Name)
+				isCall := slices.ContainsFunc(parts.Calls, func(c flow.Call) bool { return c.Step == name && c.Field == "Do" })
+				switch {
+				case s.State != flow.Skipped && !process.HasKindOf(s):
+					retyped = fmt.Sprintf("began step %q before its use of Each, Wait or Until was changed", name)
+				case s.Intent > 0 && !flow.IsFinalStep(name) && s.Call != isCall:
+					retyped = fmt.Sprintf("began step %q before it was changed between Send and Call", name)
 				}
 			}
 		})
@@ -104,7 +111,7 @@ func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 		if other != nil || retyped != "" {
 			change := fmt.Sprintf("began with the steps %q, but it now has %q", other, process.StepNames())
 			if other == nil {
-				change = fmt.Sprintf("began step %q before it was changed between Send and Call", retyped)
+				change = retyped
 			}
 			found = append(found, Finding{
 				Code: "saga-steps-changed", Subject: d.Name(), AfterRollback: true,

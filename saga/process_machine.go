@@ -162,7 +162,7 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
 		}
-		if s.State != flow.Skipped && !m.hasKindOf(s) {
+		if s.State != flow.Skipped && !m.HasKindOf(s) {
 			return mismatchError(i, "the same use of Each, Wait or Until in step", s.Name)
 		}
 		// The undo would get a key that the provider has never seen, or the step would lose its result.
@@ -181,8 +181,8 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 	return nil
 }
 
-// hasKindOf reports whether a step is declared as the kind that it started as.
-func (m *processMachine) hasKindOf(s flow.Step) bool {
+// HasKindOf reports whether a step is declared as the kind that it started as. App checks that at startup.
+func (m *processMachine) HasKindOf(s flow.Step) bool {
 	step := cmp.Or(m.byName[s.Name], m.each[s.Name])
 	if step == nil {
 		return s.Kind == ""
