@@ -18,10 +18,10 @@ var sagaTables = []Table{
 		Columns: Columns{
 			Payload:      "data",
 			ErrorText:    "stuck_text progress",
-			Identifier:   "key awaits tenant",
+			Identifier:   "key stuck_step awaits tenant",
 			Metadata:     "correlation_id",
 			OperatorText: "paused_by paused_why",
-			Label:        "saga kind state stuck stuck_step content_type",
+			Label:        "saga kind state stuck content_type",
 		},
 		Search: &Search{Kind: stateKind, Type: "saga || ' v' || version"},
 		Treatments: Treatments{
@@ -35,7 +35,7 @@ var sagaTables = []Table{
 	{
 		Name: "saga_history", Owner: sagaOwner, Worker: readWrite,
 		TenantRows: inPrefix("key"),
-		Columns:    Columns{ErrorText: "text", Identifier: "key", OperatorText: "actor reason", Label: "saga kind step"},
+		Columns:    Columns{ErrorText: "text", Identifier: "key step", OperatorText: "actor reason", Label: "saga kind"},
 		Treatments: Treatments{
 			Forget:       {Redacted, "the texts of entries"},
 			DeleteStream: sagaCopies,
@@ -47,7 +47,7 @@ var sagaTables = []Table{
 	{
 		Name: "saga_commands", Owner: sagaOwner, Worker: readWrite,
 		TenantRows: inPrefix("key"),
-		Columns:    Columns{Payload: "data", ErrorText: "reason", Identifier: "key target", Label: "saga step direction type content_type state code"},
+		Columns:    Columns{Payload: "data", ErrorText: "reason", Identifier: "key step target", Label: "saga direction type content_type state code"},
 		Search:     &Search{Kind: commandKind, Tenant: "split_part(key, '/', 1)"},
 		Treatments: Treatments{
 			Forget:       {Redacted, "reasons"},
@@ -81,7 +81,7 @@ var sagaTables = []Table{
 	{
 		Name: "saga_plans", Owner: sagaOwner, Worker: readWrite,
 		TenantRows:  "plan IN (SELECT plan FROM {schema}.saga_plan_items WHERE " + inPrefix("key") + ")",
-		Columns:     Columns{Payload: "arguments", OperatorText: "actor reason selection ended_by ended_why", Label: "saga action step state"},
+		Columns:     Columns{Payload: "arguments", Identifier: "step", OperatorText: "actor reason selection ended_by ended_why", Label: "saga action state"},
 		NotSearched: "an operator's answer is never encrypted, and Forget removes it",
 		Treatments: Treatments{
 			Forget:       {Redacted, "the answers in finished plans"},

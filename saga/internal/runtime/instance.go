@@ -330,6 +330,7 @@ func (t *txn) describeSpan(span instrument.Span, inst *instance, in input, fx fl
 	if direction == flow.Undo {
 		label = "compensation"
 	}
+	step, _ = flow.SplitItem(step) // tracing backends group spans by name and step, and the keys of items are unbounded
 	span.Set(slog.String("daybook.saga.step", step), slog.String("daybook.saga.direction", label))
 	if len(fx.Commands) > 0 && in.Timer == "" {
 		span.Rename("daybook.saga " + t.name + "." + step)
