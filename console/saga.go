@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/browse"
@@ -19,6 +20,7 @@ type sagaView struct {
 	Pending  bool // an action waits for a worker
 	History  []activity
 	Stored   browse.SagaData
+	AllItems bool // list every item of a step, with its commands, timers and history entries
 }
 
 func explainSaga(ctx context.Context, r *request, run int) (sagaView, error) {
@@ -59,6 +61,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 	if v.Stored, err = r.reader().SagaData(ctx, v.Saga, v.Key, v.Run); err != nil {
 		return page{}, err
 	}
+	v.AllItems = r.param("items") == "all"
 	p := page{Template: "saga", Title: v.name(), Badge: sagaStatus(v.State, v.Reason, v.Stuck)}
 	v.Remedies, p.Actions = v.buttons()
 	r.hideSagaErrors(ctx, &v)
@@ -84,6 +87,9 @@ func (v sagaView) Headline() string {
 	case "completed":
 		return "Completed"
 	case "compensated":
+		if v.Kind == "flow" && len(v.Compensated) == 0 {
+			return "Not completed"
+		}
 		return "Not completed: its steps were undone"
 	case "compensating":
 		return "Undoing its steps"
@@ -129,7 +135,9 @@ func (v sagaView) PreviousRun() int { return v.Run - 1 }
 type drawnStep struct {
 	Name     string
 	Do, Undo stepBox
-	Parallel bool // it started together with the previous step
+	Parallel bool      // it started together with the previous step
+	Items    string    // the number of its items in each state
+	Until    time.Time // the deadline of a wait, or the end of a pause
 }
 
 type stepBox struct {
@@ -145,6 +153,9 @@ func stepLabel(name string) string {
 	if flow.State(name).Over() {
 		return "finish"
 	}
+	if name == flow.CancelRefusedStep {
+		return "refuse cancellation"
+	}
 	return name
 }
 
@@ -152,20 +163,24 @@ func stepLabel(name string) string {
 func (v sagaView) Drawing() (steps []drawnStep) {
 	var previous admin.StepInfo
 	for _, name := range v.Order {
-		s := v.step(name)
-		d := drawnStep{Name: stepLabel(name), Do: stepBox{State: s.State, Failures: s.Attempts}, Undo: stepBox{Failures: s.Undos}}
+		s, items := v.step(name), v.itemsOf(name)
+		s.State = cmp.Or(stateOfItems(items), s.State)
+		d := drawnStep{
+			Name: stepLabel(name), Do: stepBox{State: s.State, Failures: s.Attempts}, Undo: stepBox{Failures: s.Undos},
+			Items: countItems(items), Until: s.Until,
+		}
 		d.Parallel = previous.Intent > 0 && !s.BeganAt.IsZero() && s.BeganAt.Equal(previous.BeganAt) && !s.BeganAt.Equal(previous.EndedAt)
 		previous = s
 		for _, c := range v.Commands {
-			if c.Step == name && c.Direction == string(flow.Undo) {
+			if of := v.declaredStep(c.Step); of == name && c.Direction == string(flow.Undo) {
 				d.Undo.Command = c.Type
-			} else if c.Step == name {
+			} else if of == name {
 				d.Do.Command = c.Type
 			}
 		}
 		current := &d.Do
 		switch d.Undo.State = undoStates[flow.StepState(s.State)]; {
-		case s.State == "" && flow.State(name).Over():
+		case s.State == "" && flow.IsFinalStep(name):
 			d.Do.State = "done"
 		case s.State == "":
 			d.Do.State = "not started"
@@ -176,7 +191,7 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 		case d.Undo.State != "":
 			d.Do.State, current = "compensating", &d.Undo
 		}
-		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return p.Step == name && p.Reason != admin.ReasonRetrying }) {
+		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return v.declaredStep(p.Step) == name && p.Reason != admin.ReasonRetrying }) {
 			current.State = "stuck"
 		}
 		steps = append(steps, d)
@@ -192,7 +207,7 @@ func (v sagaView) allows(verb, step string) bool {
 	case slices.ContainsFunc(v.Actions, func(a admin.ActionInfo) bool { return a.State == "open" }), !v.EndedAt.IsZero():
 		return false
 	case verb == "retry":
-		return slices.Contains(v.Retryable, step)
+		return slices.Contains(v.Retryable, step) || v.Reason != admin.ReasonPaused && v.advises(verb, step)
 	case verb == "answer", verb == "mark":
 		return v.Reason != admin.ReasonPaused && (v.advises(verb, step) || verb == "answer" && v.awaitsResult(step))
 	case verb == "cancel":
@@ -201,17 +216,21 @@ func (v sagaView) allows(verb, step string) bool {
 	return (verb == "resume") == (v.Reason == admin.ReasonPaused)
 }
 
+func (v sagaView) button(verb, step, label, style string) button {
+	return button{Label: label, Style: style, URL: link("saga-"+verb, "saga", v.Saga, "key", v.Key, "run", v.Run, "step", step)}
+}
+
 // buttons returns the actions that address the instance's problems, and the others that apply.
 func (v sagaView) buttons() (remedies, others []button) {
 	offer := func(to *[]button, verb, step, label, style string) {
 		if v.allows(verb, step) {
-			*to = append(*to, button{Label: label, Style: style, URL: link("saga-"+verb, "saga", v.Saga, "key", v.Key, "run", v.Run, "step", step)})
+			*to = append(*to, v.button(verb, step, label, style))
 		}
 	}
 	for _, step := range v.Retryable {
 		label := "Retry"
-		if len(v.Retryable) > 1 {
-			label += " " + stepLabel(step)
+		if len(v.Retryable) > 1 || len(v.stuckItems(step)) > 0 {
+			label += " " + v.targetLabel(step)
 		}
 		offer(&remedies, "retry", step, label, "primary")
 	}
@@ -220,13 +239,17 @@ func (v sagaView) buttons() (remedies, others []button) {
 			remedies = append(remedies, button{Label: "Redrive " + l.Type, Style: "primary", URL: link("deadletter-redrive", "id", l.ID)})
 		}
 	}
-	for _, step := range v.Order {
+	for _, step := range slices.Concat(v.Order, v.troubledItems()) {
 		to := &others
 		if v.advises("answer", step) {
 			to = &remedies
 		}
-		offer(to, "answer", step, "Record result of "+stepLabel(step), "")
-		offer(&remedies, "mark", step, "Mark "+step+" as undone", "")
+		label := "Record result of " + v.targetLabel(step)
+		if v.step(step).Kind == string(flow.KindUntil) {
+			label = "End pause " + step
+		}
+		offer(to, "answer", step, label, "")
+		offer(&remedies, "mark", step, "Mark "+v.targetLabel(step)+" as undone", "")
 	}
 	offer(&remedies, "resume", "", "Resume", "primary")
 	offer(&others, "pause", "", "Pause", "")
@@ -255,6 +278,9 @@ func sagaAction(verb string) actionFunc {
 			Back: link("saga", "saga", v.Saga, "key", v.Key), State: fmt.Sprint(v.Run, len(v.Actions), step),
 			Facts: []fact{{"Affects", "1 instance: " + v.name()}, {"State", v.Headline()}},
 		}
+		if items := v.stuckItems(step); len(items) > 0 {
+			a.Facts = append(a.Facts, fact{"Items", fmt.Sprint(len(items))})
+		}
 		var apply func(admin.Operator, context.Context, admin.Selection) (admin.Plan, error)
 		switch verb {
 		case "retry":
@@ -280,6 +306,9 @@ func sagaAction(verb string) actionFunc {
 			}
 		case "cancel":
 			a.Button, a.Text = "Cancel saga", "The saga stops and runs its compensations to undo the steps that have started. This cannot be reversed."
+			if v.Kind == "flow" {
+				a.Text = "The flow runs its reaction to a cancellation. If it has none, it ends and nothing is undone. This cannot be reversed."
+			}
 			a.Facts = append(a.Facts, fact{"Steps", fmt.Sprintf("%d finished, %d in progress", len(v.Done), len(v.Now))})
 			a.Danger, a.State, apply = true, fmt.Sprint(a.State, " ", len(v.Done)), admin.Operator.Cancel
 		case "pause":

@@ -16,14 +16,15 @@ var refusalPrefix = regexp.MustCompile(`^saga: answer .*?" run \d+: `)
 // advises reports whether a problem of the step is resolved by "daybook saga verb".
 func (v sagaView) advises(verb, step string) bool {
 	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool {
-		return p.Step == step && slices.Contains(flow.ActionsIn(p.Commands), verb)
+		return (p.Step == step || slices.Contains(p.Items, step)) && slices.Contains(flow.ActionsIn(p.Commands), verb)
 	})
 }
 
-// awaitsResult reports whether the step's command was sent and has not succeeded yet.
+// awaitsResult reports whether the step waits for an event or a time, or its command was sent and has not succeeded yet.
 func (v sagaView) awaitsResult(step string) bool {
 	s := v.step(step)
-	return v.State == string(flow.Running) && s.Intent > 0 && (s.State == string(flow.Waiting) || s.State == string(flow.RetryLater))
+	begun := s.Intent > 0 || s.Kind == string(flow.KindWait) || s.Kind == string(flow.KindUntil)
+	return v.State == string(flow.Running) && begun && (s.State == string(flow.Waiting) || s.State == string(flow.RetryLater))
 }
 
 func (v sagaView) step(name string) admin.StepInfo {
@@ -45,6 +46,11 @@ func (v sagaView) describeAnswer(r *request, a action, step admin.StepInfo) acti
 	payload := input{Name: "payload", Label: "Event payload", Hint: "The event as JSON." + unencrypted, Multiline: true}
 	switch {
 	case flow.IsFinalStep(step.Name) || v.Kind == "after": // these can only succeed, and have no answer events
+	case step.Kind == string(flow.KindUntil):
+		a.Button, a.Title = "End pause", "End the pause "+step.Name+" now?"
+		a.Text = "The saga continues with its next step at once. This cannot be reversed."
+	case step.Kind == string(flow.KindEach):
+		a.Inputs = []input{outcome}
 	case step.LacksResult:
 		payload.Label, payload.Hint = "Result", "If it succeeded, the value that the step's function returns, as JSON."+unencrypted
 		a.Inputs = []input{outcome, payload}

@@ -20,6 +20,11 @@ func (m *flowMachine) onAction(fx *Effects) error {
 		if flowEnded(fx.i) {
 			return fx.actionError("", "the flow has ended, and only its last commands are unresolved", "retry or answer them")
 		}
+		if len(m.cancels) == 0 && fx.i.Stuck.Reason != "" { // nothing else may ever end it
+			fx.noteAction("", flow.EndedByHandText)
+			fx.Compensated()
+			return nil
+		}
 		if len(m.cancels) == 0 {
 			return fx.actionError("", "the flow has no ReactCancel", "add one, or undo the flow's effects manually")
 		}

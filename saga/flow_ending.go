@@ -11,11 +11,8 @@ import (
 // reopened, so that it can be stuck and take an operator's action. It calls no reaction then, and ends again when its
 // commands are resolved.
 
-// endingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
-const endingExtra = "ending"
-
 // flowEnded reports whether a reaction has ended the instance.
-func flowEnded(i *flow.Instance) bool { return i.State.Over() || i.Extra[endingExtra] != "" }
+func flowEnded(i *flow.Instance) bool { return i.State.Over() || i.Extra[flow.EndingExtra] != "" }
 
 // finish ends or reopens the instance as the input requires, and updates its stuck state.
 func (fx *Effects) finish() {
@@ -27,8 +24,8 @@ func (fx *Effects) finish() {
 	case over && slices.ContainsFunc(fx.i.Steps, failing):
 		fx.reopen()
 	case !over && flowEnded(fx.i) && !slices.ContainsFunc(fx.i.Steps, unresolved):
-		fx.i.State = flow.State(fx.i.Extra[endingExtra])
-		delete(fx.i.Extra, endingExtra)
+		fx.i.State = flow.State(fx.i.Extra[flow.EndingExtra])
+		delete(fx.i.Extra, flow.EndingExtra)
 		fx.note(string(fx.i.State), "", "")
 	}
 	fx.updateStuck()
@@ -98,7 +95,7 @@ func (fx *Effects) unusedName(name string) string {
 }
 
 func (fx *Effects) reopen() {
-	fx.i.Extra[endingExtra] = string(fx.i.State)
+	fx.i.Extra[flow.EndingExtra] = string(fx.i.State)
 	fx.i.State = flow.Running
 	for n := range fx.i.Steps {
 		if s := &fx.i.Steps[n]; s.State == flow.Waiting && !s.Outlives {

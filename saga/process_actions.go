@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -33,10 +34,58 @@ func (t *transition) onAction() error {
 	default:
 		return t.actionError(a.Step, "unknown action", "use retry, answer, cancel or mark")
 	}
+	if items := t.selectItems(eligible); len(items) > 0 {
+		return t.actOnItems(items, eligible)
+	}
 	s, err := t.selectStep(eligible)
 	if err != nil {
 		return err
 	}
+	return t.act(s)
+}
+
+// selectItems returns the items that the action covers if it is meant for a whole step with Each. It is if it names that
+// step, or if it names none and only that step's items are eligible. A retry covers all eligible items. An answer or a
+// mark decides an outcome, so it covers only those that are stuck.
+func (t *transition) selectItems(eligible func(*flow.Step) bool) (items []string) {
+	a := t.in.Action
+	chosen := a.Step
+	for n := range t.i.Steps {
+		s := &t.i.Steps[n]
+		if !eligible(s) {
+			continue
+		}
+		step, item := flow.SplitItem(s.Name)
+		chosen = cmp.Or(chosen, step)
+		switch ofChosen := item != "" && step == chosen; {
+		case !ofChosen && a.Step == "":
+			return nil
+		case ofChosen && (a.Name == flow.ActionRetry || isStuck(t.i, s)):
+			items = append(items, s.Name)
+		}
+	}
+	return items
+}
+
+func (t *transition) actOnItems(items []string, eligible func(*flow.Step) bool) error {
+	if a := t.in.Action; a.Event != nil && len(items) > 1 {
+		return t.actionError(a.Step, "an event or a result answers only one item", "name an item, such as "+items[0])
+	}
+	for _, name := range items {
+		s := t.i.Step(name)
+		if !eligible(s) { // the action on an earlier item has changed the instance
+			continue
+		}
+		if err := t.act(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// act applies the action to a step that is eligible for it.
+func (t *transition) act(s *flow.Step) error {
+	a := t.in.Action
 	if t.hasInvalidItems(s) {
 		return t.onInvalidItemsAction(t.m.each[s.Name], s)
 	}

@@ -159,7 +159,8 @@ func sagaRetryCommand(s *settings) *cobra.Command {
 		admin.Operator.Retry),
 		`Retry a step without waiting for its backoff. A pending command is resent with
 the same ID. A failed or stuck step starts a new attempt. Abandoned timers and
-failed buffered inputs are retried too.`+sagaActionHelp,
+failed buffered inputs are retried too. For a step with items, --step STEP:ITEM
+retries one item, and --step STEP all that have not finished.`+sagaActionHelp,
 		`saga retry checkout 812 --step take-payment --reason "the bank is back"`,
 		`saga retry checkout --all-stuck --rate 5 --reason "fixed in 1.4.2" --wait`)
 }
@@ -182,7 +183,9 @@ func sagaAnswerCommand(s *settings) *cobra.Command {
 		`Record that a step succeeded, or with --refused that it definitely did not. Use
 it when you know the result but the reply never arrived. --event and --payload
 also apply an event to the instance's state. For a step that calls a function
-and uses its result, pass --event result with that result as --payload.`+sagaActionHelp,
+and uses its result, pass --event result with that result as --payload. For a
+step with items, --step STEP:ITEM names one item, and --step STEP all stuck
+ones.`+sagaActionHelp,
 		`saga answer checkout 812 --step pay --reason "confirmed by the bank"`,
 		`saga answer checkout 812 --step pay --event paid --payload '{"id":7}' --reason T-42`)
 }
@@ -194,7 +197,8 @@ func sagaCancelCommand(s *settings) *cobra.Command {
 		}),
 		`Cancel instances and compensate their completed steps in reverse order. An
 instance that has passed its pivot step refuses. A buffered input that fails is
-skipped.`+sagaActionHelp,
+skipped. A flow without a ReactCancel refuses unless it is stuck; it then ends,
+and nothing is undone.`+sagaActionHelp,
 		`saga cancel checkout 812 --reason "requested by the customer"`)
 }
 
@@ -202,7 +206,8 @@ func sagaMarkCommand(s *settings) *cobra.Command {
 	return withHelp(s.sagaActionCommand("mark SAGA [KEY…] --step STEP --reason WHY", "Mark a step as compensated", "step name (required)", true, nil,
 		admin.Operator.MarkUndone),
 		`Record that you have undone a step manually. Compensation continues with the
-next step.`+sagaActionHelp,
+next step. For a step with items, --step STEP:ITEM names one item, and
+--step STEP all stuck ones.`+sagaActionHelp,
 		`saga mark checkout 812 --step take-payment --reason "refunded at the counter"`)
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,8 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 		}
 	}
 	line("state", "%s, version %d, run %d of %d, started %s ago", e.State, e.Version, e.Run, e.Runs, formatAge(e.StartedAt, e.At))
+	steps := slices.Concat(e.Done, e.Now, e.Compensated, e.Other)
+	stepNames := func(listed []admin.StepInfo) string { return describeSteps(listed, steps) }
 	line("done", "%s", stepNames(e.Done))
 	line("current", "%s", stepNames(e.Now))
 	if e.ToCome != nil {
@@ -36,13 +39,14 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 		line("next", "unknown without the saga's definition")
 	}
 	line("compensated", "%s", stepNames(e.Compensated))
-	if len(e.Other) > 0 {
-		line("other", "%s", stepNames(e.Other))
+	if other := stepNames(e.Other); other != orDash("") {
+		line("other", "%s", other)
 	}
 	if e.Held > 0 {
 		line("buffered", "%s", pluralize(e.Held, "input"))
 	}
-	for i, t := range e.Timers {
+	timers, moreTimers := overview.FewPerStep(e.Timers, func(t admin.TimerInfo) (string, string) { return t.Name, "" })
+	for i, t := range timers {
 		text := fmt.Sprintf("%s %s (%s)", t.Name, t.DueAt.Format(time.RFC3339), formatDue(t.DueAt, e.At))
 		if t.Does != "" {
 			text += ": " + t.Does
@@ -52,8 +56,15 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 		}
 		line(labelFirst(i, "timers"), "%s", text)
 	}
-	for i, c := range e.Commands {
+	if moreTimers > 0 {
+		line("", "and more timers of items")
+	}
+	commands, moreCommands := overview.FewPerStep(e.Commands, overview.CommandClass)
+	for i, c := range commands {
 		line(labelFirst(i, "commands"), "%s", describeCommand(c, e.At))
+	}
+	if moreCommands > 0 {
+		line("", "and %s of items, which -o json lists", pluralize(moreCommands, "more command"))
 	}
 	for i, l := range e.Letters {
 		line(labelFirst(i, "dead letter"), "%s of %s v%d, %s: %s", l.ID, l.Consumer, l.Version, l.State, l.Error)
@@ -69,19 +80,53 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 	return w.Flush()
 }
 
-func stepNames(steps []admin.StepInfo) string {
+// describeSteps names the listed steps, which are some of all. A step with items is represented by them: it counts those
+// that are done or undone, and names the first few in each other state.
+func describeSteps(listed, all []admin.StepInfo) string {
 	var names []string
-	for _, s := range steps {
-		name := s.Name
-		if s.State != "done" && s.State != "undone" {
-			name += " (" + s.StateText() + ")"
+	named := map[[2]string]int{} // by step and state
+	for _, s := range listed {
+		if slices.ContainsFunc(all, func(item admin.StepInfo) bool { return item.Of == s.Name }) {
+			continue
 		}
-		if s.Marked {
-			name += " (manually)"
+		if s.Item == "" {
+			names = append(names, describeStep(s))
+			continue
 		}
-		names = append(names, name)
+		total := 0
+		for _, other := range listed {
+			if other.Of == s.Of && other.State == s.State {
+				total++
+			}
+		}
+		group := [2]string{s.Of, s.State}
+		named[group]++
+		switch n := named[group]; {
+		case s.State == "done" || s.State == "undone":
+			if n == 1 {
+				names = append(names, fmt.Sprintf("%s (%s)", s.Of, pluralize(total, "item")))
+			}
+		case n <= overview.ShownItems:
+			names = append(names, describeStep(s))
+		case n == total:
+			names = append(names, fmt.Sprintf("%s of %s (%s)", pluralize(total-overview.ShownItems, "more item"), s.Of, s.State))
+		}
 	}
 	return orDash(strings.Join(names, ", "))
+}
+
+func describeStep(s admin.StepInfo) string {
+	name := s.Name
+	switch {
+	case !s.Until.IsZero():
+		name += " (waiting until " + s.Until.Format(time.RFC3339) + ")"
+	case s.State != "done" && s.State != "undone":
+		name += " (" + s.StateText() + ")"
+	}
+	if s.Marked {
+		name += " (manually)"
+	}
+	return name
 }
 
 func describeCommand(c admin.CommandInfo, now time.Time) string {

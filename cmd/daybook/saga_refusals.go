@@ -56,13 +56,25 @@ func whyRefused(e admin.Explanation, paused bool, action, step string) string {
 	case n < 0 && slices.Contains(e.Order, step):
 		return fmt.Sprintf("step %q is not in progress", step)
 	case n < 0:
-		return fmt.Sprintf("it has no step %.200q; %s", step, browse.Nearest("steps", step, e.Order))
+		return fmt.Sprintf("it has no step %.200q; %s", step, browse.Nearest("steps", step, stepsAndItems(e.Order, steps)))
+	case steps[n].Kind == "each": // its items decide
 	case action == "mark" && !slices.Contains([]string{"undoing", "undo later", "undo failed"}, steps[n].State):
 		return fmt.Sprintf("step %q is not being compensated", step)
 	case e.Kind == "process" && steps[n].State == "done":
 		return fmt.Sprintf("step %q is done", step)
 	}
 	return ""
+}
+
+// stepsAndItems returns the names that --step accepts.
+func stepsAndItems(order []string, steps []admin.StepInfo) []string {
+	names := slices.Clone(order)
+	for _, s := range steps {
+		if s.Item != "" {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 // awaitVerdict watches a plan briefly if a manager is running. It fails if an instance has refused by then. Otherwise it

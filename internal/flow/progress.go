@@ -46,6 +46,9 @@ const (
 // NoCancelExtra is set in Instance.Extra while the instance cannot be cancelled, so that Explain does not suggest it.
 const NoCancelExtra = "onward:"
 
+// EndingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
+const EndingExtra = "ending"
+
 // The stored names of a cancellation by an event.
 const (
 	// CancelExtra is set in Instance.Extra while the answer to a request depends on the pivot. It holds the event's type.

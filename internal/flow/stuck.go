@@ -26,6 +26,7 @@ type Cause struct {
 	Code  string `json:"code"`
 	Timer string `json:"timer,omitempty"`
 	State bool   `json:"state,omitempty"` // the input fails with [ErrState]
+	Steps bool   `json:"steps,omitempty"` // the definition no longer has the steps that the instance has begun
 }
 
 // ErrState marks a stored state that this code cannot read, or might misread.
@@ -108,12 +109,19 @@ func (i *Instance) UpdateStuck(in Input, fx Effects) {
 	}
 }
 
+// StuckAt reports whether the map Instance.Extra marks a step as stuck, and why. The map has no time, so the caller
+// supplies it.
+func StuckAt(extra map[string]string, step string, since time.Time) (Stuck, bool) {
+	stored, ok := extra[StuckExtra+step]
+	reason, text, _ := strings.Cut(stored, "\n")
+	return Stuck{Reason: reason, Step: step, Text: text, Since: since}, ok
+}
+
 // firstStuck returns the first stuck step, or else the first failed timer.
 func (i *Instance) firstStuck(now time.Time) Stuck {
 	for _, step := range i.Steps {
-		if stored, ok := i.Extra[StuckExtra+step.Name]; ok {
-			reason, text, _ := strings.Cut(stored, "\n")
-			return Stuck{Reason: reason, Step: step.Name, Text: text, Since: now}
+		if stuck, ok := StuckAt(i.Extra, step.Name, now); ok {
+			return stuck
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(i.Extra)) {

@@ -10,10 +10,11 @@ import (
 
 // The fixed parts of history texts.
 const (
-	ExecutedText   = "carried out"                         // a successful reply
-	DeadlinePrefix = "no outcome within "                  // a timer that ends the wait for a step
-	UndoPrefix     = "undoing: "                           // a failure of a step's undo
-	RunningPrefix  = "the instance is under way already: " // an ignored start event
+	ExecutedText    = "carried out"                              // a successful reply
+	DeadlinePrefix  = "no outcome within "                       // a timer that ends the wait for a step
+	UndoPrefix      = "undoing: "                                // a failure of a step's undo
+	RunningPrefix   = "the instance is under way already: "      // an ignored start event
+	EndedByHandText = "ending the flow without undoing anything" // an operator's cancellation of a flow that has no reaction to it
 )
 
 // IsMissedDeadline reports whether a history entry records that a step has missed its deadline.

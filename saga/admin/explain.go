@@ -169,7 +169,7 @@ func (r *inspection) explain() Explanation {
 	i := r.row
 	e := Explanation{
 		Saga: i.saga, Key: r.short(i.key), Run: i.run, Runs: i.runs, Version: i.version, Kind: i.kind, State: i.state,
-		Done: []StepInfo{}, Now: []StepInfo{}, Compensated: []StepInfo{}, Commands: r.commands, Timers: r.timers, Held: i.held,
+		Done: []StepInfo{}, Now: []StepInfo{}, Compensated: []StepInfo{}, Commands: r.commands, Timers: r.timers[:min(len(r.timers), maxTimers)], Held: i.held,
 		Timeline: r.history, Actions: r.actions, Tenant: i.tenant, CorrelationID: i.correlation, StartedBy: i.startedBy,
 		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt, At: r.now,
 	}
@@ -180,6 +180,7 @@ func (r *inspection) explain() Explanation {
 		e.Letters = append(e.Letters, l.LetterInfo)
 	}
 	r.addSteps(&e)
+	e.Cancellation = r.cancellation()
 	if !r.ended() {
 		e.Awaits, e.AwaitsSince = r.describeWait(e.Now)
 	}
@@ -204,7 +205,26 @@ func (r *inspection) offerActions(e *Explanation) {
 		}
 	}
 	pending := slices.ContainsFunc(r.actions, func(a ActionInfo) bool { return a.State == "open" })
-	e.Cancelable = r.beforePivot() && !pending && r.row.pausedAt.IsZero() && r.row.stuck != flow.HandlerMissing && !r.cause().State
+	lacksCode := r.row.stuck == flow.HandlerMissing || r.cause().State || r.cause().Steps
+	e.Cancelable = (r.beforePivot() || r.endsWithoutUndo()) && !pending && r.row.pausedAt.IsZero() && !lacksCode
+}
+
+// endsWithoutUndo reports whether the instance is a stuck flow that has no reaction to a cancellation. A cancellation
+// just ends such a flow.
+func (r *inspection) endsWithoutUndo() bool {
+	ended := r.ended() || r.progress.Extra[flow.EndingExtra] != ""
+	return r.row.kind == "flow" && r.row.stuck != "" && !ended && !r.beforePivot()
+}
+
+// cancellation returns the value of [Explanation.Cancellation].
+func (r *inspection) cancellation() string {
+	switch {
+	case r.step(flow.CancelRefusedStep) != nil:
+		return CancellationTooLate
+	case r.row.state == string(flow.Running) && r.progress.Extra[flow.CancelExtra] != "":
+		return CancellationPending
+	}
+	return ""
 }
 
 // beforePivot reports whether the definition can still compensate the instance.
@@ -224,6 +244,13 @@ func (r *inspection) addSteps(e *Explanation) {
 		info := StepInfo{
 			Name: s.Name, State: string(s.State), Intent: s.Intent, Attempts: s.Attempts, Undos: s.UndoAttempts, Carried: s.Carried, Marked: s.Marked,
 			Text: s.Text, BeganAt: s.BeganAt, SentAt: s.SentAt, EndedAt: s.EndedAt, LacksResult: s.LacksResult,
+			Kind: string(s.Kind),
+		}
+		if r.isItem(s.Name) {
+			info.Of, info.Item = flow.SplitItem(s.Name)
+		}
+		if s.State == flow.Waiting && (s.Kind == flow.KindWait || s.Kind == flow.KindUntil) {
+			info.Until = r.waitEnd(s)
 		}
 		switch s.State {
 		case flow.Done:
@@ -255,12 +282,30 @@ func (r *inspection) addSteps(e *Explanation) {
 	}
 }
 
+// awaits returns the stored description of the instance's wait. If the end of a pause was postponed, it has the new time.
+func (r *inspection) awaits() string {
+	text := r.row.awaits
+	for _, s := range r.progress.Steps {
+		if s.Kind == flow.KindUntil && s.State == flow.Waiting {
+			text = strings.Replace(text, formatTime(s.Until), formatTime(r.waitEnd(s)), 1)
+		}
+	}
+	return text
+}
+
+// waitEnd returns the deadline of a wait or the end of a pause. Only the timer shows that the suspension of a tenant or an
+// operator has postponed it.
+func (r *inspection) waitEnd(s flow.Step) time.Time {
+	if t := r.timerOf(s.Name); t != nil {
+		return t.DueAt.UTC()
+	}
+	return s.Until
+}
+
 // describeWait describes the instance's current wait, and returns the time at which it began.
 func (r *inspection) describeWait(active []StepInfo) (string, time.Time) {
 	var since time.Time
-	var names []string
 	for _, s := range active {
-		names = append(names, s.Name)
 		since = latest(since, s.BeganAt, s.SentAt)
 	}
 	for _, c := range r.awaitedCommands() {
@@ -270,11 +315,11 @@ func (r *inspection) describeWait(active []StepInfo) (string, time.Time) {
 		since = r.row.stuckSince
 	}
 	since = cmp.Or(since, r.row.changedAt)
-	text := r.row.awaits
+	text := r.awaits()
 	switch {
 	case text != "":
-	case len(names) > 0:
-		text = "the result of " + strings.Join(names, ", ")
+	case len(active) > 0:
+		text = "the result of " + listSteps(active)
 	case len(r.timers) > 0:
 		text = "timer " + r.timers[0].Name
 	default:

@@ -12,23 +12,37 @@ import (
 // The cause of an undone step comes from the history, because a failed undo replaces the step's text. A process records
 // a missed deadline or a cancellation only while it is running, so either one is the cause.
 func (r *inspection) compensationCause(e Explanation) string {
+	text := ""
 	for _, h := range r.history {
 		switch {
+		case h.Kind == flow.CancelEntry:
+			text = formatCause("an event", "cancelled it", h.Text)
+		case h.Kind == "action" && h.Text == flow.ActionCancel+": "+flow.EndedByHandText:
+			return formatCause("an operator", "ended it without undoing anything", h.Reason)
 		case flow.IsMissedDeadline(h.Kind, h.Text):
 			return formatCause(h.Step, "missed its deadline", h.Text)
 		case h.Kind == "action" && h.Text == flow.ActionCancel+": compensating all steps":
 			return formatCause("an operator", "cancelled it", h.Reason)
 		}
 	}
-	text := ""
+	items := 0
 	for _, s := range e.Other {
-		if s.State == string(flow.Refused) && !flow.IsFinalStep(s.Name) {
+		if s.State != string(flow.Refused) || flow.IsFinalStep(s.Name) {
+			continue
+		}
+		if s.Item != "" {
+			items++
+		}
+		if s.Item == "" || items <= namedItems {
 			verb, why := describeRefusal(s.Text)
 			if verb != "expired" {
 				verb = "was " + verb
 			}
 			text += formatCause(s.Name, verb, why)
 		}
+	}
+	if items > namedItems {
+		text += ", as for " + formatCount(items-namedItems, "other item")
 	}
 	if text != "" || r.row.kind != "process" {
 		return text

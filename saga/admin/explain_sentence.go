@@ -19,7 +19,7 @@ func (r *inspection) sentence(e Explanation) string {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
 	if r.ended() {
-		return text + r.describeEnd(e)
+		return text + r.describeEnd(e) + describeCancellation(e) + "."
 	}
 	switch {
 	case e.Stuck && e.Reason == ReasonPaused:
@@ -49,7 +49,18 @@ func (r *inspection) sentence(e Explanation) string {
 		text += "; it is being compensated" + r.compensationCause(e)
 	}
 	text += r.sentCommands(e)
-	return text + r.nextTimer(e) + "."
+	return text + describeCancellation(e) + r.nextTimer(e) + "."
+}
+
+// describeCancellation returns the clause about a cancellation that has not led to compensation, if there is one.
+func describeCancellation(e Explanation) string {
+	switch e.Cancellation {
+	case CancellationPending:
+		return "; a cancellation is pending until the outcome of the pivot is known"
+	case CancellationTooLate:
+		return "; a cancellation came too late"
+	}
+	return ""
 }
 
 // sentCommands describes the awaited commands that the text of the main problem does not already mention.
@@ -65,7 +76,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 		}
 	}
 	for _, c := range all {
-		if len(e.Problems) > 0 && e.Problems[0].Step == c.Step && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == WhereSetAside) {
+		if len(e.Problems) > 0 && e.Problems[0].concerns(c.Step) && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == WhereSetAside) {
 			continue
 		}
 		if count++; count > sentenceCommands {
@@ -119,16 +130,12 @@ func (r *inspection) nextTimer(e Explanation) string {
 func (r *inspection) describeEnd(e Explanation) string {
 	took := formatDuration(r.row.endedAt.Sub(r.row.startedAt))
 	if r.row.state != string(flow.Compensated) {
-		return fmt.Sprintf(" was %s at %s, after %s.", r.row.state, formatTime(r.row.endedAt), took)
+		return fmt.Sprintf(" was %s at %s, after %s", r.row.state, formatTime(r.row.endedAt), took)
 	}
 	text := fmt.Sprintf(" was compensated at %s, after %s", formatTime(r.row.endedAt), took)
 	text += r.compensationCause(e)
-	var undone []string
-	for _, s := range e.Compensated {
-		undone = append(undone, sanitize(s.Name, 100))
+	if undone := listSteps(e.Compensated); undone != "" {
+		text += "; undone: " + undone
 	}
-	if len(undone) > 0 {
-		text += "; undone: " + strings.Join(undone, ", ")
-	}
-	return text + "."
+	return text
 }

@@ -20,6 +20,12 @@ const (
 	ReasonOutboxBlocked      = flow.OutboxBlocked      // a command or its result has made no progress for 30 s
 )
 
+// The values of [Explanation.Cancellation].
+const (
+	CancellationPending = "pending"  // the outcome of the pivot is unknown, and will decide
+	CancellationTooLate = "too_late" // the pivot had succeeded, so the process has sent its CancelRefused
+)
+
 // Explanation describes an instance at one moment. Its JSON keys are stable; its sentences may change.
 type Explanation struct {
 	Saga    string `json:"saga"`
@@ -45,6 +51,10 @@ type Explanation struct {
 	Awaits      string    `json:"awaits,omitempty"`
 	AwaitsSince time.Time `json:"awaits_since,omitzero"`
 
+	// Cancellation is set if an event of a process's CancelOn has arrived and has not led to compensation. It is one of
+	// the Cancellation constants.
+	Cancellation string `json:"cancellation,omitempty"`
+
 	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command.
 	// Compensated is in the order of undoing. Other holds the steps that were skipped or refused, or whose compensation
 	// failed. ToCome names the steps that have not started; it is nil if they are unknown.
@@ -54,7 +64,8 @@ type Explanation struct {
 	Compensated []StepInfo `json:"compensated"`
 	Other       []StepInfo `json:"other,omitempty"`
 	// Order names all steps in the order of the definition, or in the order in which they started if the definition has
-	// none. The final command is last. A group of parallel steps is represented by its members.
+	// none. The final command is last. A group of parallel steps is represented by its members. The items of a step
+	// are not listed; see [StepInfo.Of].
 	Order []string `json:"order,omitempty"`
 
 	// Retryable names the steps that [Operator.Retry] can help now. An empty name means a failed input or timer.
@@ -62,7 +73,7 @@ type Explanation struct {
 	Retryable  []string `json:"retryable,omitempty"`
 	Cancelable bool     `json:"cancelable,omitempty"`
 
-	Commands []CommandInfo `json:"commands"` // the last 100, ordered by their first send
+	Commands []CommandInfo `json:"commands"` // the last 100 and the last 2,000 of items, ordered by their first send
 	Timers   []TimerInfo   `json:"timers"`   // the next 100, ordered by due time
 	Held     int           `json:"held"`     // the number of buffered inputs
 	Letters  []LetterInfo  `json:"letters,omitempty"`
@@ -93,6 +104,9 @@ type Problem struct {
 	Commands []string `json:"commands,omitempty"`
 	// Letter is the dead letter that causes the problem, or zero. Package deadletter can show and redrive it.
 	Letter uuid.UUID `json:"-"`
+	// Items names the items of Step, as in "reserve:tea", if several share the problem. A retry in Commands then covers
+	// them all, and the other commands the first. For a single item, Step is its name.
+	Items []string `json:"items,omitempty"`
 }
 
 // StepInfo describes the progress of a step.
@@ -111,6 +125,15 @@ type StepInfo struct {
 
 	// LacksResult reports that the state needs the result of the step's function, so a [HandAnswer] must supply it.
 	LacksResult bool `json:"lacks_result,omitempty"`
+
+	// Kind is "each" for a step with items, "wait" for a saga.Wait and "until" for a saga.Until. It is empty for other
+	// steps, and for items.
+	Kind string `json:"kind,omitempty"`
+	// Of and Item are set for an item, whose Name is "Of:Item". They are the name of its step, and its key.
+	Of   string `json:"of,omitempty"`
+	Item string `json:"item,omitempty"`
+	// Until is the deadline of a wait or the end of a pause, while the step is waiting.
+	Until time.Time `json:"until,omitzero"`
 }
 
 // StateText formats the step's state and its cause. If a "refused" step ran out of attempts, its external outcome is

@@ -29,6 +29,13 @@ const (
 	maxTimers   = 100
 )
 
+// The most commands of items, and the most timers, that an inspection reads. Each item has its own, and its problems
+// depend on them.
+const (
+	maxItemCommands = 2000
+	maxTimersRead   = 1000
+)
+
 // inspection holds the facts about one instance, read in one transaction.
 type inspection struct {
 	settings
@@ -107,9 +114,9 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 }
 
 func (r *inspection) queueFacts(b *pgx.Batch) {
-	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands).Query(r.scanCommands)
+	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands, maxItemCommands).Query(r.scanCommands)
 	names := timers.Prefix(flow.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
-	b.Queue(r.sql(timersSQL), store.TimerQueue(r.row.saga), names.First, names.End, maxTimers).Query(r.scanTimers)
+	b.Queue(r.sql(timersSQL), store.TimerQueue(r.row.saga), names.First, names.End, maxTimersRead).Query(r.scanTimers)
 }
 
 func (r *inspection) scanRow(row pgx.Row) error {
@@ -133,7 +140,7 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
        s.waits_since, s.retries_since,
        coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), ''),
        ` + tenantsql.StateSQL("s.tenant") + ` NOT IN ('', 'active', 'draining')
-  FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
+  FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, (s.stuck <> '') DESC, s.run DESC LIMIT 1`
 
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	missing := &NoInstanceError{Saga: r.row.saga, Key: r.short(key), Run: r.run}
@@ -201,8 +208,8 @@ func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
 const timersSQL = `
 SELECT k.* FROM (
   SELECT t.name, t.due_at, t.visible_at, t.does, t.set_at, t.attempts, t.owner, t.error, t.id FROM {schema}.timers t
-   WHERE t.queue = $1 AND t.name >= $2 AND t.name < $3 ORDER BY t.name LIMIT 1000) k
- ORDER BY k.due_at, k.name LIMIT $4`
+   WHERE t.queue = $1 AND t.name >= $2 AND t.name < $3 ORDER BY t.name LIMIT $4) k
+ ORDER BY k.due_at, k.name`
 
 func (r *inspection) scanActions(rows pgx.Rows) (err error) {
 	r.actions, err = bulk.Collect(rows, func(a *ActionInfo) []any {

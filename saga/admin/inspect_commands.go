@@ -137,11 +137,14 @@ func (c *CommandInfo) qualifyReason() {
 	}
 }
 
+// commandsSQL limits the commands of items, whose steps have a colon, apart from the others.
 const commandsSQL = `
 SELECT k.command, k.step, k.direction, k.intent, k.undoes, k.type, k.target, k.state, k.code, k.reason, k.closed, k.sent_at, k.resent_at, k.replied_at,
        coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at, coalesce(o.failures, 0), o.retry_at, o.failing_since
-  FROM (SELECT * FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC, c.command LIMIT $4) k
+  FROM (SELECT c.*, row_number() OVER (PARTITION BY strpos(c.step, ':') > 0 ORDER BY c.sent_at DESC, c.command) AS nth
+          FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3) k
   LEFT JOIN {schema}.operations o ON o.id = k.command
+ WHERE k.nth <= CASE WHEN strpos(k.step, ':') > 0 THEN $5::int ELSE $4::int END
  ORDER BY k.sent_at, k.command`
 
 // Limits of the outbox search.
@@ -160,6 +163,9 @@ func (r *inspection) locateCommands(ctx context.Context) error {
 		}
 		c.Where = WhereUnknown
 		if searched++; searched > maxLocated {
+			if r.isItem(c.Step) && !c.Closed { // it is queued with the items that were searched for
+				c.Where = WhereOutbox
+			}
 			continue
 		}
 		if err := r.locateCommand(ctx, c); err != nil {

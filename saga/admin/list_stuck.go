@@ -182,7 +182,7 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 func (r *inspection) summary() Summary {
 	i := r.row
 	s := Summary{
-		Saga: i.saga, Key: i.key, Run: i.run, Version: i.version, Kind: i.kind, State: i.state, PausedAt: i.pausedAt, Awaits: i.awaits,
+		Saga: i.saga, Key: i.key, Run: i.run, Version: i.version, Kind: i.kind, State: i.state, PausedAt: i.pausedAt, Awaits: r.awaits(),
 		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt,
 	}
 	all := r.problems()

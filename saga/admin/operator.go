@@ -22,7 +22,9 @@ const (
 	// maxPlanItems bounds the instances of one plan.
 	maxPlanItems = 100_000
 	// Limits in bytes of the values stored with a plan.
-	maxActor, maxReason, maxName, maxPayload = 200, 4000, 200, 1 << 20
+	maxActor, maxReason, maxPayload = 200, 4000, 1 << 20
+	// maxName has room for the name of a step and the key of an item.
+	maxName = 250
 )
 
 // Operator applies actions to instances. Each action stores a [Plan] of at most 100,000 instances, which the saga's
@@ -46,6 +48,8 @@ type Operator struct {
 // Retry runs a step now. A command that is awaiting its answer is sent again with the same ID. A failed or stuck
 // command gets a new ID and skips its backoff. If step is empty, Retry uses the stuck or awaited step. It also repeats
 // a failed buffered input, and reactivates timers that have used up their attempts.
+//
+// For a step with items, "reserve:tea" names one item. "reserve" retries all that have not finished.
 func (o Operator) Retry(ctx context.Context, s Selection, step string) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionRetry, step, store.PlanArguments{})
 }
@@ -63,6 +67,7 @@ type HandAnswer struct {
 }
 
 // Answer records a step as done or refused. Use it when the real result is known and the answer will never arrive.
+// For a step with items, name one item, or the step for all of its stuck items.
 func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAnswer) (Plan, error) {
 	payload := string(a.Payload)
 	if err := cmp.Or(
@@ -79,11 +84,13 @@ func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAn
 }
 
 // Cancel compensates instances. An instance that is past its pivot refuses. A failing buffered input is skipped.
+// A flow without a ReactCancel refuses unless it is stuck. It then ends, and nothing is undone.
 func (o Operator) Cancel(ctx context.Context, s Selection) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionCancel, "", store.PlanArguments{})
 }
 
-// MarkUndone records that a step was compensated manually.
+// MarkUndone records that a step was compensated manually. For a step with items, name one item, or the step for all of
+// its stuck items.
 func (o Operator) MarkUndone(ctx context.Context, s Selection, step string) (Plan, error) {
 	if step == "" {
 		return Plan{}, check.Invalid("step", "", "is empty", "name the step that was undone manually")

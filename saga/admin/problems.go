@@ -8,12 +8,11 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // problems returns the instance's problems, most specific first.
 func (r *inspection) problems() []Problem {
-	found := slices.Concat(r.pauseProblem(), r.storedProblem(), r.deadLetterProblems())
+	found := slices.Concat(r.pauseProblem(), r.storedProblems(), r.deadLetterProblems())
 	if !r.ended() && !r.row.tenantPaused { // a paused tenant's commands and timers are meant to wait
 		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.commandRetries(), r.retries())
 	}
@@ -23,6 +22,7 @@ func (r *inspection) problems() []Problem {
 			all = append(all, p)
 		}
 	}
+	all = r.mergeItems(all)
 	for n := range all {
 		r.restrictRemedy(&all[n])
 	}
@@ -59,7 +59,8 @@ func (r *inspection) offer(p *Problem, remedy string, actions ...offered) {
 	for _, a := range actions {
 		command := r.cliCommand(a.verb, a.step)
 		if s := r.step(a.step); a.verb == "answer" && s != nil && s.LacksResult {
-			command += " --event " + flow.ResultAnswer + " --payload RESULT_JSON"
+			const withResult = "answer %s %s --step %s --reason WHY --event " + flow.ResultAnswer + " --payload RESULT_JSON"
+			command = r.storeCommand(flow.ActionCommand+withResult, r.row.saga, r.row.key, a.step)
 		}
 		p.Commands = append(p.Commands, command)
 	}
@@ -95,59 +96,19 @@ func (r *inspection) pauseProblem() []Problem {
 	return []Problem{p}
 }
 
-// storedProblem reports the problem for which a manager marked the instance as stuck.
-func (r *inspection) storedProblem() []Problem {
-	i := r.row
-	if i.stuck == "" {
-		return nil
-	}
-	p := Problem{Reason: i.stuck, Step: i.stuckStep, Since: i.stuckSince, Text: sanitize(flow.PlainCause(i.stuckText), 500)}
-	step := r.step(i.stuckStep)
-	undoing := step != nil && (step.State == flow.UndoFailed || step.State == flow.UndoLater || step.State == flow.Undoing)
-	switch {
-	case i.stuck == flow.HandlerMissing:
-		p.Text = cmp.Or(p.Text, fmt.Sprintf("no running process has version %d of its definition", i.version))
-		p.Remedy = fmt.Sprintf("deploy version %d of %s: it then processes the buffered inputs in order", i.version, sanitize(i.saga, 100))
-	case r.inputFails() && r.cause().State: // every action needs the state
-		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
-	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
-		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first, a timer: deploy a fix", formatCountIs(i.held, "input")),
-			offered{"retry", ""})
-	case r.inputFails():
-		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first: deploy a fix; or skip that input", formatCountIs(i.held, "input")),
-			offered{"retry", ""}, offered{"skip", ""})
-	case i.stuck == flow.CompensationFailed || undoing:
-		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
-		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // in a flow, only a reaction can send a new command
-			r.offer(&p, "undo the step manually and mark it as undone", offered{"mark", i.stuckStep})
-			break
-		}
-		r.offer(&p, "remove the cause and retry the compensation; or undo the step manually and mark it as undone",
-			offered{"retry", i.stuckStep}, offered{"mark", i.stuckStep})
-	case i.stuckStep == "":
-		r.advise(&p, "remove the cause and retry", offered{"retry", ""})
-	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // in a flow, only a reaction can send a new command
-		r.advise(&p, "record its result manually", offered{"answer", i.stuckStep})
-	default:
-		r.advise(&p, "remove the cause and retry the step; or record its result manually", offered{"retry", i.stuckStep}, offered{"answer", i.stuckStep})
-	}
-	p.Text = cmp.Or(p.Text, "it needs an operator")
-	return []Problem{p}
-}
-
-// cause returns the input that made the instance stuck, if any.
-func (r *inspection) cause() flow.Cause {
-	return flow.CauseOf(flow.Stuck{Reason: r.row.stuck, Step: r.row.stuckStep, Text: r.row.stuckText}, r.row.progress)
-}
-
-// inputFails reports whether the definition fails on the first buffered input.
-func (r *inspection) inputFails() bool { return r.row.held > 0 && r.cause().Code == flow.InputFailed }
-
 // advise sets a problem's remedy, and offers cancellation where that is allowed.
 func (r *inspection) advise(p *Problem, remedy string, actions ...offered) {
 	r.offer(p, remedy, actions...)
 	if r.beforePivot() {
 		r.offer(p, remedy+"; or cancel the saga", offered{"cancel", ""})
+	}
+}
+
+// offerEnd adds to the remedy of a problem that may come back, or never pass: a flow that has no reaction to a
+// cancellation can be ended.
+func (r *inspection) offerEnd(p *Problem) {
+	if r.endsWithoutUndo() {
+		r.offer(p, p.Remedy+"; or cancel the flow, which ends it and undoes nothing", offered{"cancel", ""})
 	}
 }
 
@@ -233,7 +194,7 @@ func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
 		f := s.Failure(r.now)
-		if f == (flow.Failure{}) {
+		if f == (flow.Failure{}) || r.awaitsUndo(s) {
 			continue
 		}
 		prefix, failed := "", f.Attempts
@@ -254,6 +215,11 @@ func (r *inspection) retries() []Problem {
 		all = append(all, p)
 	}
 	return all
+}
+
+// awaitsUndo reports whether compensation has given up a step's attempts, and has yet to reach the step.
+func (r *inspection) awaitsUndo(s flow.Step) bool {
+	return r.row.state == string(flow.Compensating) && s.State == flow.Waiting && !flow.IsFinalStep(s.Name)
 }
 
 // commandRetries reports the commands that the dispatcher is retrying.

@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -104,6 +105,11 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	_, err := app.Send(t.Context(), "1", apptest.Ship{})
 	livetest.Check(t, err)
 	livetest.Until(t, pool, "the instance is stuck", `SELECT stuck_text LIKE '%no longer has step "pay"%' FROM daybook.sagas`)
+	e, err := admin.Explain(t.Context(), pool, "checkout", "1")
+	livetest.Check(t, err)
+	if p := e.Problems[0]; len(p.Commands) > 0 || e.Cancelable || !strings.Contains(p.Remedy, "original steps") {
+		t.Errorf("the definition refuses every action, but the problem is %+v, and Cancelable %t", p, e.Cancelable)
+	}
 	livetest.Eventually(t, "Health reports the stuck instance", func() bool { return strings.Contains(app.Health(t.Context()).Reason, "stuck") })
 	app.Close()
 
@@ -154,6 +160,34 @@ func TestVersionWithUnfinishedInstancesIsAFinding(t *testing.T) {
 	livetest.Check(t, admin.Operator{DB: f.pool, Actor: "ann", Reason: "rolled back"}.Withdraw(t.Context(), "checkout", 1))
 	livetest.Check(t, strict(v1).Migrate(t.Context()))
 	f.wantFindings("saga-version-missing:checkout", apptest.WithSagas(v1))
+}
+
+func TestChangedKindOfStepIsAFinding(t *testing.T) {
+	testscale.Long(t)
+	f := newDeployFixture(t)
+	type (
+		state struct{ Order string }
+		step  = saga.Step[state]
+	)
+	call := saga.Call(func(context.Context, state, saga.Invocation) (struct{}, error) { return struct{}{}, nil }, nil)
+	single := step{Name: "pick", Do: call, NothingToUndo: "test"}
+	each := step{Name: "pick", Each: func(state) []string { return []string{"a", "b"} }, Do: call, NothingToUndo: "test"}
+	pause := step{Name: "rest", Do: saga.Until(func(state) time.Time { return time.Now().Add(72 * time.Hour) })}
+	wait := step{Name: "rest", Do: saga.Wait[state](), Deadline: time.Hour, NothingToUndo: "test", Succeeded: []saga.Answer[state]{saga.OnKey(
+		saga.KeyOf(func(e saga.Event[apptest.Shipped]) string { return e.Stream.ID }), func(s state, _ saga.Event[apptest.Shipped]) state { return s })}}
+	with := func(steps ...step) registration {
+		return apptest.WithSagas(saga.Define(saga.Process[state]{
+			Name: "checkout", Version: 1, Events: apptest.Events, Steps: steps,
+			Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
+		}))
+	}
+	app := apptest.Start(t, f.newApp(daybook.Config{}, with(each, pause)))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	app.Close()
+	f.wantFindings("", with(each, pause))
+	f.wantFindings("saga-steps-changed:checkout", with(single, pause))
+	f.wantFindings("saga-steps-changed:checkout", with(each, wait))
 }
 
 func TestFailedReactorCommandIsRedriven(t *testing.T) {

@@ -318,7 +318,7 @@ func (r *Reading) checkSaga(s Saga) {
 	if e := s.example; s.Stuck == 1 && !s.MoreStuck && e.Key != "" {
 		var step string
 		if e.Step != "" {
-			step = " at step " + e.Step
+			step = " at step " + safetext.Shorten(e.Step, 80)
 		}
 		about.Subject.Key, about.Detail = e.Key, e.Text
 		summary = fmt.Sprintf("Saga %s %s is stuck%s because %s.", s.Saga, safetext.Shorten(e.Key, 80), step, cmp.Or(stuckCauses[e.Reason], e.Reason))

@@ -334,7 +334,8 @@ func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) erro
 	t := p.newTxn()
 	return p.transact(ctx, t, t.beginLocked(id), func(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		if inst := t.instances[id]; inst != nil && inst.Buffered > 0 && inst.PausedAt == nil && !inst.inputFails() {
-			t.setStuck(inst, flow.Cause{Code: flow.InputFailed, State: state}.Failure(attempts, cause, t.Now))
+			changedSteps := !state && inst.machine != nil && t.mismatched(inst)
+			t.setStuck(inst, flow.Cause{Code: flow.InputFailed, State: state, Steps: changedSteps}.Failure(attempts, cause, t.Now))
 			t.Store.Annotate(b, inst.Row, flow.Entry{Kind: "stuck", Text: inst.Header.Stuck.Text})
 		}
 		return nil
