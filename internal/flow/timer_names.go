@@ -6,9 +6,10 @@ import (
 )
 
 // TimerPrefix returns the prefix that is unique to one run's timer names. Its format is stored, and must not change.
-func TimerPrefix(ref Ref) string {
-	return strconv.Itoa(len(ref.Key)) + ":" + ref.Key + ":" + strconv.Itoa(ref.Run) + ":"
-}
+func TimerPrefix(ref Ref) string { return KeyTimerPrefix(ref.Key) + strconv.Itoa(ref.Run) + ":" }
+
+// KeyTimerPrefix returns the prefix that is unique to the timer names of all runs of a key.
+func KeyTimerPrefix(key string) string { return strconv.Itoa(len(key)) + ":" + key + ":" }
 
 // TimerName returns the name of an instance's timer within its saga's queue.
 func TimerName(ref Ref, name string) string { return TimerPrefix(ref) + name }

@@ -1,0 +1,44 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Reading is a decoded instance, as it was stored at one moment.
+type Reading struct {
+	Instance *flow.Instance
+	Machine  flow.Machine
+	Delayed  bool // it is paused, or has buffered inputs
+	EndedAt  time.Time
+	Timers   map[string]time.Time // due times by name
+}
+
+// Read decodes the latest run of a key as a reaction would. It takes no lock, and the saga need not be running.
+func (sg *Saga) Read(ctx context.Context, db pgsql.DB, key string) (Reading, error) {
+	latest, err := sg.Store.ReadLatest(ctx, db, key)
+	if err != nil {
+		return Reading{}, err
+	}
+	version := latest.Header.Version
+	inst := &instance{Row: latest.Row, machine: sg.machines[version]}
+	switch {
+	case inst.machine != nil:
+	case version > sg.newest.Version():
+		return Reading{}, fmt.Errorf("the instance runs version %d, and this process has up to %d: %w", version, sg.newest.Version(), eventstore.ErrNewerVersion)
+	default:
+		return Reading{}, fmt.Errorf("the instance has version %d, which this process lacks: register that version too, for as long as its instances are read", version)
+	}
+	if err := sg.restore(inst); err != nil {
+		return Reading{}, err
+	}
+	return Reading{
+		Instance: inst.state, Machine: inst.machine, Delayed: inst.PausedAt != nil || inst.Buffered > 0,
+		EndedAt: latest.EndedAt, Timers: latest.Timers,
+	}, nil
+}

@@ -1,0 +1,61 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/worker/timers"
+)
+
+// Latest is the latest run of a key. Its Row has only what is needed to decode and describe it.
+type Latest struct {
+	Row
+	EndedAt time.Time
+	Timers  map[string]time.Time // due times by name
+}
+
+// ReadLatest reads the latest run of a key in one statement, without a lock. It returns sentinel.ErrNoInstance if the key
+// has none.
+func (s Store) ReadLatest(ctx context.Context, db pgsql.DB, key string) (Latest, error) {
+	l := Latest{Timers: map[string]time.Time{}}
+	h := &l.Header
+	var endedAt pgtype.Timestamptz
+	var timerNames []string
+	var dueTimes []time.Time
+	names := timers.Prefix(flow.KeyTimerPrefix(key))
+	b := &pgx.Batch{} // one implicit transaction
+	b.Queue(IndexPlans)
+	b.Queue(s.sql(latestSQL), s.Saga, key, TimerQueue(s.Saga), names.First, names.End).QueryRow(scan(
+		&l.Run, &h.Version, &h.State, &h.Stuck.Reason, &h.Reopened, &h.StartedAt, &endedAt, &l.PausedAt, &l.Buffered,
+		&l.Progress, &l.ContentType, &l.Data, &timerNames, &dueTimes))
+	err := db.SendBatch(ctx, b).Close()
+	if errors.Is(err, pgx.ErrNoRows) {
+		return l, sentinel.ErrNoInstance
+	}
+	if err != nil {
+		return l, s.wrap("read an instance", pgsql.MarkOutage(err))
+	}
+	l.Key = key
+	l.EndedAt = endedAt.Time
+	h.Ref = flow.Ref{Saga: s.Saga, Key: key, Run: l.Run}
+	for n, stored := range timerNames {
+		if ref, name, ok := flow.ParseTimer(s.Saga, stored); ok && ref == h.Ref {
+			l.Timers[name] = dueTimes[n].UTC()
+		}
+	}
+	return l, nil
+}
+
+const latestSQL = `
+SELECT s.run, s.version, s.state, s.stuck, s.reopened, s.started_at, s.ended_at, s.paused_at, s.held,
+       s.progress, s.content_type, s.data, t.names, t.due_times
+  FROM (SELECT * FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 ORDER BY s.run DESC LIMIT 1) s,
+       (SELECT array_agg(t.name) AS names, array_agg(t.due_at) AS due_times FROM {schema}.timers t
+         WHERE t.queue = $3 AND t.name >= $4 AND t.name < $5) t`

@@ -1,0 +1,112 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
+)
+
+// Progress is the state of an instance and how far it has come, as daybook.ReadSaga returns it. Apart from State, it has
+// no payloads and no error texts; admin.Explain has those for operators.
+type Progress[S any] struct {
+	// State is the instance's state. Its personal fields are decrypted, or erased if their subject was forgotten.
+	State S
+	// Status is Running, Compensating, Completed or Compensated.
+	Status Status
+	// Stuck reports that the instance needs an operator.
+	Stuck bool
+	// Delayed reports that the instance is paused, or has inputs that it could not apply yet. The other fields do not
+	// reflect those inputs.
+	Delayed bool
+	// CancelPending reports that a request to cancel waits for the outcome of the pivot, and CancelRefused that it came
+	// too late. A request that came in time shows in Status. See [Process.CancelOn].
+	CancelPending, CancelRefused bool
+	// Steps lists all steps of a [Process] in the order of its definition, without the final commands. For a [Flow], it
+	// has the latest command of each name, in the order in which the names were first used.
+	Steps []StepProgress
+	// Timers has the due times of a [Flow]'s timers, by name.
+	Timers map[string]time.Time
+	// Run counts the runs of the key from 1. Version is the version of the definition.
+	Run, Version int
+	// StartedAt and EndedAt are in UTC, like all times here. EndedAt is zero until the instance has ended.
+	StartedAt, EndedAt time.Time
+}
+
+// StepProgress is the progress of a step, or of one of its items.
+type StepProgress struct {
+	// Name is the step's name or the item's key.
+	Name   string
+	Status Status
+	// Code is the code with which the handler or function has refused, such as the argument of bus.Refuse. It is empty
+	// for a Refused event.
+	Code string
+	// TimedOut reports that the step has missed its deadline.
+	TimedOut bool
+	// Awaits has the sorted names of the event types that would end a waiting [Wait].
+	Awaits []string
+	// Until is the deadline of a waiting [Wait], or the end of a waiting [Until].
+	Until time.Time
+	// Items has the items of a step with Each once it has started, or the members of a Together group. The step is
+	// refused, failed or compensating as soon as one of them is.
+	Items []StepProgress
+	// StartedAt is zero until the step has started.
+	StartedAt time.Time
+}
+
+// Status says how far an instance or a step has come.
+type Status string
+
+// The statuses of instances and steps.
+const (
+	Running      Status = "running" // includes the waits between attempts
+	Completed    Status = "completed"
+	Compensating Status = "compensating"
+	Compensated  Status = "compensated" // a step is undone, or had nothing to undo
+)
+
+// The further statuses of steps.
+const (
+	NotStarted Status = "not started"
+	Skipped    Status = "skipped" // its condition was false
+	Waiting    Status = "waiting" // a Wait or an Until has started
+	Refused    Status = "refused"
+	Failed     Status = "failed" // it was given up without a refusal
+	Closed     Status = "closed" // a flow ended before it had the result of this command, which may have run
+)
+
+// ReadProgress implements daybook.ReadSaga; applications do not need it. It reads the latest run of ref, whose key is in
+// its stored form.
+func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progress[S], error) {
+	n := slices.IndexFunc(m.sagas, func(s *runtime.Saga) bool { return s.Store.Saga == ref.Saga })
+	if n < 0 {
+		return Progress[S]{}, fmt.Errorf("saga: the manager does not run %q", ref.Saga)
+	}
+	read, err := m.sagas[n].Read(ctx, m.pool, ref.Key)
+	if err != nil {
+		return Progress[S]{}, err
+	}
+	i := read.Instance
+	state, ok := i.Data.(S)
+	if !ok {
+		return Progress[S]{}, fmt.Errorf("the instance runs version %d, whose state has the type %T and not %v: "+
+			"pass that type, or an interface that the states of all versions implement", i.Version, i.Data, reflect.TypeFor[S]())
+	}
+	p := Progress[S]{
+		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "", Delayed: read.Delayed,
+		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
+	}
+	if process, ok := read.Machine.(*processMachine); ok {
+		p.CancelPending = i.Extra[flow.CancelExtra] != ""
+		p.CancelRefused = i.Step(flow.CancelRefusedStep) != nil
+		p.Steps = process.progress(i, read.Timers)
+	} else {
+		p.Steps = flowProgress(i)
+		p.Timers = read.Timers
+	}
+	return p, nil
+}

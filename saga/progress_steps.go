@@ -1,0 +1,124 @@
+package saga
+
+import (
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// progress describes the steps of an instance. timers has the due times of its timers.
+func (m *processMachine) progress(i *flow.Instance, timers map[string]time.Time) []StepProgress {
+	var steps []StepProgress
+	for _, entry := range m.entries {
+		p := m.stepProgress(i, entry.name, timers)
+		if entry.group {
+			for _, member := range entry.steps {
+				item := m.stepProgress(i, member.name, timers)
+				if p.Status == Skipped {
+					item.Status = Skipped
+				}
+				p.Items = append(p.Items, item)
+			}
+		}
+		for s := range itemsOf(i, entry.name) {
+			item := m.stepProgress(i, s.Name, timers)
+			_, item.Name = flow.SplitItem(s.Name)
+			p.Items = append(p.Items, item)
+		}
+		p.Status = statusWithItems(p)
+		steps = append(steps, p)
+	}
+	return steps
+}
+
+func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[string]time.Time) StepProgress {
+	s := i.Step(name)
+	if s == nil {
+		return StepProgress{Name: name, Status: NotStarted}
+	}
+	p := storedProgress(s)
+	step := m.declared(name)
+	switch {
+	case s.Kind == flow.KindEach && s.State == flow.Refused: // its list of items is invalid
+		p.Status = Failed
+	case i.State == flow.Running && p.Status == Compensating && s.Again: // it is undone for another attempt
+		p.Status = Running
+	case i.State == flow.Running && p.Status == Compensated: // it was undone after its last attempt
+		p.Status = Failed
+	case i.State == flow.Compensating && p.Status == Running: // its undo is yet to be sent
+		p.Status = Compensating
+	case p.Status != Running || step == nil:
+	case step.kind == flow.KindUntil:
+		p.Status = Waiting
+		p.Until = timers[name+untilTimer]
+	case step.kind == flow.KindWait:
+		p.Status = Waiting
+		p.Until = timers[name+deadlineTimer]
+		for eventType, answer := range step.answers {
+			if answer.outcome != failed {
+				p.Awaits = append(p.Awaits, eventType)
+			}
+		}
+		slices.Sort(p.Awaits)
+	}
+	return p
+}
+
+// statusWithItems returns the status of a step, given that of its items. The step's stored state follows them only when
+// the instance ends.
+func statusWithItems(p StepProgress) Status {
+	has := func(status Status) bool {
+		return slices.ContainsFunc(p.Items, func(item StepProgress) bool { return item.Status == status })
+	}
+	for _, status := range []Status{Refused, Failed, Compensating} {
+		if has(status) {
+			return status
+		}
+	}
+	switch {
+	case has(Compensated) && has(Completed):
+		return Compensating
+	case has(Compensated):
+		return Compensated
+	}
+	return p.Status
+}
+
+func flowProgress(i *flow.Instance) []StepProgress {
+	var steps []StepProgress
+	for n := range i.Steps {
+		s := &i.Steps[n]
+		if s.Intent == 0 { // Effects.Stuck has named it, and nothing was sent
+			continue
+		}
+		p := storedProgress(s)
+		if p.Status == Skipped || p.Status == Running && flowEnded(i) && !s.Outlives {
+			p.Status = Closed
+		}
+		steps = append(steps, p)
+	}
+	return steps
+}
+
+// storedProgress describes a step as far as its stored form tells.
+func storedProgress(s *flow.Step) StepProgress {
+	p := StepProgress{Name: s.Name, Status: Running, TimedOut: flow.IsMissedDeadline("timer", s.Text), StartedAt: s.BeganAt.UTC()}
+	switch s.State {
+	case flow.Done:
+		p.Status = Completed
+	case flow.Skipped:
+		p.Status = Skipped
+	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
+		p.Status = Compensating
+	case flow.Undone:
+		p.Status = Compensated
+	case flow.Refused:
+		p.Status = Failed
+		if state, code, _ := flow.RefusalOf(s.Text); state == flow.ReplyRefused && !p.TimedOut {
+			p.Status = Refused
+			p.Code = code
+		}
+	}
+	return p
+}
