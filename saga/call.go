@@ -82,6 +82,7 @@ func (c *callSpec) storedType() reflect.Type {
 type callPlan struct {
 	*callSpec
 	commandType string
+	state       *upcast.Chain // the payload of its commands
 	results     *upcast.Chain // nil if there is no fold
 }
 
@@ -106,24 +107,9 @@ func (c *validator) checkCall(step, field string, call *callSpec) {
 // bindCalls names the calls of a process, and returns their handlers.
 func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
 	bind := func(step, field, name string, call *callPlan, undoesCall bool) {
-		if call == nil {
-			return
+		if call != nil {
+			calls = append(calls, m.bindCall(c, step, field, name, call, undoesCall))
 		}
-		call.commandType = fmt.Sprintf("saga.%s.v%d.%s", m.name, m.version, name)
-		if call.fold != nil && len(c.errs) == 0 {
-			var err error
-			if call.results, err = stored.NewChain(call.storedType(), eventstore.Msgpack, nil); err != nil {
-				c.addError(step, "return another type", "field %s: the result %s cannot be stored: %v", field, call.result, err)
-			}
-		}
-		calls = append(calls, flow.Call{
-			Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Returns: call.result, Result: call.results, Options: call.options,
-			Run: func(ctx context.Context, state any, key, undoes uuid.UUID, item string) (flow.CallResult, error) {
-				in := newInvocation(key, undoes, undoesCall)
-				in.Item = item
-				return call.invoke(ctx, state, in)
-			},
-		})
 	}
 	for _, s := range m.steps {
 		bind(s.name, "Do", s.name, s.send.call, false)
@@ -133,6 +119,26 @@ func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
 	bind("", "Compensated", string(flow.Compensated), m.compensated.call, false)
 	bind("", "CancelRefused", flow.CancelRefusedStep, m.cancelRefused.call, false)
 	return calls
+}
+
+// bindCall gives a call its command type, which ends in name, and returns its handler.
+func (m *baseMachine) bindCall(c *validator, step, field, name string, call *callPlan, undoesCall bool) flow.Call {
+	call.state = m.state
+	call.commandType = fmt.Sprintf("saga.%s.v%d.%s", m.name, m.version, name)
+	if call.fold != nil && len(c.errs) == 0 {
+		var err error
+		if call.results, err = stored.NewChain(call.storedType(), eventstore.Msgpack, nil); err != nil {
+			c.addError(step, "return another type", "field %s: the result %s cannot be stored: %v", field, call.result, err)
+		}
+	}
+	return flow.Call{
+		Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Returns: call.result, Result: call.results, Options: call.options,
+		Run: func(ctx context.Context, state any, key, undoes uuid.UUID, item string) (flow.CallResult, error) {
+			in := newInvocation(key, undoes, undoesCall)
+			in.Item = item
+			return call.invoke(ctx, state, in)
+		},
+	}
 }
 
 // newInvocation derives the keys of a call from its command's target. An undo has the same target as the call that it

@@ -262,6 +262,19 @@ func (m *flowMachine) diagram() string {
 	for n, timer := range slices.Sorted(maps.Keys(m.timers)) {
 		c.add("t%d((%s)) -->|%s| flow", n+1, label(timer), label("timer"))
 	}
+	for n, name := range slices.Sorted(maps.Keys(m.calls)) {
+		call := m.calls[name]
+		c.add("flow --> c%d[%s]", n+1, label(name, callName))
+		if len(call.returned) > 0 {
+			c.add("c%d -->|%s| flow", n+1, label("result"))
+		}
+		if len(call.refused) > 0 {
+			c.add("c%d -->|%s| flow", n+1, label("refusal"))
+		}
+		if call.undo != nil {
+			c.add("flow -.-> u%d[%s]", n+1, label("undo "+name, callName))
+		}
+	}
 	c.add("flow --> commands[%s]", label("commands"))
 	c.add("flow --> ends([%s])", label("completed or compensated"))
 	return c.String()

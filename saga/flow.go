@@ -30,13 +30,23 @@ type Flow[S any] struct {
 }
 
 // Reaction is a pure function that handles one kind of input of a [Flow]. Create one with [React], [ReactKey],
-// [ReactTimer], [ReactReply] or [ReactCancel].
+// [ReactTimer], [ReactCall], [ReactReply] or [ReactCancel].
 type Reaction[S any] struct {
 	kind  reactionKind
 	event reflect.Type
 	key   *untypedKey
-	timer string
+	name  string // of the timer or call
 	run   func(S, reactionInput, *Effects) (S, error)
+
+	// These are set only for a call.
+	do, undo Command[S]
+	refused  func(S, string, *Effects) S
+	retry    Retry
+}
+
+// plan implements [reactionPlan].
+func (r Reaction[S]) plan(state any, in reactionInput, fx *Effects) (any, error) {
+	return r.run(state.(S), in, fx)
 }
 
 type reactionKind int
@@ -46,6 +56,7 @@ const (
 	timerReaction
 	replyReaction
 	cancelReaction
+	callReaction
 )
 
 type reactionInput struct {
@@ -119,7 +130,7 @@ func ReactKey[S, E any](key Key[E], f func(S, Event[E], *Effects) S) Reaction[S]
 
 // ReactTimer returns a reaction to the named timer, which [Effects.After] sets.
 func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
-	r := Reaction[S]{kind: timerReaction, timer: name}
+	r := Reaction[S]{kind: timerReaction, name: name}
 	if f != nil {
 		r.run = func(s S, _ reactionInput, fx *Effects) (S, error) { return f(s, fx), nil }
 	}
@@ -132,7 +143,7 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 //
 // If a command has since been replaced, undone or answered by an operator, f is called only for its success, with
 // Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
-// passed to f.
+// passed to f. The results of a [ReactCall] are not, except the success of its undo.
 func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: replyReaction}
 	if f != nil {
@@ -160,6 +171,8 @@ type Effects struct {
 	m   *flowMachine
 	err error
 	end flow.State
+
+	deferred []deferredCall
 }
 
 // Now returns the time of the reaction, in UTC. Use it instead of time.Now.
@@ -167,16 +180,21 @@ func (fx *Effects) Now() time.Time { return fx.now }
 
 // Command returns the name of the command that caused the current event or reply. It returns "" if no command of this
 // instance did.
-func (fx *Effects) Command() string { return fx.in.Origin.Step }
+func (fx *Effects) Command() string { return stepBase(fx.in.Origin.Step) }
 
 // Send sends a command to the target to. The name identifies the command within the instance, and follows the rules for
 // step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
 // state.
 func (fx *Effects) Send(name, to string, payload any) {
+	if fx.m.calls[name] != nil {
+		fx.fail(fmt.Errorf("saga: %s: command %q: a ReactCall has that name: use Effects.Call, or another name", fx.i.Ref, name))
+		return
+	}
 	s := fx.ensureStep(name)
 	if s == nil {
 		return
 	}
+	s.Call = false // the name may have been that of a call
 	s.Intent++
 	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
 	fx.clearStuck(name)
@@ -193,6 +211,10 @@ func (fx *Effects) Send(name, to string, payload any) {
 // bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
 func (fx *Effects) Undo(name, to string, payload any) {
 	s := fx.i.Step(name)
+	if s != nil && s.Call {
+		fx.fail(fmt.Errorf("saga: %s: undo %q: it is a call: use Effects.UndoCall", fx.i.Ref, name))
+		return
+	}
 	if s == nil || s.Intent == 0 {
 		fx.fail(fmt.Errorf("saga: %s: undo %q: no such command was sent", fx.i.Ref, name))
 		return
@@ -233,9 +255,10 @@ func (fx *Effects) Cancel(name string) {
 
 // Complete ends the instance as completed, and cancels its timers.
 //
-// The commands that this reaction sends still run, and so do all undos. If one of them fails, the instance is reopened as
+// The commands and calls of this reaction still run, and so do all undos. If one of them fails, the instance is reopened as
 // stuck, until an operator retries or answers the command. A command of an earlier reaction is closed: it does not run
-// unless it has already begun.
+// unless it has already begun. If such a call returns a result that the flow can no longer react to, the instance is
+// reopened too.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
 // Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
@@ -248,6 +271,14 @@ func (fx *Effects) Stuck(name, reason string) {
 	if fx.ensureStep(name) != nil {
 		fx.markStuck(name, flow.DeadLetter, reason)
 	}
+}
+
+// report makes the instance stuck at a step that has no command. An operator's answer removes the step.
+func (fx *Effects) report(step, text string) {
+	if fx.i.Step(step) == nil {
+		fx.i.Steps = append(fx.i.Steps, flow.Step{Name: step, BeganAt: fx.now})
+	}
+	fx.markStuck(step, flow.DeadLetter, text)
 }
 
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the

@@ -39,6 +39,8 @@ func (m *flowMachine) onAction(fx *Effects) error {
 		return fx.retry(s)
 	case flowEnded(fx.i) && (a.Name == flow.ActionAnswer || a.Name == flow.ActionMark):
 		return fx.resolveAfterEnd(s)
+	case a.Name == flow.ActionAnswer && s.Call && !undoing(s):
+		return m.answerCall(fx, s)
 	case a.Name == flow.ActionMark && undoing(s):
 		s.State, s.Marked = flow.Undoing, true
 		fx.noteAction(s.Name, "marked as undone")
@@ -56,25 +58,49 @@ func undoing(s *flow.Step) bool {
 	return s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed
 }
 
-// retry sends a step's latest command or undo again. It keeps its ID, which handlers use as the provider's key.
-func (fx *Effects) retry(s *flow.Step) error {
-	direction := flow.Do
+// direction returns whether the latest command of a step performs or undoes it.
+func direction(s *flow.Step) flow.Direction {
 	if undoing(s) {
-		direction = flow.Undo
+		return flow.Undo
 	}
+	return flow.Do
+}
+
+// retry sends a step's latest command or undo again. It keeps its ID, and so the provider's key. Only a call that was
+// refused gets a new one.
+func (fx *Effects) retry(s *flow.Step) error {
+	call := fx.m.calls[stepBase(s.Name)]
 	switch {
-	case !s.CanRetryInFlow() || flowEnded(fx.i) && !s.Outlives && direction == flow.Do:
+	case !s.CanRetryInFlow() || flowEnded(fx.i) && !s.Outlives && !undoing(s) || s.Call && call == nil:
 		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
 	case s.State == flow.Waiting || s.State == flow.Undoing:
 		fx.noteAction(s.Name, "resending the command")
-		fx.resend(s, direction, flow.Retry{})
+		fx.resend(s, direction(s), fx.retryOf(s))
+	case s.Call && wasRefused(s):
+		fx.noteAction(s.Name, "calling the function again, with a new key")
+		fx.startCall(s, call)
+	case awaitsRetry(s):
+		fx.noteAction(s.Name, "retrying the call now")
+		fx.runAgain(s)
 	default:
 		fx.noteAction(s.Name, "running the command again, with the same ID")
-		fx.clearStuck(s.Name)
-		fx.rerun(s, direction, flow.Retry{})
+		s.Attempts = 0
+		s.UndoAttempts = 0
 		s.Text = ""
+		fx.runAgain(s)
 	}
 	return nil
+}
+
+// runAgain repeats the latest command or undo of a step, which has failed.
+func (fx *Effects) runAgain(s *flow.Step) {
+	fx.cancelRetries(s)
+	fx.clearStuck(s.Name)
+	fx.rerun(s, direction(s), fx.retryOf(s))
+}
+
+func (fx *Effects) retryOf(s *flow.Step) flow.Retry {
+	return fx.m.RetryOf(fx.i, flow.Origin{Step: s.Name, Direction: direction(s)})
 }
 
 // dismiss applies an operator's answer to a step that only reports a problem, and has no command.

@@ -14,9 +14,12 @@ import (
 // flowEnded reports whether a reaction has ended the instance.
 func flowEnded(i *flow.Instance) bool { return i.State.Over() || i.Extra[flow.EndingExtra] != "" }
 
-// finish ends or reopens the instance as the input requires, and updates its stuck state.
-func (fx *Effects) finish() {
-	failing := func(s flow.Step) bool { return isStuck(fx.i, &s) }
+// finish completes the calls, ends or reopens the instance as the input requires, and updates its stuck state.
+func (fx *Effects) finish() error {
+	if err := fx.prepareCalls(); err != nil {
+		return err
+	}
+	failing := func(s flow.Step) bool { return isStuck(fx.i, &s) || awaitsRetry(&s) }
 	unresolved := func(s flow.Step) bool { return failing(s) || s.OpenAfterEnd() }
 	switch over := fx.i.State.Over(); {
 	case fx.end != "":
@@ -29,6 +32,7 @@ func (fx *Effects) finish() {
 		fx.note(string(fx.i.State), "", "")
 	}
 	fx.updateStuck()
+	return nil
 }
 
 func (fx *Effects) endInstance() {
@@ -40,6 +44,13 @@ func (fx *Effects) endInstance() {
 		if isStuck(fx.i, s) {
 			fx.clearStuck(s.Name)
 			fx.note("ignored", s.Name, "it was stuck when the instance ended")
+		}
+		switch s.State {
+		case flow.UndoLater: // its timer is cancelled
+			fx.runAgain(s)
+		case flow.RetryLater:
+			s.State = flow.Skipped
+			fx.note("ignored", s.Name, "the ending stops its retries, and its outcome stays unknown: "+s.Sent)
 		}
 		if s.State != flow.Waiting || s.Intent == 0 || s.Outlives {
 			continue
@@ -118,7 +129,7 @@ func (fx *Effects) onClosedReply(s *flow.Step, r *flow.Reply) {
 func (fx *Effects) resolveAfterEnd(s *flow.Step) error {
 	a := fx.in.Action
 	switch {
-	case !isStuck(fx.i, s) && !s.OpenAfterEnd():
+	case !isStuck(fx.i, s) && !s.OpenAfterEnd() && !awaitsRetry(s):
 		return fx.actionError(s.Name, "the flow has ended, and does not await the command", "name the command that is stuck")
 	case a.Event != nil && a.Event.Type != flow.ResultAnswer:
 		return fx.actionError(s.Name, "the flow has ended, and reacts to no event", "answer without an event, or retry the command")
@@ -132,6 +143,7 @@ func (fx *Effects) resolveAfterEnd(s *flow.Step) error {
 	s.Marked = true
 	s.EndedAt = fx.now
 	s.Outlives = false
+	fx.cancelRetries(s)
 	fx.closeDo(s.Name, s.Intent)
 	fx.clearStuck(s.Name)
 	fx.noteAction(s.Name, "marked as "+string(s.State))

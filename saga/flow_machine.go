@@ -16,6 +16,7 @@ type flowMachine struct {
 	byCause map[string][]reactionPlan // React, by event type
 	byKey   map[string][]reactionPlan // ReactKey, by event type
 	timers  map[string][]reactionPlan // ReactTimer, by timer name
+	calls   map[string]*flowCall      // ReactCall, by name
 	replies []reactionPlan
 	cancels []reactionPlan
 }
@@ -27,7 +28,8 @@ func (f Flow[S]) define() *definition {
 	checkFlow(c, &f)
 	m := f.compile()
 	m.state = stateChain[S](c, f.StateUpcasters)
-	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
+	parts := flow.Parts{Machine: m, State: m.state, Calls: m.bindCalls(c), StartTypes: slices.Collect(maps.Keys(m.starts))}
+	return c.definition(parts, m.diagram)
 }
 
 func checkFlow[S any](c *validator, f *Flow[S]) {
@@ -37,15 +39,20 @@ func checkFlow[S any](c *validator, f *Flow[S]) {
 	if len(f.Reactions) == 0 {
 		c.addError("", "add a reaction", "field Reactions is empty")
 	}
-	for _, r := range f.Reactions {
+	for n, r := range f.Reactions {
+		if r.kind != callReaction && (r.refused != nil || r.undo.isSet() || r.retry != Retry{}) {
+			c.addError("", "use them only on a ReactCall", "field Reactions: a reaction has OnRefusal, WithRetry or WithUndo, but no function to call")
+		}
 		switch {
 		case r.kind == 0:
-			c.addError("", "create it with React, ReactKey, ReactTimer, ReactReply or ReactCancel", "field Reactions has a zero value")
+			c.addError("", "create it with React, ReactKey, ReactTimer, ReactCall, ReactReply or ReactCancel", "field Reactions has a zero value")
 			continue
+		case r.kind == callReaction:
+			checkCallReaction(c, f, n)
 		case r.run == nil:
 			c.addError("", "pass a function", "field Reactions: a reaction has no function")
-		case r.kind == timerReaction && (r.timer == "" || len(r.timer) > 100 || flow.CheckKey(r.timer) != nil):
-			c.addError("", "use 1 to 100 bytes of text", "field Reactions: %q is not a valid timer name", r.timer)
+		case r.kind == timerReaction && (r.name == "" || len(r.name) > 100 || flow.CheckKey(r.name) != nil):
+			c.addError("", "use 1 to 100 bytes of text", "field Reactions: %q is not a valid timer name", r.name)
 		}
 		if r.kind == eventReaction && c.checkEvent("", "Reactions", r.event) {
 			c.checkKey("", "Reactions", r.event, r.key)
@@ -57,9 +64,10 @@ func (f *Flow[S]) compile() *flowMachine {
 	m := &flowMachine{
 		baseMachine: newBaseMachine[S](f.Name, f.Version, "flow", f.Events, f.Start),
 		byCause:     map[string][]reactionPlan{}, byKey: map[string][]reactionPlan{}, timers: map[string][]reactionPlan{},
+		calls: map[string]*flowCall{},
 	}
 	for _, r := range f.Reactions {
-		plan := func(state any, in reactionInput, fx *Effects) (any, error) { return r.run(state.(S), in, fx) }
+		plan := r.plan
 		switch r.kind {
 		case eventReaction:
 			eventType, ok := m.typeName(r.event)
@@ -73,7 +81,9 @@ func (f *Flow[S]) compile() *flowMachine {
 				m.keys[eventType] = append(m.keys[eventType], *r.key)
 			}
 		case timerReaction:
-			m.timers[r.timer] = append(m.timers[r.timer], plan)
+			m.timers[r.name] = append(m.timers[r.name], plan)
+		case callReaction:
+			m.calls[r.name] = compileCall(r)
 		case replyReaction:
 			m.replies = append(m.replies, plan)
 		case cancelReaction:
@@ -103,19 +113,26 @@ func (m *flowMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Re
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	fx.finish()
+	if err := fx.finish(); err != nil {
+		return nil, flow.Effects{}, err
+	}
 	return i, fx.fx, nil
 }
 
 func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
+	err := m.Mismatch(i)
+	if err != nil {
+		return flow.Effects{}, err
+	}
 	fx := m.newEffects(ctx, prep, i, in)
-	var err error
-	switch {
+	switch retried := retryTimerStep(i, in.Timer); {
 	case in.Action != nil:
 		err = m.onAction(fx)
 	case in.Reply != nil:
 		err = m.onReply(fx, in.Origin, *in.Reply)
-	case flowEnded(i):
+	case retried != nil && awaitsRetry(retried):
+		fx.runAgain(retried)
+	case retried != nil, flowEnded(i):
 		fx.fx.Ignored++
 	case in.Event != nil:
 		err = m.onEvent(fx)
@@ -130,7 +147,9 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	fx.finish()
+	if err := fx.finish(); err != nil {
+		return flow.Effects{}, err
+	}
 	return fx.fx, nil
 }
 
@@ -178,6 +197,9 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	if s == nil {
 		fx.fx.Ignored++
 		return nil
+	}
+	if s.Call {
+		return m.onCallReply(fx, s, o, &r)
 	}
 	text := replyText(&r)
 	undo, done := o.Direction == flow.Undo, r.State == flow.ReplyDone

@@ -51,10 +51,6 @@ func (fx *Effects) onUnmatched(eventType string) {
 		fx.ignore("", text)
 		return
 	}
-	name := unmatchedStep + eventType
-	if fx.i.Step(name) == nil {
-		fx.i.Steps = append(fx.i.Steps, flow.Step{Name: name, BeganAt: fx.now})
-	}
 	fx.fx.Unmatched = text + ": declare it with ReactKey"
-	fx.markStuck(name, flow.DeadLetter, fx.fx.Unmatched+"; answer this step with the event to deliver it now, or without one to drop it")
+	fx.report(unmatchedStep+eventType, fx.fx.Unmatched+"; answer this step with the event to deliver it now, or without one to drop it")
 }

@@ -233,13 +233,12 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	}
 	text := "by hand"
 	if e := a.Event; !a.Refuse && lacksResult(step, s) {
-		if e == nil || e.Type != flow.ResultAnswer {
-			return t.actionError(s.Name, "the state needs the result of the call",
-				fmt.Sprintf("pass the event type %q with a %s as its JSON payload, or retry the step", flow.ResultAnswer, step.send.call.result))
-		}
-		if err := t.foldHandResult(step, e.Data); err != nil {
+		result, err := t.handResult(s.Name, step.send.call)
+		if err != nil {
 			return err
 		}
+		t.fx.Result = result
+		t.i.Data = step.send.call.fold(t.i.Data, result)
 		s.Carried = true
 	} else if e != nil {
 		answer, ok := step.answers[e.Type]

@@ -1,16 +1,10 @@
 package saga
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"reflect"
 	"strconv"
 	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
@@ -25,22 +19,11 @@ func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, key
 		to, payload := plan.build(state, item)
 		return t.addCommand(c, to, payload)
 	}
-	data, err := stored.EncodeState(t.m.state, state, nil)
-	if err != nil {
-		return "", fmt.Errorf("saga: encode the state of %s: %w", t.i.Ref, err)
+	sent, err := t.prepareCall(&c, plan.call, state, keyIntent, item)
+	if err == nil {
+		t.fx.Commands = append(t.fx.Commands, c)
 	}
-	id := flow.CommandID(t.i.Ref, c.Step, flow.Do, keyIntent)
-	request := flow.CallRequest{
-		Type: plan.call.commandType, Seed: uuid.NewSHA1(t.i.StartedBy, id[:]), Item: item, ContentType: stored.ContentType(t.m.state), Data: data,
-	}
-	if _, err := t.addCommand(c, "", request); err != nil {
-		return "", err
-	}
-	key, _ := flow.SplitCallTarget(t.fx.Commands[len(t.fx.Commands)-1].Target)
-	if c.Direction == flow.Undo {
-		return callName + " that undoes key " + key, nil
-	}
-	return callName + " with key " + key, nil
+	return sent, err
 }
 
 // keepKey makes the next call of a step reuse the idempotency key of the latest, whose outcome or result is unknown.
@@ -83,18 +66,9 @@ func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 
 // foldResult returns the state with the result in the input's reply. It fails if that state cannot be stored.
 func (t *transition) foldResult(call *callPlan) (state any, _ error) {
-	r := t.in.Reply
-	if r.ContentType == "" {
-		return nil, errors.New(cmp.Or(r.Reason, "the call succeeded, but its result is no longer stored"))
-	}
-	result, err := call.decodeResult(r.Result)
-	if misread := stored.EvidenceOf(err); misread > stored.Weak {
-		err = fmt.Errorf("it has a field that %s lacks, and lacks one of its fields", call.result)
-	} else if misread == stored.Weak {
-		err = nil
-	}
+	result, err := call.resultOf(t.in.Reply)
 	if err != nil {
-		return nil, fmt.Errorf("the call succeeded, but its result cannot be read: %w: restore the stored names and types of the result's fields", err)
+		return nil, err
 	}
 	err = catchPanic(func() error {
 		state = call.fold(t.i.Data, result)
@@ -140,17 +114,4 @@ func (t *transition) keyIntentOf(step string, intent int) int {
 		return reused
 	}
 	return intent
-}
-
-// foldHandResult applies the result of a call that an operator supplies as JSON.
-func (t *transition) foldHandResult(step *stepPlan, payload []byte) error {
-	result := reflect.New(step.send.call.result)
-	decoder := json.NewDecoder(bytes.NewReader(payload))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(result.Interface()); err != nil {
-		return t.actionError(step.name, "the result cannot be read: "+err.Error(), fmt.Sprintf("pass a %s as JSON", result.Type().Elem()))
-	}
-	t.fx.Result = result.Elem().Interface()
-	t.i.Data = step.send.call.fold(t.i.Data, t.fx.Result)
-	return nil
 }

@@ -191,15 +191,6 @@ func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 	t.cancelRetries(s)
 }
 
-func (t *transition) cancelRetries(s *flow.Step) {
-	if s.Attempts > 0 {
-		t.cancelTimers(s.Name + flow.RetryTimer)
-	}
-	if s.UndoAttempts > 0 {
-		t.cancelTimers(s.Name + flow.UndoTimer)
-	}
-}
-
 // refuse records that a step definitely did not happen and will not be retried. Before the pivot this starts
 // compensation. After the pivot it makes the instance stuck.
 func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {

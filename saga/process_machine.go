@@ -76,7 +76,7 @@ func (m *processMachine) plan(name string) *stepPlan {
 
 // mayRetry reports whether the input allows another attempt of a step that has failed the given number of times.
 func (t *transition) mayRetry(step *stepPlan, attempts int) bool {
-	return !t.failedPermanently() && (step.retry.Forever || attempts < max(1, step.retry.Attempts))
+	return t.hasAttempts(step.retry, attempts)
 }
 
 type commandPlan struct {

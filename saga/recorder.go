@@ -52,14 +52,22 @@ func (r *recorder) ignore(step, text string) {
 
 // addCommand prepares and records a new command. It returns a description such as "TakePayment to 42".
 func (r *recorder) addCommand(c flow.Command, to string, payload any) (string, error) {
+	if err := r.prepare(&c, to, payload); err != nil {
+		return "", err
+	}
+	r.fx.Commands = append(r.fx.Commands, c)
+	return describeCommand(payloadName(payload), to), nil
+}
+
+// prepare gives a command its ID and contents.
+func (r *recorder) prepare(c *flow.Command, to string, payload any) error {
 	c.ID = flow.CommandID(r.i.Ref, c.Step, c.Direction, c.Intent)
 	prepared, err := r.prep.Prepare(r.ctx, to, payload)
 	if err != nil {
-		return "", fmt.Errorf("saga: %s: prepare %T of %q: %w", r.i.Ref, payload, c.Step, err)
+		return fmt.Errorf("saga: %s: prepare %T of %q: %w", r.i.Ref, payload, c.Step, err)
 	}
 	c.Type, c.Target, c.ContentType, c.Data, c.Payload = prepared.Type, prepared.Target, prepared.ContentType, prepared.Data, prepared.Payload
-	r.fx.Commands = append(r.fx.Commands, c)
-	return describeCommand(payloadName(payload), to), nil
+	return nil
 }
 
 // resend records that a step's latest command or undo is to be sent again, with the same ID and payload.
@@ -103,6 +111,15 @@ func (r *recorder) cancelTimers(names ...string) {
 	for _, name := range names {
 		r.dropTimerEffects(name)
 		r.fx.Cancel = append(r.fx.Cancel, name)
+	}
+}
+
+func (r *recorder) cancelRetries(s *flow.Step) {
+	if s.Attempts > 0 {
+		r.cancelTimers(s.Name + flow.RetryTimer)
+	}
+	if s.UndoAttempts > 0 {
+		r.cancelTimers(s.Name + flow.UndoTimer)
 	}
 }
 
@@ -156,6 +173,11 @@ func (r *recorder) attemptsUsed() int {
 func (r *recorder) failedPermanently() bool {
 	reply := r.in.Reply
 	return reply != nil && (reply.State == flow.ReplyRefused || reply.State == flow.ReplyFailed && reply.Code == flow.CodePermanent)
+}
+
+// hasAttempts reports whether the input and a policy allow another attempt after the given number of failures.
+func (r *recorder) hasAttempts(policy Retry, failed int) bool {
+	return !r.failedPermanently() && (policy.Forever || failed < max(1, policy.Attempts))
 }
 
 // failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.

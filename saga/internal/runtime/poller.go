@@ -214,8 +214,9 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *
 
 // awaitsResult reports whether a command of the instance is a call whose result changes the state.
 func (sg *Saga) awaitsResult(inst *instance, o flow.Origin) bool {
+	step, _ := flow.SplitItem(o.Step)
 	return o.Direction == flow.Do && slices.ContainsFunc(sg.versions, func(v flow.Parts) bool {
-		return v.Machine == inst.machine && slices.ContainsFunc(v.Calls, func(c flow.Call) bool { return c.Step == o.Step && c.Result != nil })
+		return v.Machine == inst.machine && slices.ContainsFunc(v.Calls, func(c flow.Call) bool { return c.Step == step && c.Result != nil })
 	})
 }
 

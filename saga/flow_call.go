@@ -1,0 +1,286 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// ReactCall declares a function that the reactions of a [Flow] can call by name, with [Effects.Call], and the reaction to
+// its result. It needs no command type, handler or event:
+//
+//	saga.ReactCall("charge", billing.Charge, Subscription.paid).OnRefusal(Subscription.declined)
+//
+// f and opts follow the rules of [Call]. then is called once for each call that succeeds. If it is nil, the result is
+// discarded.
+//
+// Any other outcome makes the instance stuck, unless it is a refusal and the call has an [Reaction.OnRefusal]. That
+// includes a result that cannot be stored. An operator can retry the call, with the same key unless it was refused, or
+// supply its result. The flow keeps reacting to other inputs meanwhile.
+func ReactCall[S, R any](name string, f func(context.Context, S, Invocation) (R, error), then func(S, R, *Effects) S, opts ...bus.TypeOption) Reaction[S] {
+	r := Reaction[S]{kind: callReaction, name: name, do: Call(f, nil, opts...)}
+	if then != nil {
+		r.do = Call(f, func(s S, _ R) S { return s }, opts...) // only a call with a fold keeps its result
+		r.run = func(s S, in reactionInput, fx *Effects) (S, error) { return then(s, in.payload.(R), fx), nil }
+	}
+	return r
+}
+
+// OnRefusal returns a copy of a [ReactCall] that calls f when its function refuses. code is the argument of bus.Refuse.
+func (r Reaction[S]) OnRefusal(f func(state S, code string, fx *Effects) S) Reaction[S] {
+	r.refused = f
+	return r
+}
+
+// WithRetry returns a copy of a [ReactCall] whose function and undo are retried by a policy, as with [Step.Retry]. The
+// default is the dispatcher's policy, which lasts 15 minutes in an App.
+func (r Reaction[S]) WithRetry(policy Retry) Reaction[S] {
+	r.retry = policy
+	return r
+}
+
+// WithUndo returns a copy of a [ReactCall] that [Effects.UndoCall] can compensate. undo is a [Call] without a fold. It
+// may run before the flow has the result, so it must identify the call by [Invocation.Undoes].
+func (r Reaction[S]) WithUndo(undo Command[S]) Reaction[S] {
+	r.undo = undo
+	return r
+}
+
+// Call calls the function of the [ReactCall] of that name, with the state that the reaction returns. Each Call has a new
+// [Invocation.Key], which all its attempts keep.
+//
+// A Call does not replace an earlier one that is still unresolved. Both run, in no particular order, and operators know
+// the later one as "name:2", "name:3" and so on. More than [MaxItems] unresolved calls of a name are an invalid effect.
+func (fx *Effects) Call(name string) {
+	call := fx.m.calls[name]
+	if call == nil {
+		fx.fail(fmt.Errorf("saga: %s: call %q: nothing declares it: add a ReactCall", fx.i.Ref, name))
+		return
+	}
+	s := fx.freeStep(name, call)
+	if s == nil {
+		fx.fail(fmt.Errorf("saga: %s: call %q: %d earlier calls are unresolved: retry or answer them", fx.i.Ref, name, MaxItems))
+		return
+	}
+	place := 1
+	if latest := fx.latestCall(name); latest != nil {
+		place = latest.Place + 1
+	}
+	s.Place = place
+	fx.startCall(s, call)
+}
+
+// UndoCall compensates the latest [Effects.Call] of that name, with the function of [Reaction.WithUndo]. If that call has
+// not begun, it never will, and the flow does not react to its result. A call that was refused or already has an undo
+// is left alone.
+//
+// The success of the undo is passed to [ReactReply]. Its failure makes the instance stuck.
+func (fx *Effects) UndoCall(name string) {
+	call, s := fx.m.calls[name], fx.latestCall(name)
+	switch {
+	case call == nil || call.undo == nil:
+		fx.fail(fmt.Errorf("saga: %s: undo call %q: it has no undo: declare one with ReactCall and WithUndo", fx.i.Ref, name))
+	case s == nil:
+		fx.fail(fmt.Errorf("saga: %s: undo call %q: no such call was made", fx.i.Ref, name))
+	case wasRefused(s), undoing(s), s.State == flow.Undone:
+		fx.note("skipped", s.Name, "nothing is left to undo")
+	default:
+		fx.startUndo(s, call)
+	}
+}
+
+// flowCall is a compiled [ReactCall].
+type flowCall struct {
+	do, undo          *callPlan      // undo is nil without WithUndo
+	returned, refused []reactionPlan // each has at most one
+	retry             Retry
+}
+
+func checkCallReaction[S any](c *validator, f *Flow[S], n int) {
+	r := f.Reactions[n]
+	if !stepNamePattern.MatchString(r.name) || flow.IsFinalStep(r.name) {
+		c.addError("", "use 1 to 48 of a-z, 0-9 and dashes, and neither completed nor compensated", "field Reactions: %q is not a valid name for a call", r.name)
+	}
+	if slices.ContainsFunc(f.Reactions[:n], func(other Reaction[S]) bool { return other.kind == callReaction && other.name == r.name }) {
+		c.addError(r.name, "give each ReactCall its own name", "the call is declared twice")
+	}
+	for _, other := range f.Reactions {
+		if step, ok := retriedStep(other.name); other.kind == timerReaction && ok && stepBase(step) == r.name {
+			c.addError(r.name, "rename the timer", "the call needs the name of the timer %q for its retries", other.name)
+		}
+	}
+	c.checkCall(r.name, "Do", r.do.call)
+	checkRetry(c, r.name, "WithRetry", r.retry)
+	if r.undo.call != nil {
+		c.checkCall(r.name, "WithUndo", r.undo.call)
+	} else if r.undo.isSet() {
+		c.addError(r.name, "pass a saga.Call", "field WithUndo: only a Call gets the key of the call that it undoes")
+	}
+}
+
+func compileCall[S any](r Reaction[S]) *flowCall {
+	call := &flowCall{do: compileCommand(r.do).call, undo: compileCommand(r.undo).call, retry: r.retry}
+	if r.run != nil {
+		call.returned = []reactionPlan{r.plan}
+	}
+	if r.refused != nil {
+		call.refused = []reactionPlan{func(state any, in reactionInput, fx *Effects) (any, error) {
+			return r.refused(state.(S), in.reply.Code, fx), nil
+		}}
+	}
+	return call
+}
+
+// bindCalls names the calls of a flow, and returns their handlers.
+func (m *flowMachine) bindCalls(c *validator) (calls []flow.Call) {
+	for _, name := range slices.Sorted(maps.Keys(m.calls)) {
+		call := m.calls[name]
+		calls = append(calls, m.bindCall(c, name, "Do", name, call.do, false))
+		if call.undo != nil {
+			calls = append(calls, m.bindCall(c, name, "Undo", name+".undo", call.undo, true))
+		}
+	}
+	return calls
+}
+
+// stepBase returns the name that a flow has given to a step such as "charge:2".
+func stepBase(step string) string {
+	name, _ := flow.SplitItem(step)
+	return name
+}
+
+// retriedStep returns the step that a timer would retry, if its name has that form.
+func retriedStep(timer string) (string, bool) {
+	if step, ok := strings.CutSuffix(timer, flow.RetryTimer); ok {
+		return step, true
+	}
+	return strings.CutSuffix(timer, flow.UndoTimer)
+}
+
+// wasRefused reports whether the latest command of a step has definitely had no effect.
+func wasRefused(s *flow.Step) bool {
+	state, _, _ := flow.RefusalOf(s.Text)
+	return s.State == flow.Refused && state == flow.ReplyRefused
+}
+
+// freeStep returns the step for a new call, or nil if there are too many. The steps of resolved calls are used again, so
+// that the progress of a flow does not grow with its age.
+func (fx *Effects) freeStep(name string, call *flowCall) *flow.Step {
+	step := name
+	for n := 2; n <= MaxItems+1; n++ {
+		s := fx.i.Step(step)
+		switch {
+		case s == nil:
+			fx.i.Steps = append(fx.i.Steps, flow.Step{Name: step})
+			return fx.i.Step(step)
+		case s.Intent == 0, s.State == flow.Done, s.State == flow.Undone:
+			return s
+		case s.State == flow.Refused && !isStuck(fx.i, s), wasRefused(s) && len(call.refused) > 0:
+			return s
+		}
+		step = flow.ItemStep(name, strconv.Itoa(n))
+	}
+	return nil
+}
+
+// latestCall returns the step of the latest call of a name, or nil.
+func (fx *Effects) latestCall(name string) (latest *flow.Step) {
+	for n := range fx.i.Steps {
+		if s := &fx.i.Steps[n]; s.Call && stepBase(s.Name) == name && (latest == nil || s.Place > latest.Place) {
+			latest = s
+		}
+	}
+	return latest
+}
+
+// startCall makes a call with a new intent, and therefore a new key.
+func (fx *Effects) startCall(s *flow.Step, call *flowCall) {
+	*s = flow.Step{
+		Name: s.Name, State: flow.Waiting, Intent: s.Intent + 1, UndoIntent: s.UndoIntent, Place: s.Place, Outlives: s.Outlives,
+		Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
+	}
+	fx.clearStuck(s.Name)
+	fx.deferCall("sent", call.do, s.Intent, flow.Command{Step: s.Name, Direction: flow.Do, Intent: s.Intent, Retry: call.retry.remaining(0)})
+}
+
+// startUndo undoes the latest call of a step.
+func (fx *Effects) startUndo(s *flow.Step, call *flowCall) {
+	fx.cancelRetries(s)
+	fx.closeDo(s.Name, s.Intent)
+	fx.clearStuck(s.Name)
+	s.State = flow.Undoing
+	s.UndoIntent++
+	s.Undoes = s.Intent
+	s.UndoAttempts = 0
+	s.SentAt = fx.now
+	fx.deferCall("undo", call.undo, s.Intent, flow.Command{
+		Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, s.Name, flow.Do, s.Intent),
+		Retry: call.retry.remaining(0),
+	})
+}
+
+// deferredCall is a call whose payload is unknown until the reaction has returned the state.
+type deferredCall struct {
+	plan           *callPlan
+	keyIntent      int
+	command, entry int // its places among the commands and in the history
+}
+
+func (fx *Effects) deferCall(entryKind string, plan *callPlan, keyIntent int, c flow.Command) {
+	fx.deferred = append(fx.deferred, deferredCall{plan, keyIntent, len(fx.fx.Commands), len(fx.fx.History)})
+	fx.fx.Commands = append(fx.fx.Commands, c)
+	fx.note(entryKind, c.Step, "")
+}
+
+// prepareCalls gives the deferred calls the current state.
+func (fx *Effects) prepareCalls() error {
+	for _, d := range fx.deferred {
+		c := &fx.fx.Commands[d.command]
+		sent, err := fx.prepareCall(c, d.plan, fx.i.Data, d.keyIntent, "")
+		if err != nil {
+			return err
+		}
+		fx.i.Step(c.Step).Sent = sent
+		fx.fx.History[d.entry].Text = sent
+	}
+	return nil
+}
+
+// Mismatch returns an error if the instance has an unresolved call or undo that the definition lacks, or awaits a command
+// whose name is now that of a call.
+func (m *flowMachine) Mismatch(i *flow.Instance) error {
+	for n := range i.Steps {
+		s := &i.Steps[n]
+		resolved := s.State == flow.Done || s.State == flow.Undone || s.State == flow.Skipped || s.State == flow.Refused && !isStuck(i, s)
+		if s.Intent == 0 || resolved || i.State.Over() && !s.OpenAfterEnd() {
+			continue
+		}
+		switch call := m.calls[stepBase(s.Name)]; {
+		case !s.Call && call != nil:
+			return mismatchError(i, "a command instead of the call", stepBase(s.Name))
+		case s.Call && call == nil:
+			return mismatchError(i, "call", stepBase(s.Name))
+		case s.Call && undoing(s) && call.undo == nil:
+			return mismatchError(i, "the undo of call", stepBase(s.Name))
+		}
+	}
+	return nil
+}
+
+// RetryOf implements [flow.RetryPolicies].
+func (m *flowMachine) RetryOf(i *flow.Instance, o flow.Origin) flow.Retry {
+	call, s := m.calls[stepBase(o.Step)], i.Step(o.Step)
+	switch {
+	case call == nil || s == nil: // a command has no policy
+		return flow.Retry{}
+	case o.Direction == flow.Undo:
+		return call.retry.remaining(s.UndoAttempts)
+	}
+	return call.retry.remaining(s.Attempts)
+}
