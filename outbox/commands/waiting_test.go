@@ -289,11 +289,11 @@ func TestWaitingCommandsCostNoStatements(t *testing.T) {
 		f.send(charge{n})
 		f.awaitFailures(f.send(anything{fmt.Sprint(n)}), 1)
 	}
-	livetest.Eventually(t, "the counts are equal for a second", func() bool { // polling slows down after the last activity
+	livetest.Eventually(t, "the waiting commands add no statement for a second", func() bool { // polling slows down after the last activity
 		idle.Store(0)
 		waiting.Store(0)
 		time.Sleep(time.Second) // the period that is measured
 		t.Logf("%d statements when idle, %d with waiting commands", idle.Load(), waiting.Load())
-		return idle.Load() > 0 && waiting.Load() <= idle.Load()
+		return idle.Load() > 0 && waiting.Load() <= idle.Load()+int64(time.Second/requestPoll) // the leader polls for requests
 	})
 }
