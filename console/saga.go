@@ -246,7 +246,7 @@ func (v sagaView) buttons() (remedies, others []button) {
 		}
 		label := "Record result of " + v.targetLabel(step)
 		if v.step(step).Kind == string(flow.KindUntil) {
-			label = "End pause " + step
+			label = "End " + step + " now"
 		}
 		offer(to, "answer", step, label, "")
 		offer(&remedies, "mark", step, "Mark "+v.targetLabel(step)+" as undone", "")

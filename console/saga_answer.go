@@ -47,7 +47,8 @@ func (v sagaView) describeAnswer(r *request, a action, step admin.StepInfo) acti
 	switch {
 	case flow.IsFinalStep(step.Name) || v.Kind == "after": // these can only succeed, and have no answer events
 	case step.Kind == string(flow.KindUntil):
-		a.Button, a.Title = "End pause", "End the pause "+step.Name+" now?"
+		a.Button = "End now"
+		a.Title = "End step " + step.Name + " before its time?"
 		a.Text = "The saga continues with its next step at once. This cannot be reversed."
 	case step.Kind == string(flow.KindEach):
 		a.Inputs = []input{outcome}

@@ -108,7 +108,13 @@ func TestOperatorToolsShowItems(t *testing.T) {
 	wantShort(t, why)
 	wantTexts(t, why, "because reserve:sold tea was refused (sold out); undone: reserve (199 items), hold.")
 
-	// Without a step, an action covers the stuck items of the only step that has any.
+	// The entries of the items do not push the cause out of the history.
+	m.append("cancelled", basketOpened{Step: "review", Items: fullBasket()})
+	m.until("basket", "cancelled", func(e admin.Explanation) bool { return strings.Contains(e.Awaits, "review") })
+	m.append("cancelled", basketCancelled{})
+	wantTexts(t, m.until("basket", "cancelled", hasEnded).Sentence, "because an event cancelled it (basket.cancelled)")
+
+	// One action can cover all stuck items.
 	m.repaired.Store(false)
 	for _, action := range [][]string{{"mark", "--step", "reserve"}, {"retry"}} {
 		key := action[0]
@@ -125,7 +131,7 @@ func TestOperatorToolsShowWaitsAndCancellations(t *testing.T) {
 	t.Parallel()
 	m := newMarket(t)
 	shipAfter := time.Now().Add(72 * time.Hour).UTC().Truncate(time.Second)
-	m.append("pause", basketOpened{ShipAfter: shipAfter})
+	m.append("pause", basketOpened{ShipAfter: shipAfter, Step: "reserve", Stall: "held", Items: []string{"tea"}})
 	m.append("review", basketOpened{Step: "review"})
 	m.append("pending", basketOpened{Step: "pay", Stall: "silent"})
 	m.append("late", basketOpened{})
@@ -138,7 +144,7 @@ func TestOperatorToolsShowWaitsAndCancellations(t *testing.T) {
 
 	until := shipAfter.Format(time.RFC3339)
 	wantTexts(t, m.why("basket", "pause"), "has been waiting for the end of grace ("+until+")", "grace (waiting until "+until+")")
-	wantTexts(t, m.page("saga", "key", "pause"), "Running normally", "End pause grace")
+	wantTexts(t, m.page("saga", "key", "pause"), "Running normally", "End grace now")
 	wantTexts(t, m.why("basket", "review"), "an answer to review (basket.approved)", "review (waiting until ")
 	wantTexts(t, m.page("saga", "key", "review"), "Record result of review")
 	wantTexts(t, m.why("basket", "pending"), "a cancellation is pending")
@@ -147,7 +153,11 @@ func TestOperatorToolsShowWaitsAndCancellations(t *testing.T) {
 	wantTexts(t, m.page("saga", "key", "late"), "A cancellation came too late", "refuse cancellation")
 
 	m.apply("answer", "basket", "pending", "--step", "pay", "--refused", "--reason", "declined")
-	wantTexts(t, m.until("basket", "pending", hasEnded).Sentence, "because an event cancelled it (basket.cancelled)")
+	if e := m.until("basket", "pending", hasEnded); e.Cancellation != "" || e.State != "compensated" {
+		t.Errorf("the cancellation is %q after the pivot was refused: %s", e.Cancellation, e)
+	}
+	_, err := m.app.DeleteStream(t.Context(), stallType.Stream("held"), "ann", "test")
+	apptest.WantError(t, err, "basket", "pause") // an item of that instance may still need its undo
 
 	// Neither a wait nor a pause is stalled, however long it lasts.
 	later := []admin.ExplainOption{admin.At(time.Now().Add(47 * time.Hour))}
@@ -164,7 +174,7 @@ func TestOperatorToolsShowWaitsAndCancellations(t *testing.T) {
 		t.Errorf("status: %v\n%s", err, status)
 	}
 
-	// A pause of the instance postpones the end, as a tenant's suspension does.
+	// An operator can postpone the end, or bring it forward.
 	m.apply("pause", "basket", "pause", "--reason", "stocktaking")
 	livetest.Exec(t, m.pool, `UPDATE daybook.sagas SET paused_at = paused_at - interval '1 day' WHERE key = 'pause'`)
 	m.apply("resume", "basket", "pause", "--shift", "--reason", "counted")

@@ -104,7 +104,7 @@ func basketSaga() saga.Definition {
 	})
 }
 
-// rentalSaga is a flow without a ReactCancel. Only the step "last" ends it.
+// rentalSaga is a flow without a ReactCancel. Only the steps "last" and "call" end it.
 func rentalSaga() saga.Definition {
 	return saga.Define(saga.Flow[errandPlan]{
 		Name: "rental", Version: 1, Events: marketEvents,
@@ -114,6 +114,8 @@ func rentalSaga() saga.Definition {
 				switch p.Step {
 				case "report":
 					fx.Stuck("check", "the customer is unknown")
+				case "call":
+					fx.Call("quote")
 				case "timer":
 					fx.After("broken", 0)
 				case "last":
@@ -129,6 +131,12 @@ func rentalSaga() saga.Definition {
 				if p.Step == "return" {
 					fx.Undo("use", p.Stall, useStall{Stall: p.Stall})
 				}
+				return p
+			}),
+			saga.ReactCall("quote", func(context.Context, errandPlan, saga.Invocation) (int, error) {
+				return 0, bus.Permanent(errors.New("no such tariff"))
+			}, func(p errandPlan, _ int, fx *saga.Effects) errandPlan {
+				fx.Complete()
 				return p
 			}),
 			saga.ReactTimer("broken", func(errandPlan, *saga.Effects) errandPlan { panic("broken") }),
@@ -229,7 +237,7 @@ func (m *market) remedies(sagaName, key string) (all [][]string) {
 	m.t.Helper()
 	for line := range strings.Lines(m.why(sagaName, key)) {
 		if line = strings.TrimSpace(line); strings.HasPrefix(line, "daybook saga ") {
-			all = append(all, runInShell(m.t, line)[1:])
+			all = append(all, runInShell(m.t, strings.Replace(line, "RESULT_JSON", "5", 1))[1:])
 		}
 	}
 	return all

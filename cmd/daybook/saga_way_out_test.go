@@ -52,11 +52,12 @@ func TestEveryStuckInstanceHasAWayOut(t *testing.T) {
 		{"rental", errandPlan{Step: "report"}, "answer cancel", ""},
 		{"rental", errandPlan{Step: "timer"}, "retry cancel", ""},
 		{"rental", errandPlan{Step: "last", Stall: "closed"}, "answer", "completed"},
+		{"rental", errandPlan{Step: "call"}, "retry answer", "completed"},
 		{"reminder", errandPlan{Stall: "closed"}, "", "completed"},
 		{"reminder", errandPlan{Stall: "deleted"}, "", "completed"},
 		{"callback", errandPlan{}, "retry answer", "completed"},
 	}
-	keyOf := func(c, n int) string { return fmt.Sprintf("e%d-%d", c, n) }
+	keyOf := func(c, n int) string { return fmt.Sprintf("-e%d-%d", c, n) } // a dash must not make it a flag
 	for i, c := range cases {
 		events := map[string]any{
 			"basket": basketOpened(c.plan), "rental": rentalOpened(c.plan), "reminder": reminderSet(c.plan), "callback": callbackSet(c.plan),

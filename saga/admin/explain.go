@@ -173,8 +173,8 @@ func (r *inspection) explain() Explanation {
 		Timeline: r.history, Actions: r.actions, Tenant: i.tenant, CorrelationID: i.correlation, StartedBy: i.startedBy,
 		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt, At: r.now,
 	}
-	if len(r.history) > 0 {
-		e.Earlier = max(r.history[0].Entry-1, 0)
+	if n := len(r.history); n > 0 {
+		e.Earlier = max(r.history[n-1].Entry-int64(n), 0)
 	}
 	for _, l := range r.deadLetters {
 		e.Letters = append(e.Letters, l.LetterInfo)

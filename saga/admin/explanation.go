@@ -77,7 +77,7 @@ type Explanation struct {
 	Timers   []TimerInfo   `json:"timers"`   // the next 100, ordered by due time
 	Held     int           `json:"held"`     // the number of buffered inputs
 	Letters  []LetterInfo  `json:"letters,omitempty"`
-	Timeline []Entry       `json:"timeline"` // the last 500 history entries, oldest first
+	Timeline []Entry       `json:"timeline"` // the last 500 history entries and the last 500 of items, oldest first
 	Earlier  int64         `json:"earlier"`  // the number of older entries that Timeline omits
 	Actions  []ActionInfo  `json:"actions,omitempty"`
 

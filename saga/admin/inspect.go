@@ -104,7 +104,11 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 	}
 	b := &pgx.Batch{}
 	r.queueFacts(b)
-	b.Queue(r.sql(historySQL), r.row.saga, key, r.row.run, maxEntries).Query(r.scanHistory)
+	history := historySQL
+	if slices.ContainsFunc(r.progress.Steps, func(s flow.Step) bool { return r.isItem(s.Name) }) {
+		history = itemHistorySQL
+	}
+	b.Queue(r.sql(history), r.row.saga, key, r.row.run, maxEntries).Query(r.scanHistory)
 	b.Queue(r.sql(actionsSQL), r.row.saga, key, r.row.run).Query(r.scanActions)
 	if err := r.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
@@ -187,9 +191,19 @@ func (r *inspection) scanHistory(rows pgx.Rows) (err error) {
 	return err
 }
 
+const historyColumns = `h.entry, h.at, h.kind, h.step, h.text, h.event, coalesce(nullif(h.position, 0)::text, ''), h.actor, h.reason`
+
 const historySQL = `
-SELECT h.entry, h.at, h.kind, h.step, h.text, h.event, coalesce(nullif(h.position, 0)::text, ''), h.actor, h.reason FROM {schema}.saga_history h
+SELECT ` + historyColumns + ` FROM {schema}.saga_history h
  WHERE h.saga = $1 AND h.key = $2 AND h.run = $3 ORDER BY h.entry DESC LIMIT $4`
+
+// itemHistorySQL limits the routine entries of items apart from the others. They would otherwise push out the entries that
+// say why the instance compensates.
+const itemHistorySQL = `
+SELECT ` + historyColumns + ` FROM (
+  SELECT x.*, row_number() OVER (PARTITION BY strpos(x.step, ':') > 0 AND x.kind NOT IN ('timer', 'refused', 'failed') ORDER BY x.entry DESC) AS nth
+    FROM {schema}.saga_history x WHERE x.saga = $1 AND x.key = $2 AND x.run = $3) h
+ WHERE h.nth <= $4 ORDER BY h.entry DESC`
 
 func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
 	prefix := flow.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run})
