@@ -2,11 +2,13 @@ package operations
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -20,10 +22,13 @@ type (
 		Order  string
 		Person string `privacy:"subject"`
 		Email  string `privacy:"personal"`
+		// ShipAfter counts from the shop's midnight.
+		ShipAfter time.Duration
 	}
-	Billed   struct{}
-	Paid     struct{}
-	Canceled struct{}
+	Billed    struct{}
+	Paid      struct{}
+	Canceled  struct{}
+	Regretted struct{}
 
 	// Order lists what has happened to it.
 	Order struct{ History string }
@@ -32,6 +37,7 @@ type (
 	Bill   struct{}
 	Pay    struct{}
 	Cancel struct{}
+	Regret struct{}
 )
 
 func (o Order) Evolve(e OrderEvent) Order {
@@ -52,13 +58,15 @@ func (c Place) Decide(Order) ([]OrderEvent, error) { return []OrderEvent{Placed(
 func (Bill) Decide(Order) ([]OrderEvent, error)    { return []OrderEvent{Billed{}}, nil }
 func (Pay) Decide(Order) ([]OrderEvent, error)     { return []OrderEvent{Paid{}}, nil }
 func (Cancel) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Canceled{}}, nil }
+func (Regret) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Regretted{}}, nil }
 
 var (
 	orderEvents = eventstore.NewCatalog(
 		eventstore.TypeOf[Placed]("order.placed"), eventstore.TypeOf[Billed]("order.billed"),
-		eventstore.TypeOf[Paid]("order.paid"), eventstore.TypeOf[Canceled]("order.canceled"))
-	orderType = aggregate.Define("order", Order.Evolve, orderEvents)
-	paidOrder = saga.KeyOf(func(e saga.Event[Paid]) string { return e.Stream.ID })
+		eventstore.TypeOf[Paid]("order.paid"), eventstore.TypeOf[Canceled]("order.canceled"), eventstore.TypeOf[Regretted]("order.regretted"))
+	orderType      = aggregate.Define("order", Order.Evolve, orderEvents)
+	paidOrder      = saga.KeyOf(func(e saga.Event[Paid]) string { return e.Stream.ID })
+	regrettedOrder = saga.KeyOf(func(e saga.Event[Regretted]) string { return e.Stream.ID })
 )
 
 const paymentPeriod = 10 * time.Hour
@@ -67,30 +75,94 @@ type checkoutState struct {
 	ID, Order string
 	Person    string `privacy:"subject"`
 	Email     string `privacy:"personal"`
+	ShipAfter time.Duration
 }
 
-// checkout bills an order, waits for its payment and ships it. It cancels an order that is not paid in time.
+func startCheckout(e saga.Event[Placed]) checkoutState {
+	return checkoutState{e.Stream.ID, e.Payload.Order, e.Payload.Person, e.Payload.Email, e.Payload.ShipAfter}
+}
+
+// items are picked only for the orders that need them, to keep the test short.
+func (o checkoutState) items() []string {
+	if o.ID == "waiting" || o.ID == "unpaid" {
+		return []string{"green tea", "milk"}
+	}
+	return nil
+}
+
+// checkout picks an order's items, bills it, waits for its payment and its time, and ships it. It cancels an order that is
+// not paid in time.
 func checkout(s *shop) saga.Definition {
 	type state = checkoutState
+	forItem := func(action string) saga.Command[state] {
+		return saga.Call(func(ctx context.Context, o state, call saga.Invocation) (struct{}, error) {
+			s.outside.record(tenantOf(ctx), action+" "+call.Item+" of "+o.Order, o.Email)
+			return struct{}{}, nil
+		}, nil)
+	}
 	ship := func(ctx context.Context, o state, _ saga.Invocation) (struct{}, error) {
+		if o.ID == "undecided" && s.outside.rejects("bad shipment of "+o.Order) {
+			return struct{}{}, bus.Permanent(fmt.Errorf("cannot reach %s", o.Email))
+		}
 		s.outside.record(tenantOf(ctx), "shipment of "+o.Order, o.Email)
 		return struct{}{}, nil
 	}
+	offerReturn := func(o state) (string, Task) {
+		name := "return of " + o.Order
+		if o.ID == "late" {
+			name = "bad " + name
+		}
+		return o.ID, Task{name, o.Person, o.Email}
+	}
 	return saga.Define(saga.Process[state]{
-		Name: "checkout", Version: 1, Events: orderEvents,
-		Start: saga.StartOn(func(e saga.Event[Placed]) state {
-			return state{e.Stream.ID, e.Payload.Order, e.Payload.Person, e.Payload.Email}
-		}),
+		Name: "checkout", Version: 1, Events: orderEvents, Start: saga.StartOn(startCheckout),
+		CancelOn:      []saga.Answer[state]{saga.OnKey(regrettedOrder, func(o state, _ saga.Event[Regretted]) state { return o })},
+		CancelRefused: saga.Send(offerReturn),
 		Steps: []saga.Step[state]{
+			{Name: "pick", Each: state.items, Do: forItem("pick"), Undo: forItem("put back")},
 			{
-				Name:      "bill",
-				Do:        saga.Send(func(o state) (string, Bill) { return o.ID, Bill{} }),
-				Succeeded: []saga.Answer[state]{saga.OnKey(paidOrder, func(o state, _ saga.Event[Paid]) state { return o })},
-				Deadline:  paymentPeriod,
-				Undo:      saga.Send(func(o state) (string, Cancel) { return o.ID, Cancel{} }),
+				Name: "bill",
+				Do:   saga.Send(func(o state) (string, Bill) { return o.ID, Bill{} }),
+				Undo: saga.Send(func(o state) (string, Cancel) { return o.ID, Cancel{} }),
 			},
+			{
+				Name: "payment", Do: saga.Wait[state](), Deadline: paymentPeriod, NothingToUndo: "only waits",
+				Succeeded: []saga.Answer[state]{saga.OnKey(paidOrder, func(o state, _ saga.Event[Paid]) state { return o })},
+			},
+			{Name: "rest", Do: saga.Until(func(o state) time.Time { return midnight.Add(o.ShipAfter) })},
 			{Name: "ship", Do: saga.Call(ship, nil), Pivot: true},
 			{Name: "thank", Do: saga.Send(func(o state) (string, Task) { return o.ID, Task{o.Order + " thanks", o.Person, o.Email} })},
+		},
+	})
+}
+
+// loyalty is a flow for the order bad. It calls a function, which fails until it is repaired.
+func loyalty(s *shop) saga.Definition {
+	type state = checkoutState
+	credit := func(ctx context.Context, o state, _ saga.Invocation) (int, error) {
+		if s.outside.rejects(o.Order + " points") {
+			return 0, bus.Permanent(fmt.Errorf("cannot reach %s", o.Email))
+		}
+		s.outside.record(tenantOf(ctx), "points for "+o.Order, o.Email)
+		return 5, nil
+	}
+	onlyBad := saga.KeyOf(func(e saga.Event[Placed]) string {
+		if e.Stream.ID != "bad" {
+			return ""
+		}
+		return e.Stream.ID
+	})
+	return saga.Define(saga.Flow[state]{
+		Name: "loyalty", Version: 1, Events: orderEvents, Start: saga.StartOnKey(startCheckout, onlyBad),
+		Reactions: []saga.Reaction[state]{
+			saga.React(func(o state, _ saga.Event[Placed], fx *saga.Effects) state {
+				fx.Call("credit")
+				return o
+			}),
+			saga.ReactCall("credit", credit, func(o state, _ int, fx *saga.Effects) state {
+				fx.Complete()
+				return o
+			}),
 		},
 	})
 }
@@ -102,10 +174,13 @@ func mailAbout(subject string) func(saga.Event[Placed]) (string, SendMail) {
 }
 
 // The order done has been shipped. The order waiting will be paid, and unpaid will miss its deadline. The saga of paused
-// has buffered its payment. That of bad is stuck, because its last step fails.
-var orderIDs = []string{"done", "waiting", "unpaid", "paused", "bad"}
+// has buffered its payment. That of bad is stuck, because its last step fails. That of resting waits for its time.
+// The customers of undecided and late have cancelled: the pivot of undecided has an unknown outcome, and the command that
+// refuses the cancellation of late fails.
+var orderIDs = []string{"done", "waiting", "unpaid", "paused", "bad", "resting", "undecided", "late"}
 
-// sagas has ended, waiting, paused and stuck instances, deadlines, delayed commands and a reactor.
+// sagas has ended, waiting, paused and stuck instances, items, deadlines, cancellations, a flow's call, delayed commands
+// and a reactor.
 var sagas = feature{
 	name: "sagas",
 	register: func(s *shop) {
@@ -114,23 +189,32 @@ var sagas = feature{
 		daybook.Command(s.App, "order.bill", s.orders, Bill.Decide)
 		daybook.Command(s.App, "order.pay", s.orders, Pay.Decide)
 		daybook.Command(s.App, "order.cancel", s.orders, Cancel.Decide)
+		daybook.Command(s.App, "order.regret", s.orders, Regret.Decide)
 		s.Sagas(
 			saga.FromNow(checkout(s)),
+			saga.FromNow(loyalty(s)),
 			saga.FromNow(saga.NewReactor("confirm", orderEvents, saga.When(mailAbout("to confirm order ")))),
 			saga.FromNow(saga.After("remind", paymentPeriod, orderEvents, saga.When(mailAbout("to remind of order ")), saga.Unless(paidOrder))))
 	},
 	fill: func(t *tenant) {
 		t.outside.advanceTo(t.orderTime())
 		for _, id := range orderIDs {
-			t.mustSend(id, Place{t.mark(id), "ann", t.email("ann")})
+			place := Place{Order: t.mark(id), Person: "ann", Email: t.email("ann")}
+			if id == "resting" {
+				place.ShipAfter = t.orderTime() + paymentPeriod
+			}
+			t.mustSend(id, place)
 		}
 		t.catchUp()
 		_, err := t.sagaOperator().Pause(t.Context(), sagaadmin.Of("checkout", t.sagaKey("paused")))
 		t.must(err)
-		t.catchUp()
-		for _, id := range []string{"done", "paused", "bad"} {
+		for _, id := range []string{"done", "bad", "resting", "undecided", "late"} {
 			t.mustSend(id, Pay{})
 		}
+		t.catchUp()
+		t.mustSend("paused", Pay{})
+		t.mustSend("undecided", Regret{})
+		t.mustSend("late", Regret{})
 		t.catchUp()
 	},
 	read: func(t *tenant) {
@@ -139,7 +223,10 @@ var sagas = feature{
 			t.note("order "+id, order.State.History, err)
 			e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "checkout", t.sagaKey(id))
 			t.note("instance "+id, []any{e.State, "stuck:", e.Stuck, "timers:", len(e.Timers), "buffered:", e.Held, "has history:", len(e.Timeline) > 0, t.addressInSaga(id)}, err)
+			t.note("instance "+id+" has the steps", describeSteps(e), err)
 		}
+		e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "loyalty", t.sagaKey("bad"))
+		t.note("instance of loyalty", []any{e.State, "stuck:", e.Stuck, describeSteps(e)}, err)
 	},
 	finish: func(t *tenant) {
 		_, err := t.send("waiting", Pay{})
@@ -149,16 +236,35 @@ var sagas = feature{
 		t.outside.repair(t.mark("bad") + " thanks")
 		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("checkout", t.sagaKey("bad")), "thank")
 		t.note("retry accepted", err == nil, nil)
+		t.outside.repair("bad shipment of " + t.mark("undecided"))
+		t.outside.repair("bad return of " + t.mark("late"))
+		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("checkout", t.sagaKey("undecided"), t.sagaKey("late")), "")
+		t.note("retry after a cancellation accepted", err == nil, nil)
+		t.outside.repair(t.mark("bad") + " points")
+		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("loyalty", t.sagaKey("bad")), "credit")
+		t.note("retry of a flow's call accepted", err == nil, nil)
 		t.catchUp()
 		t.outside.advanceTo(t.orderTime() + paymentPeriod)
 	},
 	proceed: func(t *tenant) {
-		_, err := t.send("new", Place{t.mark("new"), "bob", t.email("bob")})
+		_, err := t.send("new", Place{Order: t.mark("new"), Person: "bob", Email: t.email("bob")})
 		t.note("place", "done", err)
 		t.catchUp()
 		_, err = t.send("new", Pay{})
 		t.note("pay", "done", err)
 	},
+}
+
+// describeSteps names the items, the steps that are not done, and the state of a cancellation.
+func describeSteps(e sagaadmin.Explanation) string {
+	var parts []string
+	for _, s := range slices.Concat(e.Done, e.Now, e.Other, e.Compensated) {
+		if s.Item != "" || s.State != "done" {
+			parts = append(parts, s.Name+" "+s.State)
+		}
+	}
+	slices.Sort(parts)
+	return fmt.Sprintf("%q, cancellation: %q", parts, e.Cancellation)
 }
 
 // orderTime gives each tenant its own hour, so that one's timers can fire while those of the next still wait.

@@ -34,7 +34,7 @@ var forget = operation{
 		if err != nil {
 			return err
 		}
-		const events = 9 // three deposits, a membership and five orders
+		const events = 12 // three deposits, a membership and eight orders
 		if status.Events != events || !status.CompletedAt.After(status.RequestedAt) {
 			t.Errorf("the erasure has the status %+v", status)
 		}
