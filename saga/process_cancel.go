@@ -31,6 +31,12 @@ func (t *transition) onCancelEvent(answer answerPlan) error {
 	return t.fold(answer)
 }
 
+// Cancels implements [flow.Canceller].
+func (m *processMachine) Cancels(eventType string) bool {
+	_, ok := m.cancelOn[eventType]
+	return ok
+}
+
 // resolveCancel answers a request to cancel, by compensating or with the command CancelRefused. The request stays
 // pending while the answer depends on the pivot.
 func (t *transition) resolveCancel() error {

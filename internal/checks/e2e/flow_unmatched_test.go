@@ -1,12 +1,16 @@
 package e2e_test
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -71,4 +75,48 @@ func TestFlowReportsAnEventThatReactMisses(t *testing.T) {
 	applied(operator.Answer(t.Context(), admin.Of("keyed", "ada"), step, admin.HandAnswer{}))
 	wantStuck("keyed bob, missing own, own 7")
 	awaitRow(t, app, "daybook.sagas WHERE saga = 'missing' AND key = '7' AND state = 'completed'")
+}
+
+func TestLateOrUnknownCancellationIsNotSilent(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var log livetest.LogBuffer
+	var refusals callLog[membership]
+	gate := make(chan struct{})
+	tooLate := func(ctx context.Context, m membership, call saga.Invocation) (struct{}, error) {
+		select {
+		case <-gate:
+		case <-ctx.Done():
+		}
+		if refusals.add(m, call) == 1 {
+			return struct{}{}, bus.Permanent(errors.New("the mail server rejects it"))
+		}
+		return struct{}{}, nil
+	}
+	byStream := saga.KeyOf(func(e saga.Event[planDropped]) string { return e.Stream.ID })
+	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger()}, func(app *daybook.App) {
+		app.Sagas(saga.Define(saga.Process[membership]{
+			Name: "membership", Version: 1, Events: planEvents, Start: saga.StartOn(startMembership),
+			CancelOn:      []saga.Answer[membership]{saga.OnKey(byStream, func(m membership, _ saga.Event[planDropped]) membership { return m })},
+			CancelRefused: saga.Call(tooLate, nil),
+			Steps:         []saga.Step[membership]{{Name: "admit", Do: saga.Call(new(callLog[membership]).record, nil), Pivot: true}},
+		}))
+	})
+	appendPlanEvent(t, app, "plan-7", planChosen{})
+	appendPlanEvent(t, app, "plan-8", planDropped{})
+	app.Settle(t)
+	livetest.Eventually(t, "the request is logged", func() bool { return strings.Contains(log.String(), "CancelOn has no instance") })
+
+	appendPlanEvent(t, app, "plan-7", planDropped{})
+	awaitRow(t, app, "daybook.sagas s WHERE state = 'completed' AND "+strings.ReplaceAll(flow.OpenAfterEndSQL, "{schema}", "daybook"))
+	close(gate)
+	awaitRow(t, app, "daybook.sagas WHERE stuck_step = 'cancel_refused'")
+	appendPlanEvent(t, app, "plan-7", planChosen{})
+	awaitRow(t, app, "daybook.sagas WHERE run = 2 AND state = 'completed'")
+	operator, applied := operate(t, app)
+	applied(operator.Retry(t.Context(), admin.Of("membership", "7"), ""))
+	awaitRow(t, app, "daybook.sagas WHERE run = 1 AND state = 'completed' AND waits_since IS NULL")
+	if n := strings.Count(log.String(), "CancelOn has no instance"); n != 1 {
+		t.Errorf("got %d log lines about requests without an instance, want 1", n)
+	}
 }
