@@ -80,6 +80,14 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	for _, d := range a.wiring.sagas {
 		parts, _ := d.Parts() // validated with the wiring
+		if parts.Machine != nil && parts.Machine.Kind() == "flow" {
+			changed, err := a.callFindings(ctx, pool, parts.Machine)
+			if err != nil {
+				return found, err
+			}
+			found = append(found, changed...)
+			continue
+		}
 		process, ok := parts.Machine.(interface {
 			StepNames() []string
 			HasKindOf(flow.Step) bool
@@ -121,4 +129,25 @@ func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 		}
 	}
 	return found, nil
+}
+
+// callFindings reports a flow that no longer declares a call that its unfinished instances have yet to resolve.
+func (a *App) callFindings(ctx context.Context, pool *pgxpool.Pool, m flow.Machine) ([]Finding, error) {
+	checker := m.(interface{ Mismatch(*flow.Instance) error })
+	changed := false
+	err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, m.Name(), m.Version(), func(data []byte) {
+		var progress flow.Progress
+		if json.Unmarshal(data, &progress) == nil && checker.Mismatch(&flow.Instance{Steps: progress.Steps, Extra: progress.Extra}) != nil {
+			changed = true
+		}
+	})
+	if err != nil || !changed {
+		return nil, err
+	}
+	return []Finding{{
+		Code: "saga-steps-changed", Subject: m.Name(), AfterRollback: true,
+		Cause: fmt.Sprintf("unfinished instances of saga %q version %d await a call or undo that it no longer declares, or a command that is now a call",
+			m.Name(), m.Version()),
+		Remedy: "restore the calls of this version, and make the change under a higher Version",
+	}}, nil
 }

@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -83,4 +86,28 @@ func TestFlowCallInAnApp(t *testing.T) {
 		t.Errorf("%d rows hold the personal value of the result unencrypted", n)
 	}
 	awaitRow(t, app, "daybook.sagas WHERE state = 'compensated'")
+}
+
+func TestRemovedCallOfAFlowIsReported(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	fails := func(context.Context, membership, saga.Invocation) (struct{}, error) {
+		return struct{}{}, bus.Permanent(errors.New("the account is closed"))
+	}
+	calling := func(name string) func(*daybook.App) {
+		def := saga.Define(membershipFlow(func(_ membership, fx *saga.Effects) { fx.Call(name) }, saga.ReactCall(name, fails, nil)))
+		return func(app *daybook.App) { app.Sagas(def) }
+	}
+	running := daybooktest.Start(t, daybook.Config{}, calling("charge"))
+	appendPlanEvent(t, running, "plan-7", planChosen{})
+	awaitRow(t, running, "daybook.sagas WHERE stuck_step = 'charge'")
+	for name, want := range map[string]bool{"charge": false, "bill": true} {
+		app := apptest.New(t, running.Pool, calling(name))
+		livetest.Check(t, app.Migrate(t.Context()))
+		found, err := app.Findings(t.Context())
+		livetest.Check(t, err)
+		if got := slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == "saga-steps-changed" }); got != want {
+			t.Errorf("with the call %q: got the findings %v; want saga-steps-changed: %v", name, found, want)
+		}
+	}
 }
