@@ -46,8 +46,8 @@ type Operator struct {
 }
 
 // Retry runs a step now. A command that is awaiting its answer is sent again with the same ID. A failed or stuck
-// command gets a new ID and skips its backoff. If step is empty, Retry uses the stuck or awaited step. It also repeats
-// a failed buffered input, and reactivates timers that have used up their attempts.
+// command skips its backoff, and gets a new ID unless a flow sent it. If step is empty, Retry uses the stuck or awaited
+// step. It also repeats a failed buffered input, and reactivates timers that have used up their attempts.
 //
 // For a step with items, "reserve:tea" names one item. "reserve" retries all that have not finished.
 func (o Operator) Retry(ctx context.Context, s Selection, step string) (Plan, error) {
@@ -161,6 +161,7 @@ func (o Operator) validate() error {
 }
 
 func (o Operator) createPlan(ctx context.Context, s Selection, action, step string, args store.PlanArguments) (Plan, error) {
+	s.repairs = action != flow.ActionCancel && action != flow.ActionPause && action != flow.ActionResume
 	if err := errors.Join(o.validate(), s.validate(), check.Text("step", step, maxName, "name a step")); err != nil {
 		return Plan{}, err
 	}

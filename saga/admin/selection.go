@@ -18,10 +18,12 @@ type Selection struct {
 	saga   string
 	keys   []string
 	filter *Filter
+	// repairs is set for an action that resolves a problem, and so prefers the run of a key that is stuck.
+	repairs bool
 }
 
 // Of selects instances by key. For each key it selects the unfinished run, or the latest if all have ended. If a
-// reopened run is unfinished too, it prefers the one that is stuck.
+// reopened run is unfinished too, a retry, answer, mark or skip prefers the one that is stuck.
 func Of(saga string, keys ...string) Selection { return Selection{saga: saga, keys: keys} }
 
 // Matching selects the unfinished instances that match f. The filter must set more than Saga. After and Limit are
@@ -161,8 +163,8 @@ func (s Selection) matchSQL(keep string) (string, []any) {
 		from = q.Bind(`
   SELECT s.key, s.run, s.ended_at, k.nth FROM unnest(%s::text[]) WITH ORDINALITY AS k(key, nth), LATERAL (
     SELECT x.key, x.run, x.ended_at FROM {schema}.sagas x WHERE x.saga = %s AND x.key = k.key
-     ORDER BY (x.ended_at IS NULL) DESC, (x.stuck <> '') DESC, x.run DESC LIMIT 1) s
-   ORDER BY k.nth`, slices.Compact(slices.Sorted(slices.Values(s.keys))), s.saga)
+     ORDER BY (x.ended_at IS NULL) DESC, (%s::boolean AND x.stuck <> '') DESC, x.run DESC LIMIT 1) s
+   ORDER BY k.nth`, slices.Compact(slices.Sorted(slices.Values(s.keys))), s.saga, s.repairs)
 	} else {
 		q = s.filter.query(pgtype.Timestamptz{})
 		from = fmt.Sprintf(`

@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -10,14 +11,17 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -67,13 +71,9 @@ type billingProvider struct {
 
 func (p *billingProvider) register(app *daybook.App) {
 	p.attempts = map[uuid.UUID]int{}
-	customers := daybook.Aggregate(app, CustomerType)
-	handle := func(ctx context.Context, id string) (bus.Reply, error) {
-		_, err := customers.Handle(ctx, id, func(Customer) ([]Registered, error) {
-			return []Registered{{Customer: id}}, nil
-		})
-		return bus.Reply{}, err
-	}
+	type billed struct{}
+	bills := daybook.Aggregate(app, aggregate.Define("bills", func(n int, _ billed) int { return n + 1 },
+		eventstore.NewCatalog(eventstore.TypeOf[billed]("plan.billed"))))
 	call := func(ctx context.Context, id string) (bus.Reply, error) {
 		if p.gate != nil {
 			select {
@@ -89,7 +89,8 @@ func (p *billingProvider) register(app *daybook.App) {
 		if p.down.Load() {
 			return bus.Reply{}, errors.New("the provider is down")
 		}
-		return handle(ctx, id)
+		_, err := bills.Handle(ctx, id, func(int) ([]billed, error) { return []billed{{}}, nil })
+		return bus.Reply{}, err
 	}
 	daybook.Handle(app, "member.bill", func(ctx context.Context, id string, _ billMember) (bus.Reply, error) { return call(ctx, id) })
 	daybook.Handle(app, "member.repay", func(ctx context.Context, id string, _ repayMember) (bus.Reply, error) { return call(ctx, id) })
@@ -101,50 +102,63 @@ func (p *billingProvider) keys() int {
 	return len(p.attempts)
 }
 
+// The App has tenants, which change the scope of a command's key, and only the privileges of a worker.
 func TestFlowsFailedCommandIsRetriedWithItsKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var provider billingProvider
-	app := daybooktest.Start(t, daybook.Config{Commands: commands.Config{Attempts: 1}}, func(app *daybook.App) {
+	newApp := func(pool *pgxpool.Pool) *daybook.App {
+		app := daybook.New(pool, daybook.Config{
+			Tenants: true, MaxConns: apptest.FewConns, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+			Commands: commands.Config{Attempts: 1}, Sagas: saga.Config{Poll: 20 * time.Millisecond},
+		})
+		t.Cleanup(app.Close)
 		provider.register(app)
 		app.Sagas(saga.Define(membershipFlow(func(m membership, fx *saga.Effects) {
 			fx.Send("bill", m.ID, billMember{})
 			switch m.ID {
-			case "ended":
+			case "completed":
 				fx.Complete()
-			case "undone":
+			case "compensated":
 				fx.Undo("bill", m.ID, repayMember{})
 				fx.Compensated()
 			}
 		})))
-	})
+		return app
+	}
+	owner := pgtest.New(t)
+	migrator := newApp(owner)
+	livetest.Check(t, migrator.Migrate(t.Context()))
+	acme := apptest.AddTenant(t, migrator, "acme")
+	migrator.Close()
+	app := newApp(livetest.RuntimeRole(t, owner, "daybook"))
+	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+
 	provider.down.Store(true)
-	ends := map[string]string{"running": "running", "ended": "completed", "undone": "compensated"}
-	for key := range ends {
-		appendPlanEvent(t, app, "plan-"+key, planChosen{})
+	for _, key := range []string{"compensated", "completed", "running"} {
+		data, err := planEvents.Encode(planChosen{})
+		livetest.Check(t, err)
+		_, err = app.Store().Append(acme, eventstore.To(eventstore.NewStreamID("plan", key).InTenant("acme"), eventstore.NoStream, data))
+		livetest.Check(t, err)
 	}
-	operator, applied := operate(t, app)
+	operator := admin.Operator{DB: owner, Actor: "operator", Reason: "test"}
 	for _, down := range []bool{true, false} { // the first retry fails too
-		app.Settle(t)
+		livetest.Until(t, owner, "all are stuck", "SELECT count(*) = 3 FROM daybook.sagas WHERE stuck_step = 'bill'")
 		provider.down.Store(down)
-		for key := range ends {
-			e, err := admin.Explain(t.Context(), app.Pool, "membership", key)
-			if err != nil || !e.Stuck || e.Problems[0].Step != "bill" {
-				t.Fatalf("%s: got %q, %v; want it stuck at bill", key, e.Sentence, err)
-			}
-			applied(operator.Retry(t.Context(), admin.Of("membership", key), "bill"))
+		plan, err := operator.Retry(t.Context(), admin.Of("membership", "acme/compensated", "acme/completed", "acme/running"), "")
+		if err == nil {
+			plan, err = admin.WaitPlan(t.Context(), owner, plan.ID, nil)
+		}
+		if err != nil || plan.Done != 3 {
+			t.Fatalf("got %+v, %v; want three retries", plan, err)
 		}
 	}
-	app.Settle(t)
-	for key, state := range ends {
-		if e, err := admin.Explain(t.Context(), app.Pool, "membership", key); err != nil || e.Stuck || e.State != state {
-			t.Errorf("%s: got %q, %v; want it %s", key, e.Sentence, err, state)
-		}
-	}
-	events := livetest.QueryValue[int](t, app.Pool, "SELECT count(*) FROM daybook.events WHERE type = 'customer.registered'")
-	kept := livetest.QueryValue[int](t, app.Pool, "SELECT count(*) FROM daybook.failed_commands")
-	if events != 3 || provider.keys() != 3 || kept != 0 {
-		t.Errorf("got %d events, %d provider keys and %d kept commands; want 3, 3 and 0", events, provider.keys(), kept)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	ended := livetest.QueryValue[int](t, owner, "SELECT count(*) FROM daybook.sagas WHERE key = 'acme/' || state AND stuck = ''")
+	events := livetest.QueryValue[int](t, owner, "SELECT count(*) FROM daybook.events WHERE type = 'plan.billed'")
+	kept := livetest.QueryValue[int](t, owner, "SELECT count(*) FROM daybook.failed_commands")
+	if ended != 3 || events != 3 || provider.keys() != 3 || kept != 0 {
+		t.Errorf("got %d resolved instances, %d events, %d provider keys and %d kept commands; want 3, 3, 3 and 0", ended, events, provider.keys(), kept)
 	}
 }
 
