@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // Send executes a registered command on the aggregate with the given id, in this process. The command may be a value or
@@ -19,7 +22,7 @@ import (
 //
 // With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id causes
 // an [*eventstore.ReusedKeyError]. A command handler may run more than once, so a command that it sends needs a key or
-// [bus.WithID].
+// [bus.WithID]. A scheduled job and the function of a saga.Call need neither: their retries repeat no command.
 //
 // A deadline of ctx limits this call, not the command: after a timeout, retry with the same key.
 func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
@@ -43,6 +46,27 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if err := validate(payload); err != nil {
 		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
+	attempt := keydetail.AttemptFrom(ctx)
+	if attempt == nil || hasKey(opts) {
+		return a.enqueue(ctx, prepared)
+	}
+	var operation uuid.UUID
+	series := strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00")
+	attempt.Write(series, "enqueue "+prepared.Type, func(key string) keydetail.Verdict {
+		prepared.Key = key
+		operation, err = a.enqueue(ctx, prepared)
+		switch {
+		case errors.Is(err, eventstore.ErrReusedKey):
+			return keydetail.Different
+		case err != nil:
+			return keydetail.Unused
+		}
+		return keydetail.Stored
+	})
+	return operation, err
+}
+
+func (a *App) enqueue(ctx context.Context, prepared bus.Command) (uuid.UUID, error) {
 	if !joined.Active(ctx) {
 		operation, err := a.queue.Enqueue(ctx, prepared)
 		if errors.Is(err, postgres.ErrNoRange) { // the first write after a failover
@@ -53,7 +77,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		return operation, err
 	}
 	var operation uuid.UUID
-	err = a.writeInTx(ctx, func(ctx context.Context, _ pgx.Tx) (err error) {
+	err := a.writeInTx(ctx, func(ctx context.Context, _ pgx.Tx) (err error) {
 		operation, err = a.queue.Enqueue(ctx, prepared)
 		return err
 	})
@@ -61,20 +85,24 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 }
 
 // checkSend opens the App. It rejects a nested command without a key, which a retry of the outer handler would repeat.
+// The commands of a saga's call need none, because only Daybook repeats a call.
 func (a *App) checkSend(ctx context.Context, command any, opts []bus.SendOption) error {
-	if outer, nested := bus.CommandFrom(ctx); nested {
-		var inner bus.Command
-		for _, opt := range opts {
-			opt(&inner)
-		}
-		if inner.Key == "" && inner.ID == uuid.Nil {
-			return fmt.Errorf("daybook: the handler of %q sends %T without a key, so a retry would repeat it: "+
-				"use aggregate.Transact, or pass bus.WithKey with a distinct key derived from bus.CommandFrom(ctx); "+
-				"register a handler that only sends commands with bus.WithoutKey()", outer.Type, command)
-		}
+	if outer, nested := bus.CommandFrom(ctx); nested && !a.bus.RouteInfo(outer.Type).Call && !hasKey(opts) {
+		return fmt.Errorf("daybook: the handler of %q sends %T without a key, so a retry would repeat it: "+
+			"use aggregate.Transact, or pass bus.WithKey with a distinct key derived from bus.CommandFrom(ctx); "+
+			"register a handler that only sends commands with bus.WithoutKey()", outer.Type, command)
 	}
 	_, err := a.open(ctx)
 	return err
+}
+
+// hasKey reports whether opts give a command an idempotency key or an ID.
+func hasKey(opts []bus.SendOption) bool {
+	var c bus.Command
+	for _, opt := range opts {
+		opt(&c)
+	}
+	return c.Key != "" || c.ID != uuid.Nil
 }
 
 // payloadOf dereferences a pointer, unless the pointer type itself is registered.

@@ -101,6 +101,9 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 	}
 	condition := tagging.Condition{Query: q}
 	err := store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
+		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
+			return nil
+		}
 		condition.Seen.Add(e.Position.Ordinal())
 		state, err = b.fold(state, q.Key, e)
 		return err

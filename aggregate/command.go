@@ -49,6 +49,9 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	if c.key == nil {
 		return Receipt{}, err
 	}
+	if c.key.option.derived {
+		return c.resolveDuplicate(ctx, err)
+	}
 	outcome, refused := c.key.refusalOutcome(err, c.work.refusals())
 	if errors.Is(c.work.failed, eventstore.ErrStreamDeleted) { // the only failure of a load that is final
 		outcome, _ = c.key.refusalOutcome(eventstore.ErrStreamDeleted, nil)

@@ -52,6 +52,7 @@ type IdempotencyOption struct {
 	request       []byte
 	failIfRunning bool
 	usage         *keyUsage // nil unless the key came from a context
+	derived       bool      // see executeInAttempt
 }
 
 func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/pg/outage"
@@ -95,7 +96,18 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	if s := stage.Active(ctx); s != nil {
 		return c.executeStaged(ctx, s)
 	}
-	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
+	option := cmp.Or(c.config.key, keyFromContext(ctx))
+	if _, keepsKeys := c.store.(eventstore.OnceAppender); keepsKeys && option == nil {
+		if attempt := keydetail.AttemptFrom(ctx); attempt != nil {
+			return c.executeInAttempt(ctx, attempt)
+		}
+	}
+	return c.executeWithKey(ctx, option)
+}
+
+// executeWithKey is the retry loop of [command.execute]. option is nil for a command without a key.
+func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption) (receipt Receipt, err error) {
+	if option != nil {
 		if c.key, err = newCommandKey(ctx, c.store, c.tenant, option, c.operation, c.config.refusals); err != nil {
 			return Receipt{}, err
 		}
@@ -211,14 +223,16 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 		claim = &c.key.claim
 	}
 	decided := false
+	var appendErr error
 	err = locker.WithStreamsLocked(tagging.WithLocks(ctx, c.tags), claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
 		refusal = c.decide(ctx)
 		if decided = refusal == nil; decided {
 			outcome, err = c.append(ctx, locked)
+			appendErr = err
 		}
 		return cmp.Or(refusal, err)
 	})
-	if decided && !c.sent {
+	if decided && !c.sent && appendErr == nil {
 		err = nil // no append was sent, so a failure of the lock's transaction does not matter
 	}
 	return outcome, refusal, err
@@ -234,9 +248,16 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 	if events == 0 { // the outcome records the versions that were read, but the store does not check them
 		writes, outcome.Streams = nil, streams
 	}
-	c.sent = c.storesOutcome() || events > 0
+	onlyEvents := c.key != nil && c.key.option.derived
+	c.sent = c.storesOutcome() && !onlyEvents || events > 0
 	var err error
-	if c.storesOutcome() {
+	if onlyEvents && events == 0 { // the events of an earlier attempt may be the reason that none are left to decide
+		earlier, known, err := c.key.lookUp(ctx)
+		if known || err != nil {
+			earlier.Repeated = true
+			return earlier, err
+		}
+	} else if c.storesOutcome() {
 		// newCommandKey has checked that the store also implements AppendOnce.
 		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
 	} else if events > 0 {

@@ -92,7 +92,9 @@ type Receipt struct {
 //     again with the same event IDs, so it is never stored twice. If this error remains, retry with the same
 //     idempotency key, or read the stream before retrying.
 //
-// See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for contended streams.
+// See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for contended streams. In a
+// function that Daybook retries, such as a saga's call or a scheduled job, a command without a key gets one. To
+// recognize it in a later attempt, Transact and Handle also decide on the states that the earlier attempt saw.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
 	tenant, err := tenancy.Check(ctx, store)
 	if err != nil {

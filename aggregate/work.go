@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
@@ -26,9 +27,11 @@ type Work struct {
 	resumePoints map[eventstore.StreamID]any
 	previous     any                 // a member whose staged events precede this unit of work, or nil
 	conditions   []tagging.Condition // one for each read of a [Boundary]
-	result       []byte
-	failed       error // the first store error or misuse; once it is set, the unit of work cannot succeed
-	ended        atomic.Bool
+	// pinned is nil unless the unit of work repeats an earlier command. It has the versions that the command loaded.
+	pinned map[eventstore.StreamID]eventstore.Version
+	result []byte
+	failed error // the first store error or misuse; once it is set, the unit of work cannot succeed
+	ended  atomic.Bool
 }
 
 // member is the part of typedMember that does not depend on its type parameters.
@@ -43,6 +46,7 @@ type member interface {
 	merge(ctx context.Context) bool
 	committed(ctx context.Context)
 	evict()
+	pendingAreStored(began time.Time) (bool, error)
 }
 
 // SetResult sets [Receipt.Result] to a copy of data. The last call in the successful attempt counts. With an
@@ -131,6 +135,8 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 		return w.fail(misuse("Preload was called on a repository of another store: one append cannot span both"))
 	case w.failed != nil:
 		return w.failed
+	case w.pinned != nil:
+		return nil
 	case w.preloaded == nil:
 		w.preloaded = map[preloadKey]any{}
 	}

@@ -148,6 +148,11 @@ func (m *typedMember[S, E]) load() error {
 }
 
 func (r *Repository[S, E]) loadMember(ctx context.Context, w *Work, stream eventstore.StreamID) (loaded[S], error) {
+	if version, ok := w.pinned[stream]; ok {
+		return r.loadAt(ctx, stream, version)
+	} else if w.pinned != nil {
+		return loaded[S]{}, errOtherStream
+	}
 	if m, ok := w.previous.(*typedMember[S, E]); ok && m.repository == r && m.id == stream {
 		return m.stagedState()
 	}

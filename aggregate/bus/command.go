@@ -176,7 +176,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	if !c.state.keyed && (nested || c.state.route.withoutKey) {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
-	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private)
+	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt())
 	return context.WithValue(c.withMetadata(ctx), commandKey{}, c)
 }
 

@@ -43,6 +43,12 @@ type dispatchState struct {
 	settled bool
 	// ending is set by Bus.End, which never calls the handler.
 	ending bool
+	// queued is set if a dispatcher retries the command.
+	queued bool
+	// identity is shared by the attempts of all runs of the handler; see [Command.newAttempt].
+	identity string
+	// spent is set if the key already held a refusal or an expiry.
+	spent bool
 }
 
 // Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
@@ -63,6 +69,9 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 	c = built
 	if route.info.Limit != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: errors.New("its type has a limit, which only a dispatcher enforces: enqueue the command instead")}
+	}
+	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && generated {
+		return b.sendInAttempt(ctx, attempt, c, route)
 	}
 	return b.runChain(ctx, &c, route, generated && route.info.Pure && !b.sharesKeys)
 }
@@ -196,6 +205,10 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey boo
 	}
 	c.To = "" // the address is in Target from here on
 	c.state = &dispatchState{bus: b, route: r, base: ctx, stage: stage.Offered(ctx, c.ID)}
+	if queued := keydetail.QueuedFrom(ctx); queued.Type == r.name {
+		c.state.queued = true
+		c.state.identity = queued.Identity
+	}
 	if privateKey {
 		c.state.private.Key = c.Key
 	}
@@ -224,7 +237,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
 		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
-		if _, own := aggregate.KeyRefusal(handlerCtx); !own && state.route.isFailure(err) {
+		_, own := aggregate.KeyRefusal(handlerCtx)
+		state.spent = state.keyed && aggregate.KeyRepeated(handlerCtx) && (own || errors.Is(err, aggregate.ErrExpired))
+		if !own && state.route.isFailure(err) {
 			reply.Refused, reply.Code, err = false, "", &sentinel.Failure{Err: err}
 			return
 		}

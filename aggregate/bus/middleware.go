@@ -134,6 +134,9 @@ func Admit(gate *admission.Gate) Middleware {
 //
 // Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
 // outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
+//
+// If a dispatcher runs the command, Retry repeats only the decision of an aggregate. Any other handler may have
+// external effects, so the dispatcher alone retries it, and counts each call.
 func Retry(policy aggregate.Retry) Middleware {
 	policy = policy.WithDefaults()
 	return keydetail.Passive(func(next Handler) Handler {
@@ -155,6 +158,9 @@ func Retry(policy aggregate.Retry) Middleware {
 }
 
 func shouldRetry(c *Command, err error) bool {
+	if c.state != nil && c.state.queued && !c.state.route.info.Pure {
+		return false
+	}
 	if errors.As(err, new(*sentinel.Permanent)) || errors.As(err, new(*sentinel.RetryAfter)) || errors.Is(err, outage.ErrWaitCancelled) {
 		return false
 	}

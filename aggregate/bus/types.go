@@ -57,7 +57,8 @@ func Target[C any](key func(C) string) TypeOption {
 }
 
 // WithoutKey exempts commands of the type from [Idempotent]. Use it for a handler whose effects no idempotency key can
-// cover. A repeated command may then cause those effects again.
+// cover. A repeated command may then cause those effects again. If [Retry] or a dispatcher runs the handler again,
+// the commands and appends that it repeats with its context take effect once.
 func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true } }
 
 // TypeOf gives the struct type C a wire name such as "account.withdraw". Commands are stored and sent under that name,

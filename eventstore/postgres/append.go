@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -32,6 +33,9 @@ const noRangeRetries = 50
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
+	}
+	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && lacksEventIDs(writes) && ctx.Value(lockedKey{s}) == nil {
+		return s.appendInAttempt(ctx, attempt, writes)
 	}
 	ctx, span := instrument.Of(s.cfg.Observer).StartAppend(ctx, writes)
 	defer span.End(&err)

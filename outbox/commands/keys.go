@@ -2,9 +2,13 @@ package commands
 
 import (
 	"context"
+	"strings"
+
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -16,9 +20,24 @@ import (
 func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command) (bus.Reply, error) {
 	request := append(append([]byte(c.Type), 0), c.Data...)
 	ctx = aggregate.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
+	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c)})
 	reply, err := d.bus.Dispatch(ctx, c)
 	if aggregate.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
 		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
 	}
 	return reply, err
+}
+
+// identityOf returns the text from which the writes of c's handler derive their keys. It is equal for the commands that
+// a saga sends for the same work. The keys are stored, so it must not change.
+func (d *Dispatcher) identityOf(c bus.Command) string {
+	switch {
+	case c.Undoes != uuid.Nil && d.bus.RouteInfo(c.Type).Call:
+		return "undo call " + c.Target
+	case d.bus.RouteInfo(c.Type).Call:
+		return "call " + c.Target
+	case c.Undoes != uuid.Nil && strings.HasPrefix(c.Scope, sagaScope("")):
+		return "undo " + c.Undoes.String() + " " + c.Type
+	}
+	return "command " + wire.ScopeOf(c) + "\x00" + wire.KeyOf(c)
 }

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/outage"
@@ -216,7 +218,11 @@ func (e *execution) callJob(ctx context.Context, f Firing) (err error) {
 			e.runner.cfg.Logger.Error("scheduled job panicked", "job", f.Job, "tenant", f.Tenant, "slot", f.Slot, "panic", safetext.DescribePanic(value), "stack", safetext.PanicStack())
 		}
 	}()
-	return e.job.Run(ctx, f)
+	// An attempt resumes from the saved progress, so it repeats only the writes that followed that progress.
+	identity := func() string {
+		return fmt.Sprintf("job %q %q %d %x", f.Job, f.Tenant, f.Slot.Unix(), sha256.Sum256(f.Progress()))
+	}
+	return e.job.Run(keydetail.WithAttempt(ctx, keydetail.NewAttempt(f.Job, e.runner.cfg.Logger, identity)), f)
 }
 
 // retryWrite retries the write of an attempt's result, so that a brief outage does not make the job run again.

@@ -103,9 +103,10 @@ type Job struct {
 	// Workers limits how many firings of the job one process runs at once. Hung firings delay other tenants only when
 	// they occupy all workers. Default 8.
 	Workers int
-	// Run does the job's work. A failed or crashed attempt is repeated; use [Firing.Finish] or [Firing.SaveTx] for
-	// writes that must happen exactly once. Run must return when ctx ends, which happens after Timeout, when the firing
-	// is taken over or replaced, and at shutdown. A panic counts as an error.
+	// Run does the job's work. A failed or crashed attempt is repeated. A command or append that Run repeats with ctx
+	// takes effect once; use [Firing.Finish] or [Firing.SaveTx] for other writes that must. Run must return when ctx
+	// ends, which happens after Timeout, when the firing is taken over or replaced, and at shutdown. A panic counts as
+	// an error.
 	Run func(ctx context.Context, f Firing) error
 }
 

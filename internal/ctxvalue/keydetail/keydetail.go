@@ -1,5 +1,5 @@
 // Package keydetail lets the command bus add a command's details, such as its target, to the request that package
-// aggregate stores with an idempotency key.
+// aggregate stores with an idempotency key. It also derives keys for the writes of retried functions.
 package keydetail
 
 import (
@@ -26,11 +26,13 @@ type command struct {
 	detail  Func
 	target  string
 	private Private
+	attempt *Attempt
+	queued  Queued
 }
 
-// With returns the context for the handler of a command that is addressed to target.
-func With(ctx context.Context, f Func, target string, private Private) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{f, target, private})
+// With returns the context for the handler of a command that is addressed to target. attempt may be nil.
+func With(ctx context.Context, f Func, target string, private Private, attempt *Attempt) context.Context {
+	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt})
 }
 
 // From returns the Func that was passed to [With], or nil outside a handler.

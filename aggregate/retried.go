@@ -1,0 +1,133 @@
+package aggregate
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+)
+
+// errOtherStream ends a repeated decision that uses a stream which the earlier command did not use.
+var errOtherStream = errors.New("the earlier command did not use this stream")
+
+// executeInAttempt executes a command without a key for a function that Daybook retries. The command gets a key from
+// the attempt, under which only events are stored. After a refusal, the next attempt therefore decides again.
+func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attempt) (receipt Receipt, err error) {
+	unused := *c
+	attempt.Write(c.tenant+"\x00"+c.operation, c.name, func(key string) keydetail.Verdict {
+		*c = unused
+		option := WithIdempotencyKey(key, InScope(keydetail.AttemptScope), ForRequest(nil))
+		option.derived = true
+		receipt, err = c.executeWithKey(ctx, &option)
+		switch {
+		case err != nil, !receipt.Repeated && !c.sent:
+			return keydetail.Unused
+		case !receipt.Repeated:
+			return keydetail.Stored
+		}
+		same, compareErr := c.repeats(ctx, receipt, attempt.Began)
+		switch {
+		case compareErr != nil:
+			receipt = Receipt{}
+			err = compareErr
+			return keydetail.Unused
+		case same:
+			return keydetail.Repeated
+		}
+		return keydetail.Different
+	})
+	return receipt, err
+}
+
+// repeats reports whether the command is the one that returned earlier. A function cannot be compared, so repeats runs
+// it on the states that the earlier command saw, and compares the events.
+func (c *command) repeats(ctx context.Context, earlier Receipt, began time.Time) (bool, error) {
+	w := &Work{
+		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{},
+		resumePoints: map[eventstore.StreamID]any{}, pinned: map[eventstore.StreamID]eventstore.Version{},
+	}
+	written := 0
+	for stream, events := range earlier.events {
+		w.pinned[stream] = earlier.Versions[tenancy.Short(c.tenant, stream)] - eventstore.Version(events)
+		written += events
+	}
+	refusal := c.run(w)
+	w.ended.Store(true)
+	if w.failed != nil && !errors.Is(w.failed, errOtherStream) && !errors.Is(w.failed, eventstore.ErrStreamDeleted) {
+		return false, w.failed
+	}
+	if _, _, decided := w.writes(); w.failed != nil || refusal != nil || decided != written {
+		return false, nil
+	}
+	for stream, m := range w.members {
+		if write, _ := m.write(); len(write.Events) != earlier.events[stream] {
+			return false, nil
+		}
+		if same, err := m.pendingAreStored(began); !same {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// pendingAreStored reports whether the stream has the pending events, directly after the member's base version.
+func (m *typedMember[S, E]) pendingAreStored(began time.Time) (bool, error) {
+	if len(m.pending) == 0 {
+		return true, nil
+	}
+	typ := m.repository.typ
+	compared := 0
+	for recorded, err := range m.work.store.ReadStream(m.work.ctx, m.id, eventstore.Range{From: m.base.version + 1, To: m.version()}) {
+		if err != nil {
+			return false, wrapStoreError(m.work.operation, err)
+		}
+		stored, storedErr := typ.decode(recorded)
+		recorded.EventData = m.pending[compared]
+		pending, pendingErr := typ.decode(recorded)
+		if err := errors.Join(storedErr, pendingErr); err != nil {
+			return false, wrapStoreError(m.work.operation, err)
+		}
+		if !equalButForClock(reflect.ValueOf(stored), reflect.ValueOf(pending), began) {
+			return false, nil
+		}
+		compared++
+	}
+	return compared == len(m.pending), nil
+}
+
+// equalButForClock reports whether two decoded values are equal, apart from times that the second took from the clock
+// after began.
+func equalButForClock(stored, pending reflect.Value, began time.Time) bool {
+	if !stored.IsValid() || !pending.IsValid() || stored.Type() != pending.Type() {
+		return !stored.IsValid() && !pending.IsValid()
+	}
+	if reflect.DeepEqual(stored.Interface(), pending.Interface()) {
+		return true
+	}
+	if t, ok := pending.Interface().(time.Time); ok {
+		return !t.Before(began.Truncate(time.Second)) && !t.After(time.Now())
+	}
+	switch stored.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return equalButForClock(stored.Elem(), pending.Elem(), began)
+	case reflect.Struct:
+		for i := range stored.NumField() {
+			if !stored.Field(i).CanInterface() || !equalButForClock(stored.Field(i), pending.Field(i), began) {
+				return false
+			}
+		}
+		return true
+	case reflect.Slice:
+		for i := range min(stored.Len(), pending.Len()) {
+			if !equalButForClock(stored.Index(i), pending.Index(i), began) {
+				return false
+			}
+		}
+		return stored.Len() == pending.Len()
+	}
+	return false
+}

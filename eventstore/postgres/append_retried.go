@@ -1,0 +1,119 @@
+package postgres
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// lacksEventIDs reports whether writes has events, and none with an ID by which a repeat could be recognized.
+func lacksEventIDs(writes []eventstore.Write) (lacks bool) {
+	for _, w := range writes {
+		if slices.ContainsFunc(w.Events, func(e eventstore.EventData) bool { return e.ID != uuid.Nil }) {
+			return false
+		}
+		lacks = lacks || len(w.Events) > 0
+	}
+	return lacks
+}
+
+// appendInAttempt appends for a function that Daybook retries, under a key from the attempt.
+func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt, writes []eventstore.Write) (eventstore.AppendResult, error) {
+	tenant, err := tenancy.Check(ctx, s)
+	if err != nil {
+		return eventstore.AppendResult{}, err
+	}
+	series := tenant + "\x00append"
+	for _, w := range writes {
+		series += "\x00" + w.Stream.String()
+	}
+	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Request: appendRequest(writes), Call: uuid.New()}
+	var outcome eventstore.Outcome
+	attempt.Write(series, "append "+writes[0].Stream.Category, func(key string) keydetail.Verdict {
+		claim.Key = key
+		outcome, err = s.appendOnceAtAnyVersion(ctx, claim, writes)
+		switch {
+		case errors.Is(err, eventstore.ErrReusedKey):
+			return keydetail.Different
+		case err != nil:
+			return keydetail.Unused
+		case outcome.Repeated:
+			return keydetail.Repeated
+		}
+		return keydetail.Stored
+	})
+	if err != nil {
+		return eventstore.AppendResult{}, err
+	}
+	result := eventstore.AppendResult{
+		Versions: map[eventstore.StreamID]eventstore.Version{}, Token: outcome.Token, RecordedAt: outcome.RecordedAt, Repeated: outcome.Repeated,
+	}
+	for _, stream := range outcome.Streams {
+		result.Versions[stream.Stream] = stream.Version
+	}
+	return result, nil
+}
+
+// appendOnceAtAnyVersion is [Store.AppendOnce] for writes that need not expect exact versions. An outcome needs those,
+// so it locks the streams and reads them if necessary.
+func (s *Store) appendOnceAtAnyVersion(ctx context.Context, claim eventstore.Claim, writes []eventstore.Write) (outcome eventstore.Outcome, err error) {
+	done := eventstore.Outcome{Kind: eventstore.OutcomeDone}
+	var streams []eventstore.StreamID
+	allExact := true
+	for _, w := range writes {
+		_, exact := w.Expected.Exact()
+		allExact = allExact && exact
+		streams = append(streams, w.Stream)
+	}
+	if allExact {
+		return s.AppendOnce(ctx, claim, done, writes...)
+	}
+	err = s.WithStreamsLocked(ctx, &claim, streams, func(ctx context.Context, locked eventstore.LockedStreams) error {
+		pinned := slices.Clone(writes)
+		for i, w := range writes {
+			if _, exact := w.Expected.Exact(); exact {
+				continue
+			}
+			var version eventstore.Version
+			err := s.db(ctx).QueryRow(ctx, s.sql.streamHead, w.Stream.String()).Scan(&version, nil)
+			if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+				return fmt.Errorf("postgres: append: read head of stream %q: %w", w.Stream, markOutage(err))
+			}
+			if !w.Expected.Holds(version) {
+				return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: version}
+			}
+			pinned[i].Expected = eventstore.Exactly(version)
+		}
+		outcome, err = locked.AppendOnce(ctx, claim, done, pinned...)
+		return err
+	})
+	return outcome, err
+}
+
+// appendRequest returns the request that identifies the events of writes. A request can keep the personal values of one
+// payload erasable, so those of later events are not compared.
+func appendRequest(writes []eventstore.Write) []byte {
+	digest := sha256.New()
+	var firstPersonal []byte
+	for n, w := range writes {
+		for _, e := range w.Events {
+			data := personal.Redacted(e.Data)
+			fmt.Fprintf(digest, "%d %q %d ", n, e.Type, len(data))
+			digest.Write(data)
+			if firstPersonal == nil && personal.IsMarked(e.Data) {
+				firstPersonal = e.Data
+			}
+		}
+	}
+	return fmt.Appendf(nil, "append\x00%x\x00%s", digest.Sum(nil), firstPersonal)
+}
