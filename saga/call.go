@@ -38,8 +38,11 @@ type Invocation struct {
 //   - nil: the call succeeded.
 //   - [bus.Refuse]: the call had no effect. The saga compensates without undoing this step; see [Step.OnRefusal].
 //   - [bus.Permanent]: the outcome is unknown, and retries cannot help. The step is undone too.
-//   - Any other error is retried with the same key; see [Step.Retry] and [bus.RetryAfter]. After the last attempt, the
-//     outcome is unknown.
+//   - Any other error, or a panic, is retried with the same key; see [Step.Retry] and [bus.RetryAfter]. After the last
+//     attempt, the outcome is unknown.
+//
+// A write to the store that f makes with its context takes effect once per key, if each attempt makes the same write.
+// If f ignores the end of its context and returns after the step was undone, the step is undone again.
 //
 // fold returns the state after a successful call, and must be pure. It is applied once per result. If it is nil, the
 // result is discarded. It must be nil for an undo or a final command. If the step has Succeeded events, it is done when

@@ -24,6 +24,9 @@ func (fx *Effects) finish() error {
 	switch over := fx.i.State.Over(); {
 	case fx.end != "":
 		fx.endInstance()
+		if slices.ContainsFunc(fx.i.Steps, func(s flow.Step) bool { return reportsLateReply(fx.i, &s) }) {
+			fx.reopen()
+		}
 	case over && slices.ContainsFunc(fx.i.Steps, failing):
 		fx.reopen()
 	case !over && flowEnded(fx.i) && !slices.ContainsFunc(fx.i.Steps, unresolved):
@@ -41,7 +44,7 @@ func (fx *Effects) endInstance() {
 	fx.keepOwnCommands()
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
-		if isStuck(fx.i, s) {
+		if isStuck(fx.i, s) && !reportsLateReply(fx.i, s) {
 			fx.clearStuck(s.Name)
 			fx.note("ignored", s.Name, "it was stuck when the instance ended")
 		}

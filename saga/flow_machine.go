@@ -128,6 +128,8 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	switch retried := retryTimerStep(i, in.Timer); {
 	case in.Action != nil:
 		err = m.onAction(fx)
+	case in.Reply != nil && in.Reply.Late():
+		err = m.onLateReply(fx, in.Origin, *in.Reply)
 	case in.Reply != nil:
 		err = m.onReply(fx, in.Origin, *in.Reply)
 	case retried != nil && awaitsRetry(retried):

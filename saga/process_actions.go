@@ -200,6 +200,9 @@ func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 		t.setUndoDeadline(s)
 		return nil
 	case flow.UndoLater, flow.UndoFailed:
+		if !step.undo.isSet() { // a pivot that has succeeded late
+			return t.actionError(s.Name, "the step has no undo", "reverse its effect by hand, then mark it as undone")
+		}
 		t.noteAction(s.Name, "retrying the undo now")
 		t.clearStuck(s.Name)
 		return t.sendUndo(step, s, true)

@@ -135,6 +135,9 @@ func (t *transition) successText() string {
 	if t.in.Event != nil {
 		return t.in.Event.Type
 	}
+	if r := t.in.Reply; r != nil && r.State == flow.ReplyFailed { // a late reply
+		return r.Reason
+	}
 	return flow.ExecutedText
 }
 
@@ -144,6 +147,10 @@ func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1,
 func (t *transition) onReply() error {
 	r, o := t.in.Reply, t.in.Origin
 	text := replyText(r)
+	if r.Late() && r.State == flow.ReplyFailed && o.Direction != flow.Do {
+		t.fx.Ignored++
+		return nil
+	}
 	if o.Direction == flow.End {
 		return t.onFinalReply(text)
 	}
@@ -155,6 +162,9 @@ func (t *transition) onReply() error {
 	}
 	if o.Direction == flow.Undo {
 		return t.onUndoReply(step, s, text)
+	}
+	if r.Late() {
+		return t.onLateReply(step, s)
 	}
 	if r.State == flow.ReplyDone {
 		return t.onExecuted(step, s)

@@ -51,7 +51,7 @@ type Step[S any] struct {
 	Deadline time.Duration
 	// Retry is the policy for the errors of the step's handler or function, and for its Failed events. Attempts counts
 	// both together, so Attempts: 10 means at most ten calls. A dispatcher retries errors under the same command ID and
-	// idempotency key. Refusals and errors marked with bus.Permanent are not retried.
+	// idempotency key. A panic counts as an error. Refusals and errors marked with bus.Permanent are not retried.
 	//
 	// If neither Attempts nor Forever is set, the dispatcher retries errors by its own policy, which lasts 15 minutes in
 	// an App. The step then gives up, as it does at its first Failed event.
@@ -77,9 +77,13 @@ type Step[S any] struct {
 // Retry is a retry policy with exponential backoff. The delay after the nth failure is uniform in [0, min(Cap,
 // Base·2^(n-1))). See [Step.Retry] for the failures that it covers.
 type Retry struct {
-	// Attempts is the number of attempts, including the first. Each call of the handler counts. If it is zero and
-	// Forever is not set, the dispatcher retries each command by its own policy. The saga then sends one command for a
-	// step, and up to 5 for an undo.
+	// Attempts is the number of attempts, including the first. Each call of the function or handler counts, whatever
+	// its error. The exceptions are a call that a crash, a shutdown or a tenant's suspension interrupts, and the call of
+	// a command's handler that fails because the store is unavailable or overloaded. An attempt of an aggregate's
+	// command may decide several times.
+	//
+	// If Attempts is zero and Forever is not set, the dispatcher retries each command by its own policy. The saga then
+	// sends one command for a step, and up to 5 for an undo.
 	Attempts int
 	// Base is the upper bound of the first delay. Default 1 s.
 	Base time.Duration

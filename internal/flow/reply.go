@@ -6,3 +6,11 @@ const MaxResult = 1 << 20
 // Replaces reports whether an instance receives a reply in state s to a command whose recorded result is the given one.
 // It does not receive a duplicate, and a success is final.
 func (s ReplyState) Replaces(recorded ReplyState) bool { return s != recorded && recorded != ReplyDone }
+
+// CodeLate marks the reply of a handler that returned after a dispatcher had given up on it, or had lost its command to
+// another process. Its effects may have followed an undo. If the reply's state is failed, the effects are unknown, and
+// the reply does not replace the command's result. The code is stored.
+const CodeLate = "late_return"
+
+// Late reports whether a dispatcher has marked the reply with [CodeLate].
+func (r *Reply) Late() bool { return r.Code == CodeLate && r.State != ReplyRefused }

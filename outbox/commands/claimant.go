@@ -86,6 +86,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 	}
 	abandon()
 	c.group.Wait()
+	d.reportUncommitted(c.finished)
 	for _, held := range c.claims {
 		held.err = cmp.Or(held.err, ctx.Err())
 	}
@@ -223,8 +224,8 @@ func (c *claimant) renew() {
 	}
 }
 
-// finish deletes the offers of finished commands and stores their results in one transaction. It discards the results
-// of claims that were lost.
+// finish deletes the offers of finished commands and stores their results in one transaction. The results of
+// claims that were lost count as late returns.
 func (c *claimant) finish() error {
 	c.mu.Lock()
 	finished := slices.Clone(c.finished)
@@ -247,7 +248,7 @@ func (c *claimant) finish() error {
 		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
 			return err
 		}
-		plan = newCommitPlan(c.Dispatcher, slices.DeleteFunc(finished, func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
+		plan = newCommitPlan(c.Dispatcher, slices.DeleteFunc(slices.Clone(finished), func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
 		plan.Load(store)
 		if err := tx.SendBatch(ctx, store).Close(); err != nil {
 			return err
@@ -257,6 +258,7 @@ func (c *claimant) finish() error {
 		return err
 	}
 	plan.Committed()
+	c.reportUncommitted(slices.DeleteFunc(finished, func(e *entry) bool { return slices.Contains(deleted, e.position()) }))
 	c.forget(positions)
 	c.lastBusy = time.Now()
 	c.mu.Lock()

@@ -10,7 +10,7 @@ import (
 
 // callHandler dispatches a command with [Dispatcher.callBus]. It returns [crash.ErrKilled] instead if the command keeps
 // killing the process.
-func (d *Dispatcher) callHandler(ctx context.Context, c bus.Command, timeout time.Duration) (bus.Reply, error) {
+func (d *Dispatcher) callHandler(ctx context.Context, c bus.Command, e *entry, timeout time.Duration) (bus.Reply, error) {
 	if crash.Watched(d.conns) {
 		end, err := crash.Notes{Pool: d.conns, Ref: d.ref(), Lease: d.cfg.Lease, Log: d.log}.Begin(ctx, crash.IDOf(c.ID[:]))
 		if err != nil {
@@ -18,5 +18,5 @@ func (d *Dispatcher) callHandler(ctx context.Context, c bus.Command, timeout tim
 		}
 		defer end()
 	}
-	return d.callBus(ctx, c, timeout, d.dispatch)
+	return d.callBus(ctx, c, e, timeout, d.dispatch)
 }

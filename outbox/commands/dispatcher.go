@@ -48,8 +48,9 @@ const (
 // that has a Retry uses that policy instead, for up to an hour. [bus.RetryAfter] sets the next delay. The operation shows
 // the latest error and the time of the next attempt, which survive a restart.
 //
-// Refusals, panics and errors marked by [bus.Permanent] are not retried. An error that needs a change of code, such as an
-// [*eventstore.DecodeError], gets only Config.Attempts in quick succession.
+// Refusals and errors marked by [bus.Permanent] are not retried. A panic is retried like an error if a saga or reactor
+// sent the command, and otherwise fails it. An error that needs a change of code, such as an [*eventstore.DecodeError],
+// gets only Config.Attempts in quick succession.
 //
 // # Failed commands
 //
@@ -57,6 +58,10 @@ const (
 // It also gives up on one that is unknown, unreadable or forbidden in this process. Before it reports the result, it cancels the
 // command under its idempotency key, so that a handler that is still running in any process cannot commit. If the
 // command had already taken effect, that outcome is reported instead.
+//
+// A handler that ignores its timeout may still have external effects. If it succeeds, its operation becomes done after
+// all, and a second reply follows. A saga undoes the step again if the handler has outlasted its undo, whatever the
+// handler returns, except for a refusal. The same applies to a handler that outlasts a lease or a shutdown.
 //
 // To cancel a command, the dispatcher passes it through the bus once more with an expired deadline. It may also do so
 // for a refusal that is not stored under the key, such as [CodeVersion]. Send a corrected command under a new key.
@@ -93,9 +98,10 @@ type Dispatcher struct {
 	lacksIdempotent atomic.Bool
 	tenants         tenantsql.Gate
 
-	busy    atomic.Int32 // workers in use
-	clock   retryClock
-	leading atomic.Pointer[leader] // nil without the lease
+	busy      atomic.Int32 // workers in use
+	reporting atomic.Int32 // late returns that are being stored
+	clock     retryClock
+	leading   atomic.Pointer[leader] // nil without the lease
 
 	blocked         atomic.Pointer[handover] // a command that this leader cannot run
 	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
@@ -125,8 +131,8 @@ const maxHung = 64
 // b must use [bus.Idempotent] with the same store. Without that middleware, a command that succeeds or is refused still
 // takes effect once, but an expired or failed command may take effect later, and Health reports the mistake.
 //
-// The idempotency key covers a handler's one call of Repository.Handle or aggregate.Transact. Anything else that a
-// handler does may be repeated after a crash. So may the whole handler of a type that is declared [bus.WithoutKey].
+// The idempotency key covers a handler's one call of Repository.Handle or aggregate.Transact. Its other writes to the
+// store get derived keys, as do those of a type that is declared [bus.WithoutKey]. Anything else may be repeated.
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
 	f := service.ConfigErrors{Prefix: "commands: new dispatcher: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
@@ -185,6 +191,7 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	background.Go(func() { d.claimOffers(ctx) })
 	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.leaseWorker))
 	background.Wait()
+	d.finishLateReports(ctx)
 	var hung []string
 	for _, h := range d.calls.Hung() {
 		hung = append(hung, h.Label.String())

@@ -47,11 +47,12 @@
 //   - Commands with the same target run one at a time, in the order in which they were sent. A slow command delays only
 //     its own target, as long as some process has a free worker.
 //   - Every command finishes as done, refused, expired or failed, and the result and the reply are committed together. The
-//     result never changes, unless an operator retries a failed command.
+//     result never changes, unless an operator retries a failed command or its abandoned handler succeeds.
 //   - A failed command is kept until an operator retries or dismisses it with "daybook command". A saga keeps its own.
 //   - A command whose deadline passes before it starts never runs.
 //   - A failing command is retried with backoff and without occupying a worker: in an App, for 15 minutes by default.
-//   - An outage of the store's database uses up neither the attempts nor the timeout of a command.
+//   - An outage of the store's database uses up neither the attempts nor the timeout of a command. Only the attempt of
+//     a saga's call counts, because it may have reached its provider.
 //
 // See [Dispatcher] for failure handling and limits, and [SagaSender] for the additional guarantees that sagas get.
 // [CodeUnknownType] and the constants beside it list the reasons why a command can fail.

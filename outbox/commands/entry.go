@@ -34,6 +34,7 @@ type entry struct {
 	unordered bool       // it has no target, or it is a saga's call
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
 	limiter   *limiter   // nil if its type has no limit
+	late      bool       // it is the copy that stores a [lateReturn]
 
 	// For a saga's command: its row, and the row of the command that it undoes. A missing row is nil.
 	fromSaga           bool

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -85,7 +87,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		})
 	}
 	if e.retry.usedUp {
-		return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeExhausted, reason: e.retry.reason})
+		return d.finalizeAttempts(ctx, e, result{state: bus.OperationFailed, code: CodeExhausted, reason: e.retry.reason}, nil)
 	}
 	var delay, outages backoff.Exponential
 	deadline := time.Now().Add(limit - e.retry.spent)
@@ -94,8 +96,11 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		if e.limiter != nil && !admitted && !late {
 			return result{}, errWaits
 		}
-		reply, err := d.callHandler(ctx, c, time.Until(deadline))
+		reply, err := d.callHandler(ctx, c, e, time.Until(deadline))
 		if ctx.Err() != nil {
+			if !errors.Is(err, service.ErrAbandoned) {
+				d.reportLate(lateReturnOf(e, reply, err, false))
+			}
 			return result{}, context.Cause(ctx)
 		}
 		if tenancy.IsPaused(err) || errors.Is(err, eventstore.ErrUnknownTenant) {
@@ -105,7 +110,9 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				continue
 			}
 		}
-		if res, ok := classify(reply, err); ok {
+		res, final := classify(reply, err)
+		panicked := res.state == bus.OperationFailed && res.code == CodePanic
+		if final && !(panicked && e.fromSaga) { // a saga's command is retried after a panic, so that a rollback saves its instance
 			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed
 				res.state, res.code, res.reason, res.expiredEarlier = bus.OperationFailed, CodeExhausted, "the command was cancelled earlier", true
 			}
@@ -113,7 +120,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				e.retry.failures++
 			}
 			if res.handlerSkipped || res.code == CodePanic || res.code == CodePermanent { // an earlier attempt or another process may have executed it
-				return d.finalize(ctx, c, res)
+				return d.finalizeAttempts(ctx, e, res, err)
 			}
 			return res, nil
 		}
@@ -122,12 +129,15 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				return result{}, err
 			}
 		}
-		if errors.Is(err, eventstore.ErrTagsNotReady) && !late {
+		called := d.bus.RouteInfo(c.Type).Call && sentinel.Marked[*sentinel.Failure](err) // the function may have reached its provider
+		if errors.Is(err, eventstore.ErrTagsNotReady) && !late && !(called && e.policy.Attempts > 0) {
 			return result{}, d.waitForTags(e, err)
 		}
-		if d.waitIfUnavailable(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
+		if d.waitIfUnavailable(ctx, err, &outages) { // the timeout starts again, and only a call's attempt counts
 			deadline, e.retry.spent = time.Now().Add(limit), 0
-			continue
+			if !called || ctx.Err() != nil {
+				continue
+			}
 		}
 		timedOut := !time.Now().Before(deadline) || errors.Is(err, service.ErrAbandoned)
 		next := d.judgeFailure(e, err, timedOut, late)
@@ -139,9 +149,11 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		switch {
 		case next == giveUp && timedOut:
 			reason := fmt.Sprintf("the command did not finish within %v: %v", limit.Round(time.Millisecond), err)
-			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeTimeout, reason: reason})
+			return d.finalizeAttempts(ctx, e, result{state: bus.OperationFailed, code: CodeTimeout, reason: reason}, err)
+		case next == giveUp && panicked:
+			return d.finalizeAttempts(ctx, e, res, err)
 		case next == giveUp:
-			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeExhausted, reason: err.Error()})
+			return d.finalizeAttempts(ctx, e, result{state: bus.OperationFailed, code: CodeExhausted, reason: err.Error()}, err)
 		case next == retryLater:
 			d.logRetry(e)
 			return result{}, errWaits
@@ -154,20 +166,33 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 
 // callBus calls dispatch with a timeout. The number of concurrent calls, including abandoned ones, is bounded. A
 // timeout that was caused by a lock on the store is returned as an outage.
-func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
+//
+// e is the command's entry, or nil if the call only settles the command. If the call of an entry is abandoned, its late
+// return is reported.
+func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
 	var reply bus.Reply
-	began, label, locks := time.Now(), callLabel{c.Type, c.ID}, watch.Locks(ctx, d.conns, d.schema, timeout)
+	var dispatchErr error
+	var decided atomic.Bool // set by the handler's return or by its abandonment, whichever is first
+	began, label, locks := time.Now(), callLabel{c.Type, c.ID, e}, watch.Locks(ctx, d.conns, d.schema, timeout)
 	c.ID = wire.SenderID(tenancy.Worker(ctx), c)
-	err := d.calls.Call(ctx, label, timeout, func(ctx context.Context) (err error) {
+	err := d.calls.Call(ctx, label, timeout, func(ctx context.Context) error {
 		select {
 		case d.slots <- struct{}{}:
 			defer func() { <-d.slots }()
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		reply, err = dispatch(ctx, c)
-		return err
+		reply, dispatchErr = dispatch(ctx, c)
+		if abandoned := decided.Swap(true); abandoned && e != nil {
+			d.reportLate(lateReturnOf(e, reply, dispatchErr, true))
+		}
+		return dispatchErr
 	})
+	if errors.Is(err, service.ErrAbandoned) {
+		if returned := decided.Swap(true); returned {
+			err = dispatchErr
+		}
+	}
 	err = locks.Stop(ctx, err)
 	if errors.Is(err, service.ErrAbandoned) {
 		d.log.Warn("command handler abandoned: it ignores the end of its context and is still running", "type", c.Type, "id", label.id, "since", began)
@@ -180,6 +205,7 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, timeout time.Du
 type callLabel struct {
 	commandType string
 	id          uuid.UUID
+	entry       *entry // nil if the call only settles the command
 }
 
 func (l callLabel) String() string { return fmt.Sprintf("%q %s", l.commandType, l.id) }

@@ -85,6 +85,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	d.leading.Store(l)
 	defer d.leading.Store(nil)
 	defer d.blocked.Store(nil)
+	defer func() { d.reportUncommitted(l.finished) }()
 	defer l.group.Wait()
 	defer abandon()
 	defer func() {

@@ -26,7 +26,7 @@ const ReplyType = "daybook.command.reply"
 //
 // The message's ID is [ReplyID], its CausationID is the command's ID, and its key is the command's target. The outbox
 // stores one reply per command, but a broker may deliver it more than once. If an operator retries a failed command, a
-// further reply follows with a different ID.
+// further reply follows with a different ID. So it does if a handler succeeds after the dispatcher has abandoned it.
 type Reply struct {
 	// State is done, refused, expired or failed.
 	State bus.OperationState
@@ -80,8 +80,15 @@ func encodeReply(e *entry) (outbox.Message, error) {
 	if retry := e.event.Metadata.Headers[commandadmin.HeaderRetried]; retry != "" { // receivers may drop a repeated ID
 		id = uuid.NewSHA1(id, []byte(retry))
 	}
+	key := cmp.Or(c.Target, c.ID.String())
+	if e.late {
+		id = uuid.NewSHA1(id, []byte("late "+res.state))
+	}
+	if e.late && e.fromSaga { // the reply that reported the failure may be a dead letter, which blocks its key
+		key = id.String()
+	}
 	return outbox.Message{
-		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: id, Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
+		Topic: c.ReplyTo, Key: key, ID: id, Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
 		Metadata: eventstore.Metadata{
 			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
 			Headers: replyHeaders(e),

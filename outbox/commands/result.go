@@ -25,10 +25,10 @@ const (
 	CodeInvalid = "invalid"
 	// CodeUnstorable means that the store rejected the handler's write as invalid.
 	CodeUnstorable = "unstorable"
-	// CodePanic means that the handler panicked.
+	// CodePanic means that the handler panicked. For a saga's command, it did so in the last attempt.
 	CodePanic = "panic"
-	// CodeTimeout means that the handler did not finish within Config.Timeout. A later commit by the handler is
-	// rejected.
+	// CodeTimeout means that the handler did not finish within Config.Timeout. A later commit under the
+	// command's key is rejected. If the handler still succeeds, the operation becomes done.
 	CodeTimeout = "timeout"
 	// CodeTargetHung means that earlier commands for the same target used up the time. The command was not executed,
 	// and never will be.

@@ -40,8 +40,14 @@ func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, res *
 		}
 		err := new(keyring.Finder).Seal(ctx, d.db, d.schema, personal.Payload{Data: &res.value, Owner: command, Derived: true})
 		if err != nil && !d.waitIfUnavailable(ctx, err, &outages) {
-			res.value, res.contentType, res.reason = nil, "", fmt.Sprintf("the command succeeded, but its result is omitted: %v", err)
+			res.omitValue(err)
 		}
 	}
 	return nil
+}
+
+func (res *result) omitValue(cause error) {
+	res.value = nil
+	res.contentType = ""
+	res.reason = fmt.Sprintf("the command succeeded, but its result is omitted: %v", cause)
 }

@@ -25,7 +25,6 @@ const CodeSagaOver = "saga_over"
 // known is false in these cases:
 //   - The caller is not the handler of an undo.
 //   - The type of the original command is declared [bus.WithoutKey].
-//   - The handler of the original command does not return its stored outcome.
 //   - This process has no handler for the original command, and the command did not take effect.
 //
 // done covers only the store: the original handler may have had external effects although done is false. done is also
@@ -161,8 +160,13 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 	}
 	c := original.command
 	c.Metadata = undo.Metadata
-	// The original command's handler must not report progress for the undo.
-	s, err := d.settle(context.WithValue(ctx, progressKey{}, &progress{}), c)
+	ctx = context.WithValue(ctx, progressKey{}, &progress{}) // the original command must not report progress for the undo
+	var s settlement
+	if d.hasOwnHandler(c) { // calling it for its stored outcome would repeat its external effects
+		s, err = d.settleWithoutHandler(ctx, c, result{state: bus.OperationExpired})
+	} else {
+		s, err = d.settle(ctx, c)
+	}
 	switch res := s.result; {
 	case err != nil:
 		return undoStatus{}, nil, err

@@ -42,12 +42,45 @@ func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (r
 	case s.ok && found.code != CodePanic:
 		return res, nil
 	case s.ok, errors.Is(s.err, service.ErrAbandoned): // an outcome is stored, but the handler panics or hangs
-		res.reason += "; the outcome is stored under its idempotency key"
+		res.reason += outcomeIsStored
 		return res, nil
 	}
-	d.log.Warn("cancelling a failed command did not succeed; it may still take effect if its handler is running",
-		"type", c.Type, "id", c.ID, "error", s.err)
+	d.warnNotCancelled(c, s.err)
 	return res, nil
+}
+
+// finalizeAttempts is [Dispatcher.finalize] for a command whose last attempt failed with lastErr. If its step limits
+// the attempts, the handler is not called again to return a stored outcome, because it may have external effects.
+func (d *Dispatcher) finalizeAttempts(ctx context.Context, e *entry, res result, lastErr error) (result, error) {
+	if e.policy.Attempts <= 0 || res.handlerSkipped || !d.hasOwnHandler(e.command) {
+		return d.finalize(ctx, e.command, res)
+	}
+	res.finalized = true
+	s, err := d.settleWithoutHandler(ctx, e.command, res)
+	switch {
+	case err != nil:
+		return result{}, err
+	case !s.ok:
+		d.warnNotCancelled(e.command, s.err)
+		return res, nil
+	case s.result.state == bus.OperationDone && !errors.Is(lastErr, eventstore.ErrUnconfirmed): // the handler failed after its append
+		res.reason += outcomeIsStored
+		return res, nil
+	}
+	return s.result, nil
+}
+
+// hasOwnHandler reports whether c has a handler in this process that is neither a decision nor a call.
+func (d *Dispatcher) hasOwnHandler(c bus.Command) bool {
+	info := d.bus.RouteInfo(c.Type)
+	return !info.Pure && !info.Call && d.handles(c.Type)
+}
+
+const outcomeIsStored = "; the outcome is stored under its idempotency key"
+
+func (d *Dispatcher) warnNotCancelled(c bus.Command, err error) {
+	d.log.Warn("cancelling a failed command did not succeed; it may still take effect if its handler is running",
+		"type", c.Type, "id", c.ID, "error", err)
 }
 
 type settlement struct {
@@ -63,7 +96,7 @@ type settlement struct {
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, error) {
 	c.Deadline = instrument.SettleDeadline()
 	s, err := d.retrySettle(ctx, func() (settlement, bool) {
-		reply, err := d.callHandler(ctx, c, d.latency.Extend(settleTimeout))
+		reply, err := d.callHandler(ctx, c, nil, d.latency.Extend(settleTimeout))
 		hung := errors.Is(err, service.ErrAbandoned)
 		s := settlement{err: err, stored: reply.Settled || hung}
 		s.result, s.ok = classify(reply, err)
@@ -106,7 +139,7 @@ func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, 
 func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result) settlement {
 	ctx, cancel := d.latency.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	reply, err := d.callBus(ctx, c, d.latency.Extend(settleTimeout), d.bus.End)
+	reply, err := d.callBus(ctx, c, nil, d.latency.Extend(settleTimeout), d.bus.End)
 	expired := errors.Is(err, bus.ErrExpired)
 	if expired && reply.Settled {
 		return settlement{result: res, ok: true, stored: true}

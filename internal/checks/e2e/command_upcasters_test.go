@@ -28,7 +28,7 @@ func TestDeadLetteredCommandIsUpcastOnRedrive(t *testing.T) {
 	type before struct{ Amount int }
 	type after struct{ Sum int }
 	pool := pgtest.New(t)
-	app := apptest.Start(t, apptest.New(t, pool, withCharge(before{500}, func(before, apptest.Order) ([]apptest.Event, error) { panic("bug") })))
+	app := apptest.Start(t, newImpatientApp(t, pool, withCharge(before{500}, func(before, apptest.Order) ([]apptest.Event, error) { panic("bug") })))
 	apptest.PlaceOrder(t, app, "1")
 	apptest.WantError(t, apptest.WaitIdle(t, app), "redrive")
 	app.Close()

@@ -354,7 +354,9 @@ func TestLocalStepsKeepInvariantsUnderContention(t *testing.T) {
 // A route's function runs when the saga appends the events, outside the bus.
 func TestPanicOfARouteFailsOnlyTheLocalStep(t *testing.T) {
 	t.Parallel()
-	r := newRentals(t, withBudget(localBudget), func(app *daybook.App) {
+	cfg := withBudget(localBudget)
+	cfg.Commands.Attempts = 2
+	r := newRentals(t, cfg, func(app *daybook.App) {
 		app.PublishRoute(eventstore.Route{Topic: "loans", Where: func(stream eventstore.StreamID, _ eventstore.EventData) bool {
 			if stream.ID == "broken" {
 				panic("bug")

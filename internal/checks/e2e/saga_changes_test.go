@@ -195,7 +195,7 @@ func TestFailedReactorCommandIsRedriven(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	var fixed atomic.Bool
-	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
+	app := apptest.Start(t, newImpatientApp(t, pool, func(app *daybook.App) {
 		orders := daybook.Aggregate(app, apptest.OrderType)
 		daybook.Command(app, "order.place", orders, apptest.Place.Decide)
 		daybook.Command(app, "order.pay", orders, func(c apptest.Pay, o apptest.Order) ([]apptest.Event, error) {

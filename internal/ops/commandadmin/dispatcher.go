@@ -66,6 +66,11 @@ INSERT INTO {schema}.failed_commands (id, position, scope, idempotency_key, key_
 SELECT o.key::uuid, -pg_backend_pid(), o.scope, o.key, false, 0, o.stored_at, '', '', '', '', '', '', '', '', ''
   FROM {schema}.outcomes o WHERE o.scope = ANY ($2::text[]) AND o.key = $1 AND o.kind = 2 LIMIT 1`
 
+// Release removes a command from the failed ones, because its handler has succeeded after all.
+func (a Admin) Release(ctx context.Context, id uuid.UUID) error {
+	return a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
+}
+
 // Request is an action that waits for the dispatcher. It applies to the copies of its command up to Position.
 type Request struct {
 	ID, Command uuid.UUID

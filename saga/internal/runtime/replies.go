@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -77,15 +78,19 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	for i := range p.replies {
 		r := &p.replies[i]
 		o, sent := p.origins[r.Command]
-		// The command may have been cleaned up with its instance, or the reply may be a duplicate.
-		if !sent || !r.State.Replaces(flow.ReplyState(o.State)) {
+		isResult := r.State.Replaces(flow.ReplyState(o.State)) && !(r.Late() && r.State == flow.ReplyFailed)
+		switch {
+		case !sent, !isResult && !r.Late(): // the command was cleaned up with its instance, or the reply is a duplicate
 			p.counts[Ignored]++
 			continue
+		case isResult:
+			o.State = string(r.State)
+			p.origins[r.Command] = o
+			last[r.Command] = *r
+		default: // the command keeps its result, but the instance may have to undo it again
+			r = &flow.Reply{Command: r.Command, State: flow.ReplyFailed, Code: flow.CodeLate, Reason: cmp.Or(r.Reason, "its handler ran again"), At: r.At}
 		}
-		o.State = string(r.State)
-		p.origins[r.Command] = o
-		last[r.Command] = *r
-		if p.reactor != nil && r.State == flow.ReplyFailed {
+		if p.reactor != nil && isResult && r.State == flow.ReplyFailed {
 			if err := p.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
 				return inputError(i, err)
 			}
