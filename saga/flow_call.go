@@ -165,8 +165,7 @@ func retriedStep(timer string) (string, bool) {
 
 // wasRefused reports whether the latest command of a step has definitely had no effect.
 func wasRefused(s *flow.Step) bool {
-	state, _, _ := flow.RefusalOf(s.Text)
-	return s.State == flow.Refused && state == flow.ReplyRefused
+	return s.State == flow.Refused && flow.IsRefusal(s.Text)
 }
 
 // freeStep returns the step for a new call, or nil if there are too many. The steps of resolved calls are used again, so

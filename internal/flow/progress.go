@@ -121,8 +121,7 @@ func (s *Step) CanRetryInFlow() bool {
 	case Waiting, RetryLater, Undoing, UndoLater:
 		return true
 	case Refused, UndoFailed:
-		state, _, _ := RefusalOf(s.Text)
-		return s.Call || state != ReplyRefused
+		return s.Call || !IsRefusal(s.Text)
 	}
 	return false
 }

@@ -34,3 +34,17 @@ func TestRetriedStepKeepsTimeOfFirstFailure(t *testing.T) {
 		}
 	}
 }
+
+// An erasure replaces a text such as "failed (permanent): ..." as a whole. If that passed for a refusal, a retry would
+// give a call with an unknown outcome a new key.
+func TestErasedFailureIsNoRefusal(t *testing.T) {
+	for text, refused := range map[string]bool{
+		"refused": true, "refused (declined): no funds": true, "refused: [erased]": true,
+		"failed (permanent): timeout": false, "failed: [erased]": false, "[erased]": false,
+	} {
+		s := Step{State: Refused, Text: text}
+		if IsRefusal(text) != refused || s.CanRetryInFlow() == refused {
+			t.Errorf("%q: IsRefusal is %t and CanRetryInFlow %t", text, IsRefusal(text), s.CanRetryInFlow())
+		}
+	}
+}

@@ -42,6 +42,13 @@ func RefusalOf(text string) (state ReplyState, code, reason string) {
 	return ReplyState(match[1]), match[4], match[3] + match[5]
 }
 
+// IsRefusal reports whether the text of a flow's step says that its command was refused. It is false for a text that an
+// erasure has replaced, because the command may have had an effect.
+func IsRefusal(text string) bool {
+	match := refusalForm.FindStringSubmatch(text)
+	return match != nil && match[1] == string(ReplyRefused)
+}
+
 // storedPhrases maps the openings of stored causes to plainer wording.
 var storedPhrases = []struct {
 	stored *regexp.Regexp
