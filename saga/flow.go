@@ -152,7 +152,8 @@ func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	return r
 }
 
-// ReactCancel returns a reaction to an operator's cancellation. A flow without one cannot be cancelled.
+// ReactCancel returns a reaction to an operator's cancellation. A flow without one can be cancelled only while it is
+// stuck. It then ends as compensated, and nothing is undone.
 func ReactCancel[S any](f func(S, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: cancelReaction}
 	if f != nil {
