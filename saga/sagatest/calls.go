@@ -32,20 +32,33 @@ func (s *Scenario) WhenCallReturns(step string, result any, err error) *Scenario
 		if err != nil || call.Result == nil {
 			return r
 		}
-		if want := call.Result.GoType(); reflect.TypeOf(result) != want {
-			s.fatalf("%s: the result is a %T, but the function of step %q returns a %s", method, result, step, want)
-		}
-		data, err := encodeLossless("result", result)
-		if err != nil {
-			s.fatalf("%s: %v", method, err)
-		}
-		if len(data) > flow.MaxResult {
-			s.fatalf("%s: the result has %d bytes, and more than 1 MiB makes the instance stuck: return an ID instead", method, len(data))
-		}
-		r.Result = string(data)
+		r.Result = s.encodeResult(method, call, result)
 		r.ContentType = eventstore.Msgpack.ContentType()
 		return r
 	})
+}
+
+// encodeResult returns the stored form of what a call's function returns.
+func (s *Scenario) encodeResult(method string, call flow.Call, result any) string {
+	s.t.Helper()
+	if result == nil && slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, call.Returns.Kind()) {
+		result = reflect.Zero(call.Returns).Interface()
+	}
+	if reflect.TypeOf(result) != call.Returns {
+		s.fatalf("%s: the result is a %T, but the function of step %q returns a %s", method, result, call.Step, call.Returns)
+	}
+	value, ok := flow.StoredResult(result)
+	if !ok {
+		return flow.NilResult
+	}
+	data, err := encodeLossless("result", value)
+	if err != nil {
+		s.fatalf("%s: %v", method, err)
+	}
+	if len(data) > flow.MaxResult {
+		s.fatalf("%s: the result has %d bytes, and more than 1 MiB makes the instance stuck: return an ID instead", method, len(data))
+	}
+	return string(data)
 }
 
 // callOf returns the function that a sent command calls, if any.

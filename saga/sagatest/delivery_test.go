@@ -1,7 +1,10 @@
 package sagatest_test
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -199,4 +202,27 @@ func TestFailingHandlerUsesAllAttempts(t *testing.T) {
 	t.Parallel()
 	d := defineTalk(func(p *saga.Process[talk]) { p.Steps[0].Retry = saga.Retry{Attempts: 3} })
 	sagatest.For(t, d).Given(asked{}).WhenHandlerReturns("first", errors.New("down")).ThenCompensates("first").ThenCompensated()
+}
+
+func TestCallResultsPassThroughTheirEncoding(t *testing.T) {
+	t.Parallel()
+	d := defineTalk(func(p *saga.Process[talk]) {
+		p.Steps = []saga.Step[talk]{{Name: "quote", Pivot: true, Do: saga.Call(
+			func(context.Context, talk, saga.Invocation) (*talk, error) { return nil, nil },
+			func(_ talk, result *talk) talk { return *cmp.Or(result, &talk{Text: "none"}) })}}
+	})
+	for _, test := range []struct {
+		result any
+		want   talk
+		texts  []string
+	}{
+		{result: &talk{Text: "x"}, want: talk{Text: "x"}},
+		{result: nil, want: talk{Text: "none"}},
+		{result: talk{}, texts: []string{"returns a *sagatest_test.talk"}},
+		{result: &talk{Lossy: "long"}, texts: []string{"the result changes when it is stored"}},
+		{result: &talk{Text: strings.Repeat("x", 1<<20)}, texts: []string{"more than 1 MiB"}},
+	} {
+		got := failureOutput(t, d, func(s scenario) { s.Given(asked{}).WhenCallReturns("quote", test.result, nil).ThenState(test.want) })
+		wantOutput(t, fmt.Sprintf("%.40v", test.result), got, test.texts...)
+	}
 }

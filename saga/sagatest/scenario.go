@@ -180,8 +180,11 @@ func (s *Scenario) begin(method, key string, in flow.Input) {
 	if s.instance != nil {
 		ref.Run = s.instance.Run + 1
 	}
+	if len(s.timers) > 0 { // a manager would continue both runs
+		s.fatalf("%s: %T starts a new run, but the last was reopened and still has timers (%s): a scenario follows only one run, so finish that first",
+			method, in.Payload, s.timerNames())
+	}
 	s.startEvent = in.Event
-	clear(s.timers) // of a reopened run, which the scenario no longer follows
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)
 	})

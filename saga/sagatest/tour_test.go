@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -279,9 +281,69 @@ func TestScenarioOfItemsWaitsAndCancellations(t *testing.T) {
 			s.Given(planned{}, deposited{}).WhenCausedBy("book:seat", booked{}).WhenCausedBy("book:room", booked{}).Given(booked{}).
 				WhenReply("insure", saga.ReplyDone).After(grace).ThenSends(call("issue")).WhenReply("issue", saga.ReplyDone).When(withdrawn{})
 		},
+		"a scenario follows only one run": func(s scenario) {
+			s.Given(planned{}).WhenDeadline("book").ThenCompensates("book").Given(deposited{}, planned{})
+		},
 		"(book:seat, book:room, book:car)":  func(s scenario) { s.Given(planned{}).When(booked{}) },
 		`name one of its items: book:seat,`: func(s scenario) { s.Given(planned{}).WhenCausedBy("book", booked{}) },
 	} {
 		wantOutput(t, want, failureOutput(t, tours, run), want)
 	}
+}
+
+// instalments returns a flow that calls pay twice, and thanks the payer as it ends.
+func instalments(a *agency, pay func(key, effect string)) saga.Definition {
+	type account struct{ Paid int }
+	return saga.Define(saga.Flow[account]{
+		Name: "instalments", Version: 1, Events: plans, Start: saga.StartOn(func(saga.Event[planned]) account { return account{} }),
+		Reactions: []saga.Reaction[account]{
+			saga.React(func(s account, _ saga.Event[planned], fx *saga.Effects) account {
+				fx.Call("pay")
+				return s
+			}),
+			saga.ReactCall("pay", func(_ context.Context, s account, call saga.Invocation) (int, error) {
+				pay(call.Key, fmt.Sprint("instalment ", s.Paid+1))
+				return 1, nil
+			}, func(s account, paid int, fx *saga.Effects) account {
+				s.Paid += paid
+				if s.Paid < 2 {
+					fx.After("next", time.Millisecond)
+					return s
+				}
+				fx.Call("thank")
+				fx.Complete()
+				return s
+			}),
+			saga.ReactTimer("next", func(s account, fx *saga.Effects) account {
+				fx.Call("pay")
+				return s
+			}),
+			saga.ReactCall("thank", func(_ context.Context, _ account, call saga.Invocation) (struct{}, error) {
+				a.record(call.Key, "thanks")
+				return struct{}{}, nil
+			}, nil),
+		},
+	})
+}
+
+func TestCrashEverywhereWithCallsOfAFlow(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	def := instalments(nil, nil)
+	keyed, recorded := withAgency(func(a *agency) saga.Definition { return instalments(a, a.record) })
+	keyed.Check = func(_ context.Context, w sagatest.World, _ sagatest.State) error {
+		if got := recorded(w); !slices.Equal(got, []string{"instalment 1", "instalment 2", "thanks"}) {
+			return fmt.Errorf("got the effects %q, want two instalments and thanks", got)
+		}
+		return nil
+	}
+	sagatest.CrashEverywhere(t, def, keyed)
+
+	unkeyed, _ := withAgency(func(a *agency) saga.Definition {
+		return instalments(a, func(_, effect string) { a.record(uuid.NewString(), effect) })
+	})
+	got := faultOutput(t, func(run testing.TB) {
+		sagatest.RunCrash(t, run, def, unkeyed, "command saga.instalments.v1.pay executed")
+	})
+	wantOutput(t, "a function ignores its key", got, "effects differ", "instalment 1")
 }
