@@ -241,7 +241,7 @@ func (g *workGate) flows() []saga.Definition {
 		to, c := e.work("charge", ".undo")
 		fx.Undo("charge", to, c)
 	}
-	return []saga.Definition{billingErrand("sending", charge,
+	sending := billingErrand("sending", charge,
 		saga.ReactReply(func(e errand, r saga.Reply, fx *saga.Effects) errand {
 			if r.Name == "charge" && r.State == saga.ReplyFailed && !r.Undo && !r.Late {
 				undoCharge(e, fx)
@@ -254,5 +254,17 @@ func (g *workGate) flows() []saga.Definition {
 			fx.Undo("probe", to, doWork{Step: "probe.undo"})
 			return e.saw("probe")
 		}),
-	)}
+	)
+	calling := billingErrand("calling", func(_ errand, fx *saga.Effects) { fx.Call("charge") },
+		saga.ReactCall("charge", g.call, func(e errand, result int, fx *saga.Effects) errand { return e.saw("result", result, fx.Now()) }).
+			OnRefusal(func(e errand, code string, _ *saga.Effects) errand { return e.saw("refusal", code) }).
+			WithRetry(saga.Retry{Attempts: 2, Base: time.Millisecond}).WithUndo(saga.Call(g.call, nil)),
+		saga.ReactKey(errandKey[errandRejected](), func(e errand, _ saga.Event[errandRejected], fx *saga.Effects) errand {
+			if e.Periods > 0 {
+				fx.UndoCall("charge")
+			}
+			return e
+		}),
+	)
+	return []saga.Definition{sending, calling}
 }

@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -24,8 +25,8 @@ import (
 var agreementSeed = flag.Uint64("agreement.seed", 0, "run TestSagatestAgreesWithApp with only this seed")
 
 const (
-	errandsPerSaga = 30
-	errandRounds   = 24
+	errandsPerSaga = 24
+	errandRounds   = 20
 )
 
 // errandInput is an input that the App has received, as a scenario delivers it.
@@ -57,7 +58,11 @@ func TestSagatestAgreesWithApp(t *testing.T) {
 				in := a.instances[key]
 				a.checkExecuted(in)
 				a.replay(in)
-				ends[in.ref.Saga+" "+string(in.trace[len(in.trace)-1].outcome.state)]++
+				end := in.trace[len(in.trace)-1].outcome
+				if !end.state.Over() && end.stuck == "" {
+					t.Errorf("%s is %s: it has not ended and is not stuck", key, end.state)
+				}
+				ends[in.ref.Saga+" "+cmp.Or(end.stuck, string(end.state))]++
 			}
 			t.Logf("%d commands were executed; the instances are %v", len(a.decided), ends)
 			for _, d := range a.definitions {
@@ -69,7 +74,7 @@ func TestSagatestAgreesWithApp(t *testing.T) {
 	}
 }
 
-// play gives the App its inputs. At the end, every command that is still held succeeds.
+// play gives the App its inputs. At the end, all commands succeed and all deadlines pass.
 func (a *errandApp) play(rng *rand.Rand) {
 	var all []*errandInstance
 	for _, d := range a.definitions {
@@ -86,18 +91,32 @@ func (a *errandApp) play(rng *rand.Rand) {
 	a.observe()
 	for round := 1; round <= errandRounds; round++ {
 		if round%4 == 0 {
-			d := []time.Duration{15 * time.Second, 45 * time.Minute, 45 * time.Minute, 70 * time.Minute}[rng.IntN(4)]
-			a.advance(d)
-			for _, in := range all {
-				in.trace = append(in.trace, errandInput{text: d.String(), deliver: func(s *sagatest.Scenario) { s.After(d) }})
-			}
-		} else {
-			for n, in := range all {
-				a.chooseInput(in, rng, n%3 == 0)
-			}
+			a.pass(all, []time.Duration{15 * time.Second, 45 * time.Minute, 45 * time.Minute, 70 * time.Minute}[rng.IntN(4)])
+			continue
+		}
+		for n, in := range all {
+			a.chooseInput(in, rng, n%3 == 0)
 		}
 		a.observe()
 	}
+	a.finishAll(all)
+	for range 2 { // a pause and two waits follow each other
+		a.pass(all, 3*time.Hour)
+		a.finishAll(all)
+	}
+}
+
+// pass lets time pass for all instances.
+func (a *errandApp) pass(all []*errandInstance, d time.Duration) {
+	a.advance(d)
+	for _, in := range all {
+		in.trace = append(in.trace, errandInput{text: d.String(), deliver: func(s *sagatest.Scenario) { s.After(d) }})
+	}
+	a.observe()
+}
+
+// finishAll lets commands succeed until none is held.
+func (a *errandApp) finishAll(all []*errandInstance) {
 	for slices.ContainsFunc(all, func(in *errandInstance) bool { return len(a.held(in)) > 0 }) {
 		for _, in := range all {
 			if held := a.held(in); len(held) > 0 {
@@ -140,7 +159,7 @@ func (a *errandApp) chooseInput(in *errandInstance, rng *rand.Rand, lucky bool) 
 		a.finish(in, c, failures[rng.IntN(len(failures))])
 	case choice == 15 && len(causes) > 0:
 		a.answer(in, causes[rng.IntN(len(causes))], workDenied{})
-	case choice == 16 && len(held) == 0: // a scenario cannot follow the commands of an earlier run
+	case choice == 16 && len(held) == 0 && !in.reopened(): // a scenario cannot follow two runs
 		a.outsideEvent(in, in.begun)
 	case choice == 17 && len(held) == 0: // When would take the event for the answer to a pending command
 		a.outsideEvent(in, errandHeld{})
@@ -149,6 +168,12 @@ func (a *errandApp) chooseInput(in *errandInstance, rng *rand.Rand, lucky bool) 
 	default:
 		a.outsideEvent(in, errandWithdrawn{})
 	}
+}
+
+// reopened reports whether a run has ended, and the instance is active now.
+func (in *errandInstance) reopened() bool {
+	ended := func(input errandInput) bool { return input.outcome.state.Over() }
+	return !ended(in.trace[len(in.trace)-1]) && slices.ContainsFunc(in.trace, ended)
 }
 
 // unanswered returns the index of the first command that needs an event and has none, or -1.
