@@ -2,6 +2,7 @@ package main_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -122,6 +123,19 @@ func TestAuditFindsEachFault(t *testing.T) {
 		"wrong item in the parcel": {func(h *history) {
 			h.shipments["1"] = []shipping.Event{shipping.HandedOver{Order: "1", SKU: "jar", Quantity: 2}}
 		}, "the parcel has 2 jar"},
+		"another SKU shipped": {func(h *history) {
+			h.items["cup"][3] = stock.Released{Order: "1", Quantity: 2}
+			h.items["jar"] = []stock.Event{stock.Received{Quantity: 2}, stock.Reserved{Order: "1", Quantity: 2}, stock.Shipped{Order: "1", Quantity: 2}}
+		}, "item jar: shipped for confirmed orders: got 2, want 0"},
+		"too late twice": {func(h *history) {
+			h.orders["1"] = append(h.orders["1"], order.CancellationRequested{}, order.CancellationRefused{}, order.CancellationRefused{})
+		}, `order 1: answers of "too late": got 2, want 1`},
+		"too late, though cancelled": {func(h *history) {
+			h.orders["2"] = append(h.orders["2"], order.CancellationRequested{}, order.CancellationRefused{})
+		}, `order 2: answers of "too late": got 1, want 0`},
+		"request ignored": {func(h *history) {
+			h.orders["1"] = slices.Insert(h.orders["1"], 1, order.Event(order.CancellationRequested{}))
+		}, "order 1 is confirmed, although the customer cancelled"},
 		"two invoices":              {func(h *history) { h.orders["1"] = append(h.orders["1"], order.Invoiced{}) }, "order 1: invoices: got 2"},
 		"no mail":                   {func(h *history) { h.orders["1"][3] = order.Invoiced{} }, "order 1: mails: got 0"},
 		"still open":                {func(h *history) { h.orders["2"] = h.orders["2"][:1] }, "order 2 is open"},

@@ -28,10 +28,8 @@ type chaos struct {
 	program     *program
 	databaseURL string
 	providerURL string
-	seed        int64
-	verbose     bool
-	broker      bool
-	outage      *outage
+	settings
+	outage *outage
 
 	killed atomic.Int64 // workers killed so far
 }
@@ -61,7 +59,7 @@ func (c *chaos) run(ctx context.Context) error {
 
 // runWorker runs one worker process until its lifetime has passed or ctx ends.
 func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Duration) error {
-	cmd := exec.Command(path, workCommand, c.providerURL)
+	cmd := exec.Command(path, workCommand, c.providerURL, c.reviewWithin.String())
 	cmd.Env = append(os.Environ(), pgserver.RunVariable+"="+c.databaseURL)
 	if c.verbose {
 		cmd.Env = append(cmd.Env, verboseVariable+"=1")

@@ -2,19 +2,21 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
+	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 )
 
 // orderCount returns the number of orders that a test places: 2,000 at full size.
@@ -22,41 +24,17 @@ func orderCount() int {
 	if testscale.Factor() >= 1 {
 		return 2000
 	}
-	return 60
+	return 30
 }
-
-// The expected output for 60 orders, up to the audit line, of a first and a second run on one database.
-const (
-	outcomesOf60 = `outcome                                  orders    items          money
-confirmed                                    53      130       3,911.16
-cancelled: out of stock                       2        2         109.30
-cancelled: card declined                      3        8         250.93
-cancelled: no answer about the payment        1        2          23.00
-cancelled: no carrier                         1        3         179.97
-stuck                                         0        0           0.00
-`
-	firstOf60 = "run 1: 60 orders\n\n" + outcomesOf60 + `
-all runs, 1 so far: 60 orders
-
-stock  143 received = 13 available + 0 reserved + 130 shipped
-money  4,114.13 taken = 202.97 refunded + 3,911.16 of confirmed orders
-`
-	secondOf60 = "run 2: 60 orders\n\n" + outcomesOf60 + `
-all runs, 2 so far: 120 orders
-
-stock  286 received = 26 available + 0 reserved + 260 shipped
-money  8,228.26 taken = 405.94 refunded + 7,822.32 of confirmed orders
-`
-)
 
 // The expected explanation of an order that has no carrier. The timeline may have more entries than wantTimeline,
 // because the number of payment attempts depends on the load of the machine.
 var (
-	explanationPattern = regexp.MustCompile(`checkout "(\d+-\d+)" was compensated at \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ, after \S+, because hand-over was refused \(shipping\.refused\); undone: \S+, \S+\.\n`)
+	explanationPattern = regexp.MustCompile(`where is order \d+-\d+\? cancelled: no carrier\n\ncheckout "(\d+-\d+)" was compensated at \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ, after \S+, because ship was refused \(shipping\.refused\); undone: .+\.\n`)
 	timelinePattern    = regexp.MustCompile(`^  \d\d:\d\d:\d\d\.\d{3}  (\S+( again)?)( +(\S+)( .*)?)?$`)
 	wantTimeline       = []string{
-		"started", "sent reserve-stock", "answered reserve-stock", "sent take-payment", "answered take-payment", "sent hand-over",
-		"refused hand-over", "undo take-payment", "undone take-payment", "undo reserve-stock", "undone reserve-stock", "sent compensated",
+		"started", "sent reserve", "answered reserve", "sent pay", "answered pay", "sent ship",
+		"refused ship", "undo pay", "undone pay", "undo reserve", "undone reserve", "sent compensated",
 		"answered compensated", "compensated",
 	}
 )
@@ -76,21 +54,22 @@ func (s cli) byPosition(t *testing.T, run int) map[string]string {
 	byPosition := map[string]string{}
 	for id, o := range books.Orders {
 		if position, ok := strings.CutPrefix(id, strconv.Itoa(run)+"-"); ok {
-			byPosition[position] = fmt.Sprintf("%+v: %s %s", o.Placed, o.Status, o.Reason)
+			byPosition[position] = fmt.Sprintf("%+v: %s %s", o.Contents(), o.Status, o.Reason)
 		}
 	}
 	return byPosition
 }
 
-// Every order finishes, and has the same outcome whether or not workers are killed and the provider goes down.
+// Every order finishes, and the audit passes, whether or not workers are killed and the provider goes down. Orders in
+// which nobody races with the saga have the same outcomes.
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t) // the program runs the migrations
 	s := cli{url: pgtest.URL(pool), pool: pool}
 	orders := orderCount()
-	first := s.mustRun(t, "-orders", strconv.Itoa(orders))
-	second := s.mustRun(t, "-chaos", "-outage", "3s", "-orders", strconv.Itoa(orders))
+	first := s.mustRun(t, "-review", "2s", "-orders", strconv.Itoa(orders))
+	second := s.mustRun(t, "-chaos", "-outage", "3s", "-review", "2s", "-orders", strconv.Itoa(orders))
 	if killed := regexp.MustCompile(`(?m)^[1-9]\d* workers were killed$`); !killed.MatchString(second.stderr) {
 		t.Errorf("no worker was killed:\n%s", second.stderr)
 	}
@@ -98,12 +77,14 @@ func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 		t.Errorf("no call met the outage:\n%s", second.stderr)
 	}
 	quiet, chaotic := s.byPosition(t, 1), s.byPosition(t, 2)
-	if len(quiet) != orders || !maps.Equal(quiet, chaotic) {
-		t.Errorf("want %d equal outcomes; got %d without chaos and %d with it", orders, len(quiet), len(chaotic))
-		for position, outcome := range quiet {
-			if chaotic[position] != outcome {
-				t.Errorf("order %s:\nwithout chaos: %s\nwith chaos:    %s", position, outcome, chaotic[position])
-			}
+	if len(quiet) != orders || len(chaotic) != orders {
+		t.Errorf("got %d orders without chaos and %d with it, want %d", len(quiet), len(chaotic), orders)
+	}
+	for i, o := range basket.GenerateOrders(orders, 1) {
+		races := slices.Contains([]basket.Review{basket.Approve, basket.ApproveTwice, basket.Reject}, o.Review) ||
+			!slices.Contains([]basket.Moment{basket.Never, basket.AfterHandOver, basket.AfterEnd}, o.Cancel)
+		if position := fmt.Sprintf("%04d", i+1); !races && chaotic[position] != quiet[position] {
+			t.Errorf("order %s:\nwithout chaos: %s\nwith chaos:    %s", position, quiet[position], chaotic[position])
 		}
 	}
 	for run, out := range []string{first.stdout, second.stdout} {
@@ -114,10 +95,16 @@ func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 func checkOutput(t *testing.T, run, orders int, out string) {
 	t.Helper()
 	top, rest, found := strings.Cut(out, "audit  ")
-	if want := map[int]string{1: firstOf60, 2: secondOf60}[run]; orders == 60 && top != want {
-		t.Errorf("run %d printed\n%s\nwant\n%s", run, top, want)
+	for _, c := range []string{
+		`basket: a line is sold out +[1-9]\d* +0 `, `review: approved early +[1-9]`, `review: approved twice +[1-9]`, `review: approved late +[1-9]`,
+		`review: rejected +[1-9]\d* +0 `, `review: never +[1-9]\d* +0 `, `cancel: before the reservation +[1-9]\d* +0 `,
+		`cancel: after the confirmation +[1-9]\d* +[1-9]\d* +0 +[1-9]`,
+	} {
+		if !regexp.MustCompile("(?m)^" + c).MatchString(top) {
+			t.Errorf("run %d: no line matches %q:\n%s", run, c, top)
+		}
 	}
-	auditPattern := regexp.MustCompile(fmt.Sprintf(`^%s orders, 13 kinds of items, [\d,]+ charges: nothing is missing or duplicated\n\n`, formatInt(int64(run*orders))))
+	auditPattern := regexp.MustCompile(fmt.Sprintf(`^%s orders, \d+ kinds of items, [\d,]+ charges: nothing is missing or duplicated\n\n`, formatInt(int64(run*orders))))
 	if !found || !auditPattern.MatchString(rest) {
 		t.Errorf("run %d: unexpected audit line:\n%s", run, rest)
 	}
@@ -128,7 +115,7 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 	}
 	timeline, diagram, _ := strings.Cut(rest[sentence[1]:], "\n\n")
 	checkTimeline(t, timeline)
-	if want := diagramHeading + "\n\n" + strings.TrimSpace(checkout.New(nil).Diagram()) + "\n"; diagram != want {
+	if want := diagramHeading + "\n\n" + strings.TrimSpace(saga.Define(checkout.Process(nil, 2*time.Second)).Diagram()) + "\n"; diagram != want {
 		t.Errorf("run %d: got diagram\n%s\nwant\n%s", run, diagram, want)
 	}
 }
@@ -142,7 +129,8 @@ func checkTimeline(t *testing.T, timeline string) {
 			t.Errorf("timeline entry %q has an unexpected format", text)
 			continue
 		}
-		entry := strings.TrimSpace(m[1] + " " + m[4])
+		step, _, _ := strings.Cut(m[4], ":") // an item follows the colon
+		entry := strings.TrimSpace(m[1] + " " + step)
 		if len(missing) > 0 && (entry == missing[0] || m[1] == missing[0]) {
 			missing = missing[1:]
 		}
@@ -159,11 +147,11 @@ func TestResumesAfterInterrupt(t *testing.T) {
 	t.Parallel()
 	s := newCLI(t)
 	const placed = 8
-	cmd, out, stderr := s.command(t.Context(), "-orders", strconv.Itoa(placed))
+	cmd, out, stderr := s.command(t.Context(), writeOrders(t, slices.Repeat([]string{"ann,cup,1,895,visa,DE"}, placed)...))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForEvents(t, "order.placed", placed)
+	s.waitForEvents(t, "order.submitted", placed)
 	s.waitForEvents(t, "payment.taken", 1)
 	if err := cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)

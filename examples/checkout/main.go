@@ -1,6 +1,6 @@
-// Checkout is a reference application for sagas. It places orders, and a saga takes each through stock reservation,
-// payment, shipping and notification, or compensates the completed steps. The program prints the outcomes, audits stock
-// and money, and explains one cancelled order.
+// Checkout is a reference application for sagas. It places orders, and a saga takes each basket through stock
+// reservation, review, payment, shipping and notification, or compensates the completed steps. Simulated customers cancel
+// at random moments. The program prints the outcomes, audits stock, money and cancellations, and explains one order.
 //
 //	go run ./examples/checkout                     2,000 generated orders
 //	go run ./examples/checkout -orders 100 -seed 7
@@ -15,7 +15,7 @@
 //
 //	order, stock, payment, shipping    the aggregates
 //	checkout                           the saga and its calls to the provider
-//	shop                               command handlers and the webhook endpoint
+//	shop                               command handlers, the webhook endpoint and "where is my order?"
 //	provider                           the payment provider and its client
 //	basket                             generates or reads the orders
 //	audit                              reconciles stock and money
@@ -33,7 +33,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/examples/checkout/basket"
-	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
 func main() {
@@ -55,12 +54,13 @@ type settings struct {
 	seed         int64
 	chaos        bool
 	outageLength time.Duration // zero without -chaos
+	reviewWithin time.Duration
 	broker       bool
 	verbose      bool
 	file         string
 }
 
-const usage = `usage: checkout [-orders N] [-seed N] [-chaos [-outage TIME]] [-broker] [-v] [FILE]
+const usage = `usage: checkout [-orders N] [-seed N] [-chaos [-outage TIME]] [-review TIME] [-broker] [-v] [FILE]
 
 Checkout places N generated orders, or those of a .csv or .json file, and runs a
 saga for each. DAYBOOK_DATABASE_URL names the database. Without it, a local
@@ -76,8 +76,8 @@ func (p *program) run(ctx context.Context, args []string) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if len(args) == 2 && args[0] == workCommand {
-		err = p.work(ctx, args[1])
+	if len(args) == 3 && args[0] == workCommand {
+		err = p.work(ctx, args[1], args[2])
 	} else {
 		var s settings
 		if s, err = p.parse(args); errors.Is(err, flag.ErrHelp) {
@@ -103,9 +103,10 @@ func (p *program) parse(args []string) (s settings, err error) {
 	flags := flag.NewFlagSet("checkout", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.IntVar(&s.orderCount, "orders", 2000, "number of `orders` to generate")
-	flags.Int64Var(&s.seed, "seed", 1, "random seed: the same `number` gives the same orders and outcomes")
+	flags.Int64Var(&s.seed, "seed", 1, "random seed: the same `number` gives the same orders")
 	flags.BoolVar(&s.chaos, "chaos", false, "run the workers as child processes and kill them at random")
 	flags.DurationVar(&s.outageLength, "outage", 30*time.Second, "with -chaos, the `time` for which the payment provider refuses connections; 0 for no outage")
+	flags.DurationVar(&s.reviewWithin, "review", 10*time.Second, "the `time` for which a large order waits for its review")
 	flags.BoolVar(&s.broker, "broker", false, "send commands through the broker, like events")
 	flags.BoolVar(&s.verbose, "v", false, "print the workers' logs")
 	err = flags.Parse(args)
@@ -122,6 +123,8 @@ func (p *program) parse(args []string) (s settings, err error) {
 		err = fmt.Errorf("-orders %d is out of range: use 1 to 100,000", s.orderCount)
 	case s.outageLength < 0 || s.outageLength > maxOutage:
 		err = fmt.Errorf("-outage %s is out of range: use 0 to %s", s.outageLength, maxOutage)
+	case s.reviewWithin < time.Second || s.reviewWithin > time.Hour:
+		err = fmt.Errorf("-review %s is out of range: use 1s to 1h", s.reviewWithin)
 	}
 	if !s.chaos {
 		s.outageLength = 0
@@ -131,9 +134,9 @@ func (p *program) parse(args []string) (s settings, err error) {
 }
 
 // loadOrders reads the orders from the file, or generates them if there is none.
-func (s settings) loadOrders() ([]order.Place, error) {
+func (s settings) loadOrders() ([]basket.Order, error) {
 	if s.file == "" {
-		return basket.Generate(s.orderCount, uint64(s.seed)), nil
+		return basket.GenerateOrders(s.orderCount, uint64(s.seed)), nil
 	}
-	return basket.Read(s.file)
+	return basket.ReadOrders(s.file)
 }

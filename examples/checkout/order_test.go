@@ -1,6 +1,9 @@
 package main_test
 
 import (
+	"math"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
@@ -77,4 +80,60 @@ func TestCommandsRequirePlacedOrder(t *testing.T) {
 	none.When(order.Cancel{}.Decide).ThenError(order.ErrNotPlaced)
 	none.When(order.Invoice{}.Decide).ThenError(order.ErrNotPlaced)
 	none.When(order.TellCustomer{}.Decide).ThenError(order.ErrNotPlaced)
+}
+
+func basketOf(lines ...order.Line) order.Basket {
+	return order.Basket{Account: "ann", Lines: lines, Card: "visa", Country: "DE"}
+}
+
+var (
+	cups    = order.Line{SKU: "cup", Quantity: 2, Cents: 1790}
+	samovar = order.Line{SKU: "samovar", Quantity: 1, Cents: order.ReviewFrom}
+)
+
+func TestSubmitMergesLines(t *testing.T) {
+	t.Parallel()
+	submit := order.Submit{Basket: basketOf(cups, samovar, cups)}
+	aggregatetest.For(t, order.Type).
+		When(submit.Decide).Then(order.Submitted{Basket: basketOf(order.Line{SKU: "cup", Quantity: 4, Cents: 3580}, samovar)}).
+		When(submit.Decide).Then().
+		When(order.Submit{Basket: basketOf(cups, samovar)}.Decide).ThenError(order.ErrPlaced)
+}
+
+func TestSubmitChecksTheBasket(t *testing.T) {
+	t.Parallel()
+	var full []order.Line
+	for i := range order.MaxLines {
+		full = append(full, order.Line{SKU: strconv.Itoa(i), Quantity: 1, Cents: 1})
+	}
+	submit := func(lines ...order.Line) func(order.Order) ([]order.Event, error) {
+		return order.Submit{Basket: basketOf(lines...)}.Decide
+	}
+	aggregatetest.For(t, order.Type).
+		When(submit(order.Line{SKU: strings.Repeat("x", order.MaxSKU+1), Quantity: 1, Cents: 1})).ThenError(order.ErrInvalid).
+		When(submit()).ThenError(order.ErrInvalid).
+		When(submit(cups, order.Line{SKU: "cup", Quantity: -1})).ThenError(order.ErrInvalid).
+		When(submit(cups, order.Line{SKU: "cup", Quantity: 1, Cents: math.MaxInt64})).ThenError(order.ErrTooLarge).
+		When(submit(append(full, cups)...)).ThenError(order.ErrTooLarge).
+		When(submit(full...)).Then(order.Submitted{Basket: basketOf(full...)})
+}
+
+func TestReviewHasOneVerdict(t *testing.T) {
+	t.Parallel()
+	aggregatetest.For(t, order.Type).Given(order.Submitted{Basket: basketOf(samovar)}).
+		When(order.Approve{Reviewer: "a"}.Decide).Then(order.Approved{Reviewer: "a"}).
+		When(order.Approve{Reviewer: "b"}.Decide).Then(order.Approved{Reviewer: "b"}).
+		When(order.Reject{Reviewer: "c"}.Decide).ThenError(order.ErrReviewed)
+	aggregatetest.For(t, order.Type).Given(order.Submitted{Basket: basketOf(cups)}).
+		When(order.Reject{}.Decide).ThenError(order.ErrNoReview)
+}
+
+func TestRequestStopsTheHandOver(t *testing.T) {
+	t.Parallel()
+	request := order.RequestCancellation{}.Decide
+	aggregatetest.For(t, order.Type).Given(order.Submitted{Basket: basketOf(cups)}).
+		When(request).Then(order.CancellationRequested{}).
+		When(request).Then().
+		When(order.Send{}.Decide).ThenError(order.ErrWithdrawn)
+	aggregatetest.For(t, order.Type).Given(kettle).When(request).ThenError(order.ErrNoBasket)
 }

@@ -38,6 +38,7 @@ func TestCommandLine(t *testing.T) {
 		"unknown flag":      {[]string{"-chaoss"}, 2, "-chaoss"},
 		"no orders":         {[]string{"-orders", "0"}, 2, "use 1 to 100,000"},
 		"long outage":       {[]string{"-chaos", "-outage", "1h"}, 2, "use 0 to 5m0s"},
+		"short review":      {[]string{"-review", "0"}, 2, "use 1s to 1h"},
 		"two files":         {[]string{"a.csv", "b.csv"}, 2, "got 2 arguments: pass at most one file"},
 		"no such file":      {[]string{"no-such.csv"}, 1, "no-such.csv"},
 		"unknown extension": {[]string{"main.go"}, 1, "rename the file"},

@@ -20,7 +20,7 @@ const (
 	progressInterval = 5 * time.Second
 	// stuckTimeout is how long a run waits when only stuck orders remain. A late reply may still resolve them.
 	stuckTimeout = 5 * time.Second
-	// stallTimeout is how long a run waits without any progress before it fails, in addition to an outage.
+	// stallTimeout is how long a run waits without any progress before it fails, in addition to an outage and a review.
 	stallTimeout = 2 * time.Minute
 )
 
@@ -76,8 +76,9 @@ func (p *progress) addCounts(counts []admin.Count) {
 	}
 }
 
-// waitSettled waits until the orders of this run and all earlier runs have finished, and returns the books.
-func (r *checkoutRun) waitSettled(ctx context.Context) (*audit.Books, error) {
+// waitSettled waits until left is closed and the orders of this run and all earlier runs have finished. It returns the
+// books.
+func (r *checkoutRun) waitSettled(ctx context.Context, left <-chan struct{}) (*audit.Books, error) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	var previous progress
@@ -91,15 +92,16 @@ func (r *checkoutRun) waitSettled(ctx context.Context) (*audit.Books, error) {
 		if !unchanged {
 			previous, changed = current, time.Now()
 		}
+		idle := time.Since(changed)
+		stalled := idle > stallTimeout+r.outageLength+r.reviewWithin
 		// Reading the books scans the whole log, so do it only when everything appears to have finished.
-		if unchanged && current.activeSagas() == 0 && current.webhooks == 0 {
+		if unchanged && isClosed(left) && current.activeSagas() == 0 && current.webhooks == 0 {
 			books, err := audit.Read(ctx, r.store)
-			if err != nil || books.Open() == 0 && books.Reserved() == 0 {
+			if err != nil || books.Open()+books.Unanswered() == 0 && books.Reserved() == 0 || stalled { // the audit names what is left
 				return books, err
 			}
 		}
-		idle := time.Since(changed)
-		if idle > stallTimeout+r.outageLength || idle > stuckTimeout && current.stuck > 0 && current.stuck == current.orders {
+		if stalled || idle > stuckTimeout && current.stuck > 0 && current.stuck == current.orders {
 			return nil, r.reportStall(ctx, current)
 		}
 		if time.Since(printed) > progressInterval {
@@ -111,6 +113,15 @@ func (r *checkoutRun) waitSettled(ctx context.Context) (*audit.Books, error) {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 

@@ -11,9 +11,10 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/examples/checkout/audit"
-	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/shop"
+	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -21,9 +22,13 @@ import (
 var outcomes = []struct{ reason, text string }{
 	{"", "confirmed"},
 	{checkout.OutOfStock, "cancelled: " + checkout.OutOfStock},
+	{checkout.Rejected, "cancelled: " + checkout.Rejected},
+	{checkout.NotReviewed, "cancelled: " + checkout.NotReviewed},
 	{checkout.Declined, "cancelled: " + checkout.Declined},
 	{checkout.NoAnswer, "cancelled: " + checkout.NoAnswer},
+	{checkout.TimedOut, "cancelled: " + checkout.TimedOut},
 	{checkout.NoCarrier, "cancelled: " + checkout.NoCarrier},
+	{checkout.Withdrawn, "cancelled: " + checkout.Withdrawn},
 	{checkout.NotPaid, "cancelled: " + checkout.NotPaid},
 }
 
@@ -35,10 +40,12 @@ func (r *checkoutRun) report(ctx context.Context, books *audit.Books) error {
 		return err
 	}
 	prefix := r.orderIDPrefix()
+	books.ReviewWithin = r.reviewWithin
 	stuck, err := r.reportOutcomes(ctx, books)
 	if err != nil {
 		return err
 	}
+	printCases(r.stdout, books.Cases(prefix))
 	fmt.Fprintf(r.stdout, "\nall runs, %s so far: %s\n\n", formatInt(r.number), pluralize(len(books.Orders), "order"))
 	printTotals(r.stdout, books, bookings)
 	if stuck > 0 { // unexpected: waitSettled saw all sagas finish
@@ -52,7 +59,7 @@ func (r *checkoutRun) report(ctx context.Context, books *audit.Books) error {
 	if err := r.explainCancelledOrder(ctx, books, prefix); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(checkout.New(nil).Diagram()))
+	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(saga.Define(checkout.Process(nil, r.reviewWithin)).Diagram()))
 	return nil
 }
 
@@ -106,6 +113,14 @@ func printOutcomes(out io.Writer, sums map[string]audit.Outcome, stuck audit.Out
 	fmt.Fprintf(out, line, "stuck", formatInt(int64(stuck.Orders)), formatInt(int64(stuck.Items)), formatCents(stuck.Cents))
 }
 
+func printCases(out io.Writer, cases []audit.Case) {
+	const line = "%-38s %8s %10s %10s %9s\n"
+	fmt.Fprintf(out, "\n"+line, "case", "orders", "confirmed", "cancelled", "too late")
+	for _, c := range cases {
+		fmt.Fprintf(out, line, c.Name, formatInt(c.Orders), formatInt(c.Confirmed), formatInt(c.Cancelled), formatInt(c.TooLate))
+	}
+}
+
 func printTotals(out io.Writer, books *audit.Books, bookings []provider.Booking) {
 	t := books.Totals()
 	var refunded int64
@@ -130,14 +145,18 @@ func auditError(faults []string) error {
 	return errors.New(text + "\n" + strings.Join(faults, "\n"))
 }
 
-// explainCancelledOrder prints the timeline of one cancelled order. It prefers the order with the most compensations.
+// explainCancelledOrder prints what the customer and an operator see of one cancelled order. It prefers a small order
+// that got far.
 func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Books, prefix string) error {
 	id := ""
-	for _, reason := range []string{checkout.NoCarrier, checkout.NoAnswer, checkout.Declined, checkout.OutOfStock} {
+	for _, reason := range []string{checkout.NoCarrier, checkout.NoAnswer, checkout.Declined, checkout.Withdrawn, checkout.OutOfStock} {
 		for _, candidate := range slices.Sorted(maps.Keys(books.Orders)) {
-			if o := books.Orders[candidate]; id == "" && strings.HasPrefix(candidate, prefix) && basket.Expect(o.Placed) == reason {
+			if o := books.Orders[candidate]; strings.HasPrefix(candidate, prefix) && o.Reason == reason && (id == "" || o.Quantity < books.Orders[id].Quantity) {
 				id = candidate
 			}
+		}
+		if id != "" {
+			break
 		}
 	}
 	if id == "" {
@@ -147,9 +166,14 @@ func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Bo
 	if err != nil {
 		return err
 	}
+	where, err := shop.WhereIs(ctx, r.app, id)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(r.stdout, "\nwhere is order %s? %s\n", id, where)
 	fmt.Fprintf(r.stdout, "\n%s\n", e.Sentence)
 	for _, entry := range e.Timeline {
-		line := fmt.Sprintf("%s  %-11s  %-13s  %s", entry.At.UTC().Format("15:04:05.000"), entry.Kind, entry.Step, entry.Text)
+		line := fmt.Sprintf("%s  %-11s  %-16s  %s", entry.At.UTC().Format("15:04:05.000"), entry.Kind, entry.Step, entry.Text)
 		fmt.Fprintf(r.stdout, "  %s\n", strings.TrimSpace(line))
 	}
 	return nil

@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
-	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
@@ -27,8 +27,6 @@ import (
 )
 
 const (
-	// writers is the number of orders placed concurrently.
-	writers = 8
 	// connections is the minimum size of the pool for the payment provider and the progress reports. The App opens its
 	// own connections.
 	connections = 16
@@ -68,10 +66,11 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	role, logger := daybook.Workers, p.logger(s.verbose)
 	if s.chaos { // the workers are child processes
 		role = daybook.API
-		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerListener), seed: s.seed, verbose: s.verbose, broker: s.broker, outage: r.outage}
+		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerListener), settings: s, outage: r.outage}
 	}
-	svc := newService(pool, role, urlOf(providerListener), s.broker, logger, io.Discard)
+	svc := newService(pool, role, urlOf(providerListener), s, logger, io.Discard)
 	defer svc.close()
+	r.app = svc.app
 	r.shop = svc.shop
 	if err := svc.app.Migrate(ctx); err != nil { // in production, a deployment step
 		return err
@@ -116,10 +115,11 @@ type checkoutRun struct {
 	*program
 	settings
 	pool     *pgxpool.Pool
+	app      *daybook.App
 	store    *postgres.Store
 	shop     *shop.Shop
 	provider *provider.Provider
-	orders   []order.Place
+	orders   []basket.Order
 
 	number int64  // counts the runs on this database, from 1
 	chaos  *chaos // nil without -chaos
@@ -151,17 +151,22 @@ func (r *checkoutRun) processOrders(ctx context.Context) error {
 	if err := r.receiveStock(ctx); err != nil {
 		return err
 	}
-	if err := r.placeOrders(ctx); err != nil {
+	var books *audit.Books
+	left := make(chan struct{})
+	g, running := errgroup.WithContext(ctx)
+	g.Go(func() error {
+		defer close(left)
+		return r.simulatePeople(running)
+	})
+	g.Go(func() (err error) {
+		books, err = r.waitSettled(running, left)
 		return err
-	}
-	placed := time.Now()
-	books, err := r.waitSettled(ctx)
-	if err != nil {
+	})
+	if err := g.Wait(); err != nil {
 		return err
 	}
 	took := time.Since(began)
-	fmt.Fprintf(r.stderr, "placed in %s, all finished after %s, %.0f orders/s\n",
-		placed.Sub(began).Round(time.Millisecond), took.Round(time.Millisecond), float64(len(r.orders))/took.Seconds())
+	fmt.Fprintf(r.stderr, "all finished after %s, %.0f orders/s\n", took.Round(time.Millisecond), float64(len(r.orders))/took.Seconds())
 	if r.chaos != nil {
 		fmt.Fprintf(r.stderr, "%d workers were killed\n", r.chaos.killed.Load())
 		fmt.Fprintln(r.stderr, r.outage)
@@ -189,26 +194,10 @@ func (r *checkoutRun) recordStart(ctx context.Context) error {
 
 // receiveStock adds the stock that the orders need.
 func (r *checkoutRun) receiveStock(ctx context.Context) error {
-	for sku, quantity := range basket.Needs(r.orders) {
+	for sku, quantity := range basket.Stock(r.orders) {
 		if _, err := r.shop.Items.Handle(ctx, sku, stock.Receive{Quantity: quantity}.Decide); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// placeOrders places the orders concurrently, and stops at the first error.
-func (r *checkoutRun) placeOrders(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(writers)
-	for i, p := range r.orders {
-		if ctx.Err() != nil {
-			break
-		}
-		g.Go(func() error {
-			_, err := r.shop.Orders.Handle(ctx, basket.ID(r.number, i), p.Decide)
-			return err
-		})
-	}
-	return g.Wait()
 }

@@ -99,10 +99,11 @@ func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 }
 
 func (c *crashFixture) define(w sagatest.World) saga.Definition {
-	return checkout.New(c.shopFor(w).client)
+	return saga.Define(checkout.Process(c.shopFor(w).client, time.Hour))
 }
 
-// effects lists the events in the log. It omits the key of a charge, which differs between databases.
+// effects lists the events in the log. It omits the key of a charge, which differs between databases, and
+// approvals, which no command of the saga causes.
 func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
@@ -111,6 +112,9 @@ func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 		event, err := checkout.Events.Decode(e)
 		if err != nil {
 			return nil, err
+		}
+		if _, ok := event.(order.Approved); ok {
+			continue
 		}
 		if taken, ok := event.(payment.Taken); ok {
 			taken.Charge = ""
@@ -125,14 +129,23 @@ func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.
 	return c.shopFor(w).Bus(slog.New(slog.DiscardHandler), middleware...)
 }
 
-// placeOrder returns a function that adds stock and places the order.
-func (c *crashFixture) placeOrder(p order.Place) func(context.Context, sagatest.World) error {
+// placeOrder returns a function that adds stock and appends the first events of the order.
+func (c *crashFixture) placeOrder(events []order.Event) func(context.Context, sagatest.World) error {
 	return func(ctx context.Context, w sagatest.World) error {
 		o := c.shopFor(w)
-		if _, err := o.Items.Handle(ctx, p.SKU, stock.Receive{Quantity: initialStock}.Decide); err != nil {
-			return err
+		for _, sku := range []string{cups.SKU, samovar.SKU} {
+			if _, err := o.Items.Handle(ctx, sku, stock.Receive{Quantity: initialStock}.Decide); err != nil {
+				return err
+			}
 		}
-		_, err := o.Orders.Handle(ctx, orderID, p.Decide)
+		_, err := o.Orders.Handle(ctx, orderID, func(order.Order) ([]order.Event, error) { return events, nil })
+		return err
+	}
+}
+
+func (c *crashFixture) decide(decide func(order.Order) ([]order.Event, error)) func(context.Context, sagatest.World) error {
+	return func(ctx context.Context, w sagatest.World) error {
+		_, err := c.shopFor(w).Orders.Handle(ctx, orderID, decide)
 		return err
 	}
 }
@@ -191,38 +204,49 @@ func (o *runningShop) describeFaults(ctx context.Context, w sagatest.World, ende
 
 // applyTakeOut updates the books as the TakeOut reactor would. The crash test does not run that reactor.
 func applyTakeOut(books *audit.Books) error {
-	item := books.Items["cup"]
-	books.Sent[orderID] += item.Reserved[orderID]
-	events, err := stock.TakeOut{SKU: "cup", Order: orderID}.Decide(item)
-	for _, e := range events {
-		item = item.Evolve(e)
+	for sku := range books.Shipments[orderID].Items() {
+		item := books.Items[sku]
+		books.Sent[orderID] += item.Reserved[orderID]
+		events, err := stock.TakeOut{SKU: sku, Order: orderID}.Decide(item)
+		if err != nil {
+			return err
+		}
+		books.Items[sku] = item.Evolve(events[0])
 	}
-	books.Items["cup"] = item
-	return err
+	return nil
 }
 
 // An order has the same outcome wherever a crash occurs, and stock and money balance afterwards.
 func TestCrashEverywhere(t *testing.T) {
 	testscale.Long(t)
-	happy := order.Place{Account: "ann", SKU: "cup", Quantity: 2, Cents: 1790, Card: "visa", Country: "DE"}
-	with := func(change func(*order.Place)) order.Place {
-		p := happy
-		change(&p)
-		return p
+	t.Parallel()
+	submitted := func(change func(*order.Basket)) order.Event {
+		b := basketOf(cups, samovar)
+		change(&b)
+		return order.Submitted{Basket: b}
+	}
+	type scenario struct {
+		events     []order.Event
+		withPeople bool // a reviewer approves and the customer cancels, at every moment
 	}
 	// An order without a carrier runs the most steps and compensates all of them.
-	orders := map[string]order.Place{"no carrier": with(func(p *order.Place) { p.Country = shipping.NoCarrier })}
-	if testscale.Factor() >= 1 {
-		orders["confirmed"] = happy
-		orders["declined"] = with(func(p *order.Place) { p.Card = provider.CardDeclined })
-		orders["out of stock"] = with(func(p *order.Place) { p.Quantity = initialStock + 1 })
+	scenarios := map[string]scenario{
+		"no carrier": {events: []order.Event{submitted(func(b *order.Basket) { b.Country = shipping.NoCarrier }), order.Approved{}}},
 	}
-	for name, p := range orders {
+	if testscale.Factor() >= 1 {
+		scenarios["confirmed"] = scenario{events: []order.Event{submitted(func(*order.Basket) {})}, withPeople: true}
+		scenarios["declined"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Card = provider.CardDeclined }), order.Approved{}}}
+		scenarios["out of stock"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Lines[0].Quantity = initialStock + 1 })}}
+	}
+	for name, s := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			c := newCrashFixture(t)
-			sagatest.CrashEverywhere(t, checkout.New(nil), sagatest.Crashes{
-				Define: c.define, Bus: c.bus, Start: c.placeOrder(p), Effects: effects, Check: c.check,
-			})
+			crashes := sagatest.Crashes{Define: c.define, Bus: c.bus, Start: c.placeOrder(s.events), Effects: effects, Check: c.check}
+			if s.withPeople {
+				crashes.Answers = map[string]func(context.Context, sagatest.World) error{"review": c.decide(order.Approve{}.Decide)}
+				crashes.Cancel = c.decide(order.RequestCancellation{}.Decide)
+			}
+			sagatest.CrashEverywhere(t, saga.Define(checkout.Process(nil, time.Hour)), crashes)
 		})
 	}
 }

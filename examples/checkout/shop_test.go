@@ -153,8 +153,8 @@ func TestShopHandOver(t *testing.T) {
 func TestBusKnowsAllCommands(t *testing.T) {
 	t.Parallel()
 	want := []string{
-		"order.cancel", "order.confirm", "order.invoice", "order.tell-customer", "payment.refund", "payment.take",
-		"shipping.hand-over", "stock.release", "stock.reserve", "stock.take-out",
+		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.tell-customer", "payment.refund", "payment.take",
+		"shipping.dispatch", "shipping.hand-over", "stock.release", "stock.reserve", "stock.take-out",
 	}
 	if got := newFixture(t).bus.Types(); !slices.Equal(got, want) {
 		t.Errorf("got commands %q, want %q", got, want)

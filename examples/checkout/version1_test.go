@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -17,17 +18,20 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 )
 
-// A run finishes an order that version 1 of the saga left at its payment. New orders use version 2.
-func TestFinishesOrderOfVersion1(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	s := newCLI(t)
+// leaveOrder runs earlier versions of the saga until a new order of one line has reached its payment.
+func (s cli) leaveOrder(t *testing.T, id string, earlier func(checkout.Provider) []saga.Definition) {
+	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), runTimeout)
 	defer stop()
-	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		stop()
+	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var charge provider.Charge
+		if json.NewDecoder(r.Body).Decode(&charge) == nil && charge.Order == id {
+			stop()
+		}
+		<-ctx.Done() // an order that was left before must not use up its attempts
 		w.WriteHeader(http.StatusInternalServerError)
 	}))
 	defer failing.Close()
@@ -36,27 +40,36 @@ func TestFinishesOrderOfVersion1(t *testing.T) {
 	app := daybook.New(s.pool, daybook.Config{Strict: true, Logger: slog.New(slog.DiscardHandler)})
 	defer app.Close()
 	old := shop.Register(app, client)
-	app.Sagas(checkout.All()...)
+	app.Sagas(earlier(client)...)
 	if err := app.Migrate(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := old.Items.Handle(ctx, "cup", stock.Receive{Quantity: 1}.Decide); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := old.Orders.Handle(ctx, "0-0001", order.Place{Account: "ann", SKU: "cup", Quantity: 1, Cents: 895, Card: "visa", Country: "DE"}.Decide); err != nil {
+	if _, err := old.Orders.Handle(ctx, id, order.Place{Account: "ann", SKU: "cup", Quantity: 1, Cents: 895, Card: "visa", Country: "DE"}.Decide); err != nil {
 		t.Fatal(err)
 	}
 	if err := app.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A run finishes the orders that versions 1 and 2 of the saga left at their payments. New orders use version 3.
+func TestFinishesOrdersOfEarlierVersions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	s := newCLI(t)
+	s.leaveOrder(t, "0-0001", func(checkout.Provider) []saga.Definition { return checkout.All() })
+	s.leaveOrder(t, "0-0002", func(p checkout.Provider) []saga.Definition { return append(checkout.All(), checkout.New(p)) })
 
 	r := s.mustRun(t, writeOrders(t, "bob,cup,1,895,visa,DE"))
-	if want := "money  17.90 taken = 0.00 refunded + 17.90 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
+	if want := "money  26.85 taken = 0.00 refunded + 26.85 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
 		t.Errorf("got\n%s\nwant the line %s", r.stdout, want)
 	}
 	var versions string
 	const sql = "SELECT string_agg(version::text, ' ' ORDER BY key) FROM daybook.sagas WHERE saga = 'checkout'"
-	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2" {
-		t.Errorf("got versions %q, %v; want 1 and 2", versions, err)
+	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2 3" {
+		t.Errorf("got versions %q, %v; want 1, 2 and 3", versions, err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/saga"
 )
 
 const (
@@ -45,19 +46,21 @@ type service struct {
 
 // region wiring
 
-func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger, refusals io.Writer) *service {
+func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, cfg settings, logger *slog.Logger, refusals io.Writer) *service {
 	app := daybook.New(pool, daybook.Config{
 		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
 	s.shop = shop.Register(app, s.client)
-	app.Sagas(checkout.Sagas(reportingClient{s.client, refusals})...) // only -chaos needs the wrapper
+	payments := reportingClient{s.client, refusals} // only -chaos needs the wrapper
+	app.Sagas(saga.Define(checkout.Process(payments, cfg.reviewWithin)), checkout.TakeOut)
+	app.Sagas(checkout.Earlier(payments)...)
 
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
 	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)
 	app.Publish(topic, s.broker)
 	app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: topic, Group: "sagas", Silence: brokerSilence})
-	if commandsOverBroker {
+	if cfg.broker {
 		s.commandStats = app.Subscribe(s.broker, outbox.SubscriptionConfig{Topic: commands.Topic, Group: "dispatcher", Silence: brokerSilence})
 	}
 	return s
@@ -72,7 +75,12 @@ func (s *service) close() {
 }
 
 // work runs the program as a worker until its standard input closes, which also happens when the parent process dies.
-func (p *program) work(ctx context.Context, providerURL string) error {
+func (p *program) work(ctx context.Context, providerURL, review string) error {
+	reviewWithin, err := time.ParseDuration(review)
+	if err != nil {
+		return err
+	}
+	cfg := settings{reviewWithin: reviewWithin, broker: os.Getenv(brokerVariable) != ""}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
@@ -84,7 +92,7 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 		return err
 	}
 	defer pool.Close()
-	s := newService(pool, daybook.Workers, providerURL, os.Getenv(brokerVariable) != "", p.logger(os.Getenv(verboseVariable) != ""), p.stdout)
+	s := newService(pool, daybook.Workers, providerURL, cfg, p.logger(os.Getenv(verboseVariable) != ""), p.stdout)
 	defer s.close()
 	return s.app.Run(ctx)
 }

@@ -55,6 +55,6 @@ func TestLedgerImport(t *testing.T) {
 
 func TestCheckout(t *testing.T) {
 	checkout, url := build(t, "./examples/checkout"), serve(t)
-	checkout.run(t, url, "nothing is missing", "-orders", "40")
+	checkout.run(t, url, "nothing is missing", "-orders", "40", "-review", "1s")
 	checkout.run(t, url, "nothing is missing", "-orders", "10", "-chaos", "-outage", "1s") // runs the workers in child processes
 }

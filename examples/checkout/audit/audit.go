@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
@@ -25,13 +25,18 @@ type Books struct {
 	Shipments map[string]shipping.Parcel
 	// Sent is the quantity that has left the warehouse, by order ID.
 	Sent map[string]int64
+	// ReviewWithin is the saga's deadline for a review. Set it, so that [Books.Surprises] can tell a late verdict from a
+	// lost one.
+	ReviewWithin time.Duration
+
+	trails map[string]trail // by order ID
 }
 
 // Read builds the state of every aggregate from the log. It fails if the store does, or if an event cannot be decoded.
 func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 	b := &Books{
 		Orders: map[string]order.Order{}, Items: map[string]stock.Item{}, Payments: map[string]payment.Payment{},
-		Shipments: map[string]shipping.Parcel{}, Sent: map[string]int64{},
+		Shipments: map[string]shipping.Parcel{}, Sent: map[string]int64{}, trails: map[string]trail{},
 	}
 	for recorded, err := range log.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{Types: checkout.Events.Types()}) {
 		if err != nil {
@@ -41,6 +46,7 @@ func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 		if err != nil {
 			return nil, fmt.Errorf("audit: read: %w", err)
 		}
+		b.follow(recorded, event)
 		switch id := recorded.Stream.ID; e := event.(type) {
 		case order.Event:
 			b.Orders[id] = b.Orders[id].Evolve(e)
@@ -68,20 +74,14 @@ func (b *Books) Open() (n int) {
 	return n
 }
 
-// Surprises describes each order whose outcome differs from [basket.Expect]. It checks only the orders whose IDs begin
-// with prefix.
-func (b *Books) Surprises(prefix string) []string {
-	f := &faults{}
-	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
-		if o := b.Orders[id]; strings.HasPrefix(id, prefix) && o.Reason != basket.Expect(o.Placed) {
-			want := "confirmed"
-			if reason := basket.Expect(o.Placed); reason != "" {
-				want = fmt.Sprintf("cancelled %q", reason)
-			}
-			f.add("order %s is %s %q, want %s", id, o.Status, o.Reason, want)
+// Unanswered returns the number of confirmed orders whose customer has asked to cancel, and has no answer yet.
+func (b *Books) Unanswered() (n int) {
+	for _, o := range b.Orders {
+		if o.Status == order.StatusConfirmed && o.CancellationRequested && o.CancellationRefusals == 0 {
+			n++
 		}
 	}
-	return f.texts
+	return n
 }
 
 // Reserved returns the total quantity that is reserved.
@@ -99,12 +99,17 @@ func (b *Books) Reserved() (n int64) {
 func (b *Books) Faults(bookings []provider.Booking) []string {
 	f := &faults{}
 	b.checkItems(f)
-	held := map[string]int64{} // by order
+	b.checkShipped(f)
+	held := map[string]int64{}    // by order
+	charged := map[string]int64{} // by order, including what was refunded
 	for _, booking := range bookings {
 		held[booking.Order] += booking.Cents - booking.Refunded
+		charged[booking.Order] += booking.Cents
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
 		b.checkOrder(f, id, b.Orders[id], held[id])
+		b.checkCharged(f, id, charged[id])
+		b.checkCancellation(f, id)
 	}
 	b.checkCharges(f, bookings)
 	b.checkOrphans(f)
@@ -138,6 +143,49 @@ func (b *Books) checkItems(f *faults) {
 	}
 }
 
+// checkShipped compares the shipped quantity of each SKU with the lines of the confirmed orders.
+func (b *Books) checkShipped(f *faults) {
+	ordered := map[string]int64{}
+	for sku := range b.Items {
+		ordered[sku] = 0
+	}
+	for _, o := range b.Orders {
+		for _, line := range o.Contents().Lines {
+			if o.Status == order.StatusConfirmed {
+				ordered[line.SKU] += line.Quantity
+			}
+		}
+	}
+	for _, sku := range slices.Sorted(maps.Keys(ordered)) {
+		f.checkEqual("item "+sku+": shipped for confirmed orders", b.Items[sku].Shipped, ordered[sku])
+	}
+}
+
+// checkCharged checks that the card of an order that lacks an item or an approval was never charged, even with a refund.
+func (b *Books) checkCharged(f *faults, id string, charged int64) {
+	o := b.Orders[id]
+	if b.trails[id].soldOut {
+		f.checkEqual("order "+id+" has a sold-out line: cents charged", charged, 0)
+	}
+	if needsReview(o) && o.Verdict != order.VerdictApproved {
+		f.checkEqual("order "+id+" is not approved: cents charged", charged, 0)
+	}
+}
+
+// checkCancellation checks that a request before the hand-over cancelled the order, and that a later one was refused
+// exactly once. checkOrder has checked that nothing remains of a cancelled order.
+func (b *Books) checkCancellation(f *faults, id string) {
+	o, t := b.Orders[id], b.trails[id]
+	var refusals int64
+	switch {
+	case t.request == afterHandOver || t.request == afterConfirmation:
+		refusals = 1
+	case t.request != "" && o.Status != order.StatusCancelled:
+		f.add("order %s is %s, although the customer cancelled %s", id, o.Status, t.request)
+	}
+	f.checkEqual("order "+id+`: answers of "too late"`, int64(o.CancellationRefusals), refusals)
+}
+
 // checkOrder checks that a confirmed order was paid, shipped, invoiced and mailed once, and that a cancelled order has
 // no remaining effect. held is the money that the provider holds for the order.
 func (b *Books) checkOrder(f *faults, id string, o order.Order, held int64) {
@@ -150,12 +198,12 @@ func (b *Books) checkOrder(f *faults, id string, o order.Order, held int64) {
 	if o.Status == order.StatusConfirmed {
 		wantCount, cents, quantity = 1, o.Cents, o.Quantity
 	}
-	parcel := b.Shipments[id].HandedOver
+	parcel := b.Shipments[id].Items()
 	var parcels int64
 	if parcel != nil {
 		parcels = 1
-		if parcel.SKU != o.SKU || parcel.Quantity != o.Quantity {
-			f.add("%s: the parcel has %d %s, want %d %s", name, parcel.Quantity, parcel.SKU, o.Quantity, o.SKU)
+		if want := o.Contents().Quantities(); !maps.Equal(parcel, want) {
+			f.add("%s: the parcel has %s, want %s", name, formatItems(parcel), formatItems(want))
 		}
 	}
 	f.checkEqual(name+": parcels", parcels, wantCount)
@@ -163,6 +211,14 @@ func (b *Books) checkOrder(f *faults, id string, o order.Order, held int64) {
 	f.checkEqual(name+": invoices", int64(o.Invoices), wantCount)
 	f.checkEqual(name+": mails", int64(o.Mails), wantCount)
 	f.checkEqual(name+": cents held by the provider", held, cents)
+}
+
+func formatItems(quantities map[string]int64) string {
+	var items []string
+	for _, sku := range slices.Sorted(maps.Keys(quantities)) {
+		items = append(items, fmt.Sprintf("%d %s", quantities[sku], sku))
+	}
+	return strings.Join(items, " + ")
 }
 
 // checkCharges compares the webhooks that the shop has recorded with the provider's bookings.

@@ -15,14 +15,23 @@ import (
 	"github.com/daybook-go/daybook/examples/internal/table"
 )
 
-// record is one order of a CSV or JSON file.
+// record is one line of an order in a CSV or JSON file.
 type record interface {
 	Get(column string) string
 	Invalid(column, reason, remedy string) error
 }
 
-// add validates a record and appends its order.
-func (f *orderFile) add(r record) (err error) {
+// row is a parsed record.
+type row struct {
+	record
+	order.Place
+	number      int
+	mayContinue bool // the file has an order column, in which a blank may stand for the value above
+	continues   bool // the row is a further line of a JSON object
+}
+
+// addRecord parses a record and passes it on. See [row] for the flags.
+func (f *orderFile) addRecord(r record, mayContinue, continues bool) (err error) {
 	for _, column := range columns {
 		switch value := strings.TrimSpace(r.Get(column)); {
 		case len(value) > table.MaxField:
@@ -43,14 +52,12 @@ func (f *orderFile) add(r record) (err error) {
 	if p.Cents, err = parseInteger(r, "cents", f.cents); err != nil {
 		return err
 	}
-	if err := validate(p); err != nil {
-		return err
-	}
-	if stock.Type.Stream(p.SKU).Validate() != nil {
+	if p.SKU != "" && stock.Type.Stream(p.SKU).Validate() != nil {
 		return r.Invalid("sku", "the name is too long for a stream ID", "shorten it")
 	}
-	f.orders, f.quantity, f.cents = append(f.orders, p), f.quantity+p.Quantity, f.cents+p.Cents
-	return nil
+	f.quantity += p.Quantity
+	f.cents += p.Cents
+	return f.add(row{record: r, Place: p, number: f.rows, mayContinue: mayContinue, continues: continues})
 }
 
 // normalize trims a field, composes its accents and replaces no-break spaces. Keywords match in any case and width,
@@ -58,7 +65,7 @@ func (f *orderFile) add(r record) (err error) {
 func normalize(field string, keywords ...string) string {
 	field = strings.TrimSpace(strings.ReplaceAll(field, "\u00a0", " "))
 	for _, keyword := range keywords {
-		if strings.EqualFold(strings.TrimSuffix(norm.NFKC.String(field), "."), keyword) {
+		if sameText(field, keyword) {
 			return keyword
 		}
 	}

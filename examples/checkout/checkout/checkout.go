@@ -1,6 +1,8 @@
 package checkout
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -17,82 +19,85 @@ const Name = "checkout"
 // Events is the catalog of all aggregates that take part in a checkout.
 var Events = eventstore.Join(order.Events, stock.Events, payment.Events, shipping.Events)
 
-// paid and cancelled extract the order ID, which is the saga's key, from an event.
+// An order that the aggregate accepts must fit the step that reserves its lines. Otherwise this does not compile.
+const _ uint = saga.MaxItems - order.MaxLines
+
+// The saga's key is the order ID. These keys find it in events that no command of the saga causes.
 var (
 	paid      = saga.KeyOf(func(e saga.Event[payment.Taken]) string { return e.Payload.Order })
-	cancelled = saga.KeyOf(func(e saga.Event[order.Cancelled]) string { return e.Stream.ID })
+	approved  = byStream[order.Approved]()
+	rejected  = byStream[order.Rejected]()
+	withdrawn = byStream[order.CancellationRequested]()
 )
 
-// New returns the saga of an order, which charges cards through p.
-func New(p Provider) saga.Definition { return saga.Define(process(payments{p})) }
+func byStream[E any]() saga.Key[E] {
+	return saga.KeyOf(func(e saga.Event[E]) string { return e.Stream.ID })
+}
+
+type (
+	steps   = []saga.Step[Order]
+	answers = []saga.Answer[Order]
+)
 
 // region definition
 
-type (
-	steps   = []saga.Step[State]
-	answers = []saga.Answer[State]
-)
-
-func process(p payments) saga.Process[State] {
-	return saga.Process[State]{
-		Name: Name, Version: 2, Events: Events,
-		Start: saga.StartOn(begin),
-		Steps: steps{
-			{
-				Name:      "reserve-stock",
-				Do:        saga.Send(State.reserve),
-				Undo:      saga.Send(State.release),
-				Succeeded: answers{saga.On(State.reserved)},
-				Refused:   answers{saga.On(State.rejected)},
-				Deadline:  5 * time.Minute,
+// Process returns the saga of an order. It charges cards through p, and waits for a review at most reviewWithin.
+func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
+	return saga.Process[Order]{
+		Name: Name, Version: 3, Events: Events,
+		Start:         saga.StartOnAny(saga.StartOn(begin), saga.StartOn(beginOneLine)),
+		CancelOn:      answers{saga.OnKey(withdrawn, Order.withdrawn)},
+		CancelRefused: saga.Send(Order.tooLate),
+		Steps: steps{{
+			Name: "reserve", Each: Order.skus, Deadline: 5 * time.Minute,
+			Do:        saga.SendEach(Order.reserve),
+			Undo:      saga.SendEach(Order.release),
+			Succeeded: answers{saga.On(Order.reserved)},
+			Refused:   answers{saga.On(Order.soldOut)},
+		}, {
+			Name: "review", If: Order.needsReview, Deadline: reviewWithin,
+			Do:            saga.Wait[Order](),
+			Succeeded:     answers{saga.OnKey(approved, Order.approved)},
+			Refused:       answers{saga.OnKey(rejected, Order.rejected)},
+			NothingToUndo: "only waits",
+		}, {
+			Name: "pay", Deadline: 8 * time.Minute, // errors are retried until then
+			Do:        saga.Call(payments{p}.charge, nil),
+			Undo:      saga.Call(payments{p}.refund, nil),
+			Succeeded: answers{saga.OnKey(paid, Order.paid)}, // arrives by webhook
+			OnRefusal: Order.declined,
+		}, {
+			Name: "grace", Do: saga.Until(Order.graceEnds),
+		}, {
+			Name: "ship", Pivot: true, Retry: saga.Retry{Attempts: 5},
+			Do:        saga.Send(Order.dispatch),
+			Succeeded: answers{saga.On(Order.dispatched)},
+			Refused:   answers{saga.On(Order.noCarrier)},
+			OnRefusal: Order.stopped,
+		}, {
+			Name: "tell", Together: steps{
+				{Name: "invoice", Do: saga.Send(Order.invoice), Retry: saga.Retry{Forever: true}},
+				{Name: "mail", Do: saga.Send(Order.mail), Retry: saga.Retry{Forever: true}},
 			},
-			{
-				Name:      "take-payment",
-				Do:        saga.Call(p.charge, nil),
-				Undo:      saga.Call(p.refund, nil),
-				Succeeded: answers{saga.OnKey(paid, State.paid)}, // arrives by webhook
-				OnRefusal: State.declined,
-				Deadline:  8 * time.Minute, // errors are retried until then
-			},
-			{
-				Name:      "hand-over",
-				Do:        saga.Send(State.handOver),
-				Succeeded: answers{saga.On(State.handedOver)},
-				Refused:   answers{saga.On(State.noCarrier)}, // refunds, releases, cancels
-				Retry:     saga.Retry{Attempts: 5},
-				Pivot:     true,
-			},
-			{
-				Name: "tell",
-				Together: steps{
-					{Name: "invoice", Do: saga.Send(State.invoice), Succeeded: answers{saga.On(State.invoiced)}, Retry: saga.Retry{Forever: true}},
-					{Name: "mail", Do: saga.Send(State.mail), Succeeded: answers{saga.On(State.mailed)}, Retry: saga.Retry{Forever: true}},
-				},
-			},
-		},
-		Completed:   saga.Send(State.confirm),
-		Compensated: saga.Send(State.cancel),
+		}},
+		Completed:   saga.Send(Order.confirm),
+		Compensated: saga.Send(Order.cancel),
 	}
 }
 
 // endregion
 
-// CancelUnpaid cancels an order that is neither paid nor cancelled after 15 minutes. The saga's deadlines are shorter,
-// so this affects only orders that no saga is processing.
-var CancelUnpaid = saga.After("cancel-unpaid", 15*time.Minute, Events,
-	saga.When(func(e saga.Event[order.Placed]) (string, order.Cancel) {
-		return e.Stream.ID, order.Cancel{Order: e.Stream.ID, Reason: NotPaid}
-	}),
-	saga.Unless(paid, cancelled))
-
-// TakeOut removes the items of a handed-over parcel from stock. It is a reactor and not a step, because the saga does
+// TakeOut removes the items of a dispatched parcel from stock. It is a reactor and not a step, because the saga does
 // not wait for it.
-var TakeOut = saga.NewReactor("take-out", Events,
-	saga.When(func(e saga.Event[shipping.HandedOver]) (string, stock.TakeOut) {
-		return e.Payload.SKU, stock.TakeOut{SKU: e.Payload.SKU, Order: e.Payload.Order}
-	}))
+var TakeOut = saga.NewReactor("take-out", Events, saga.WhenEach(takeOut), saga.When(takeOutOneLine))
 
-// Sagas returns the definitions to pass to App.Sagas. They include version 1, which finishes the orders that it began.
+func takeOut(e saga.Event[shipping.Dispatched], send func(to string, command any)) {
+	for _, sku := range slices.Sorted(maps.Keys(e.Payload.Items)) { // a command's ID depends on its position
+		send(sku, stock.TakeOut{SKU: sku, Order: e.Payload.Order})
+	}
+}
+
+// Sagas returns the definitions to pass to App.Sagas, with 48 hours for a review. They include those of [Earlier].
 func Sagas(p Provider) []saga.Definition {
-	return []saga.Definition{New(p), Definition, CancelUnpaid, TakeOut}
+	return append(Earlier(p), saga.Define(Process(p, 48*time.Hour)), TakeOut)
 }

@@ -8,145 +8,140 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
-	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-const id = "1-0007"
-
-var (
-	placed  = order.Placed{Account: "ann", SKU: "kettle", Quantity: 2, Cents: 9000, Card: "visa", Country: "DE"}
-	reserve = stock.Reserve{SKU: "kettle", Order: id, Quantity: 2}
-	parcel  = shipping.HandOver{Order: id, SKU: "kettle", Quantity: 2, Country: "DE"}
-
-	reserved = stock.Reserved{Order: id, Quantity: 2}
-	taken    = payment.Taken{Order: id, Charge: "c1", Receipt: "r1", Cents: 9000}
+const (
+	reviewWithin = 48 * time.Hour
+	grace        = 30 * time.Minute
 )
 
-// given returns a scenario in which the order was placed and the events followed.
-func given(t *testing.T, events ...any) *sagatest.Scenario {
+var (
+	// submitted needs a review.
+	submitted = order.Submitted{Grace: grace, Basket: order.Basket{Account: "ann", Card: "visa", Country: "DE", Lines: []order.Line{
+		{SKU: "cup", Quantity: 2, Cents: 1790}, {SKU: "samovar", Quantity: 1, Cents: order.ReviewFrom},
+	}}}
+	dispatch = shipping.Dispatch{Order: id, Items: map[string]int64{"cup": 2, "samovar": 1}, Country: "DE"}
+	request  = order.CancellationRequested{}
+	tooLate  = order.RefuseCancellation{Order: id}
+)
+
+func newScenario(t *testing.T) *sagatest.Scenario {
 	t.Helper()
-	return sagatest.For(t, checkout.New(nil)).In("order-" + id).Given(append([]any{placed}, events...)...)
+	return sagatest.For(t, saga.Define(checkout.Process(nil, reviewWithin))).In("order-" + id)
 }
 
-func TestDefinitionsAreValid(t *testing.T) {
-	t.Parallel()
-	var errs []error
-	for _, d := range checkout.Sagas(nil) {
-		errs = append(errs, d.Validate())
-	}
-	if err := errors.Join(errs...); err != nil {
-		t.Error(err)
-	}
+// Each of these functions returns a scenario that has reached a step.
+
+func atReserve(t *testing.T) *sagatest.Scenario { return newScenario(t).Given(submitted) }
+
+func atReview(t *testing.T) *sagatest.Scenario {
+	return atReserve(t).WhenCausedBy("reserve:cup", reserved).WhenCausedBy("reserve:samovar", reserved)
 }
 
-func TestOrderIsConfirmed(t *testing.T) {
+func atPay(t *testing.T) *sagatest.Scenario   { return atReview(t).Given(order.Approved{}) }
+func atGrace(t *testing.T) *sagatest.Scenario { return atPay(t).Given(taken) }
+func atShip(t *testing.T) *sagatest.Scenario  { return atGrace(t).After(grace).ThenSends(dispatch) }
+func atTell(t *testing.T) *sagatest.Scenario  { return atShip(t).Given(shipping.Dispatched(dispatch)) }
+
+func TestBasketIsConfirmed(t *testing.T) {
 	t.Parallel()
-	sagatest.For(t, checkout.New(nil)).In("order-"+id).
-		When(placed).ThenSendsTo("kettle", reserve).
-		When(reserved).ThenSends(sagatest.Call("take-payment")).
-		WhenCallReturns("take-payment", nil, nil).ThenNothing().
-		WhenKeyed(taken).ThenSendsTo(id, parcel).
-		When(shipping.HandedOver(parcel)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}).
-		When(order.Invoiced{Number: "R-1"}).ThenNothing().
-		When(order.CustomerTold{Account: "ann"}).ThenSends(order.Confirm{Order: id}).
-		ThenCompleted().
-		ThenState(checkout.State{Order: id, Wanted: placed, Receipt: "r1"})
+	newScenario(t).
+		When(submitted).ThenSends(stock.Reserve{SKU: "cup", Order: id, Quantity: 2}, stock.Reserve{SKU: "samovar", Order: id, Quantity: 1}).
+		WhenCausedBy("reserve:cup", reserved).ThenNothing().
+		WhenCausedBy("reserve:samovar", reserved).ThenNothing().
+		WhenKeyed(order.Approved{}).ThenSends(sagatest.Call("pay")).
+		WhenKeyed(taken).ThenNothing().
+		After(grace).ThenSendsTo(id, dispatch).
+		When(shipping.Dispatched(dispatch)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}).
+		WhenReply("invoice", saga.ReplyDone).ThenNothing().
+		WhenReply("mail", saga.ReplyDone).ThenSends(order.Confirm{Order: id}).
+		ThenCompleted()
 }
 
-func cancel(reason string) order.Cancel { return order.Cancel{Order: id, Reason: reason} }
-
-func TestOutOfStock(t *testing.T) {
+func TestSoldOutLineReleasesTheOthers(t *testing.T) {
 	t.Parallel()
-	given(t).
-		When(stock.Rejected{Order: id, Quantity: 2, Available: 1}).ThenSends(cancel(checkout.OutOfStock)).
+	atReserve(t).
+		WhenCausedBy("reserve:samovar", stock.Rejected{Order: id, Quantity: 1}).ThenNothing().
+		WhenCausedBy("reserve:cup", reserved).ThenSendsTo("cup", stock.Release{SKU: "cup", Order: id}).
+		WhenReply("reserve:cup", saga.ReplyDone).ThenSends(cancel(checkout.OutOfStock)).
 		ThenCompensated()
 }
 
-func TestDeclined(t *testing.T) {
+func TestApprovalComesEarlyAndTwice(t *testing.T) {
 	t.Parallel()
-	given(t, reserved).
-		WhenCallReturns("take-payment", nil, bus.Refuse("card_declined", errors.New("no money"))).ThenCompensates("reserve-stock").
-		ThenSends(cancel(checkout.Declined)).
-		ThenCompensated()
+	atReserve(t).
+		WhenKeyed(order.Approved{}).ThenNothing().
+		WhenCausedBy("reserve:cup", reserved).
+		WhenCausedBy("reserve:samovar", reserved).ThenSends(sagatest.Call("pay")).
+		WhenKeyed(order.Approved{}).ThenNothing()
 }
 
-func TestNoCarrier(t *testing.T) {
+func TestReviewFails(t *testing.T) {
 	t.Parallel()
-	given(t, reserved, taken).
-		When(shipping.Refused{Order: id, Reason: "too far"}).ThenCompensates("take-payment", "reserve-stock").
-		ThenSends(cancel(checkout.NoCarrier)).
-		ThenCompensated()
+	atReview(t).WhenKeyed(order.Rejected{}).ThenCompensates("reserve").ThenSends(cancel(checkout.Rejected)).ThenCompensated()
+	atReview(t).
+		After(reviewWithin - time.Second).ThenNothing().
+		After(time.Second).ThenCompensates("reserve").ThenSends(cancel(checkout.NotReviewed)).ThenCompensated().
+		WhenKeyed(order.Approved{}).ThenNothing().ThenCompensated()
+	atReview(t).After(reviewWithin).ThenSends(stock.Release{SKU: "cup", Order: id}, stock.Release{SKU: "samovar", Order: id}).
+		WhenKeyed(order.Approved{}).ThenNothing().
+		WhenReply("reserve", saga.ReplyDone).ThenSends(cancel(checkout.TimedOut)).ThenCompensated()
 }
 
-// Each compensation sends the right command to the right aggregate.
-func TestCompensationCommands(t *testing.T) {
+func TestPaymentOrHandOverFails(t *testing.T) {
 	t.Parallel()
-	given(t, reserved, taken).
-		When(shipping.Refused{Order: id, Reason: "too far"}).ThenSends(sagatest.Call("take-payment.undo")).
-		WhenReply("take-payment", saga.ReplyDone).ThenSendsTo("kettle", stock.Release{SKU: "kettle", Order: id}).
-		WhenReply("reserve-stock", saga.ReplyDone).ThenSends(cancel(checkout.NoCarrier)).
-		WhenReply("compensated", saga.ReplyDone).ThenCompensated()
+	atPay(t).WhenCallReturns("pay", nil, bus.Refuse("card_declined", errors.New("no money"))).
+		ThenCompensates("reserve").ThenSends(cancel(checkout.Declined)).ThenCompensated()
+	atPay(t).WhenDeadline("pay").ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.TimedOut)).ThenCompensated().
+		WhenKeyed(taken).ThenCompensates("pay").ThenCompensated()
+	atShip(t).When(shipping.Refused{Order: id}).ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.NoCarrier)).ThenCompensated()
 }
 
-// The order is cancelled outside the saga before the parcel is handed over.
-func TestOrderCancelledBeforeHandOver(t *testing.T) {
+func TestCustomerCancelsInTime(t *testing.T) {
 	t.Parallel()
-	given(t, reserved, taken).
-		WhenReply("hand-over", saga.ReplyRefused, "order: cancelled already").ThenCompensates("take-payment", "reserve-stock").
-		ThenSends(cancel(checkout.NoAnswer)).
-		ThenCompensated()
-}
-
-// If the outcome of the charge is unknown, the saga refunds it. It never charges under a second key.
-func TestNoAnswerIsRefunded(t *testing.T) {
-	t.Parallel()
-	for _, err := range []error{bus.Permanent(errors.New("the bank does not answer")), errors.New("connection refused")} {
-		given(t, reserved).
-			WhenCallReturns("take-payment", nil, err).ThenCompensates("take-payment", "reserve-stock").
-			ThenSends(cancel(checkout.NoAnswer)).
-			ThenCompensated()
+	check := func(s *sagatest.Scenario, undone ...string) {
+		t.Helper()
+		s.ThenCompensates(undone...).ThenSends(cancel(checkout.Withdrawn)).ThenCompensated()
 	}
+	check(atReserve(t).WhenKeyed(request), "reserve")
+	check(atReview(t).WhenKeyed(request), "reserve")
+	check(atPay(t).WhenKeyed(request), "pay", "reserve")
+	check(atGrace(t).WhenKeyed(request), "pay", "reserve")
+
+	// The order refuses to be sent. The saga may read the request before or after that refusal.
+	stopped := bus.Refuse("withdrawn", order.ErrWithdrawn)
+	check(atShip(t).WhenKeyed(request).ThenNothing().WhenHandlerReturns("ship", stopped), "pay", "reserve")
+	check(atShip(t).WhenHandlerReturns("ship", stopped), "pay", "reserve")
 }
 
-// The payment's deadline passes before the webhook arrives. The late webhook repeats the refund.
-func TestPaymentIsLate(t *testing.T) {
+func TestCustomerCancelsTooLate(t *testing.T) {
 	t.Parallel()
-	given(t, reserved).
-		WhenDeadline("take-payment").ThenCompensates("take-payment", "reserve-stock").
-		ThenSends(cancel(checkout.NoAnswer)).
-		ThenCompensated().
-		WhenKeyed(taken).ThenCompensates("take-payment").
-		ThenCompensated()
+	atShip(t).
+		WhenKeyed(request).ThenNothing().
+		When(shipping.Dispatched(dispatch)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}, tooLate)
+	atTell(t).WhenKeyed(request).ThenSends(tooLate).ThenRunning()
+	atTell(t).WhenReply("invoice", saga.ReplyDone).WhenReply("mail", saga.ReplyDone).ThenSends(order.Confirm{Order: id}).ThenCompleted().
+		WhenKeyed(request).ThenSends(tooLate).ThenCompleted().
+		WhenKeyed(request).ThenNothing()
 }
 
-// After the hand-over, the saga retries failed steps and never compensates.
-func TestMailIsRetriedForever(t *testing.T) {
+// An order of order.Place has no review and no grace period, whatever its price.
+func TestOneLineOrderNeverWaits(t *testing.T) {
 	t.Parallel()
-	s := given(t, reserved, taken, shipping.HandedOver(parcel))
-	for range 20 {
-		s.WhenReply("mail", saga.ReplyFailed, "the mail server is unavailable").ThenNothing().
-			After(time.Minute).ThenSends(order.TellCustomer{Order: id})
-	}
-	s.ThenRunning()
+	expensive := placed
+	expensive.Cents = order.ReviewFrom
+	newScenario(t).
+		When(expensive).ThenSendsTo("kettle", reserve).
+		When(reserved).ThenSends(sagatest.Call("pay")).
+		WhenKeyed(taken).ThenSends(shipping.Dispatch{Order: id, Items: map[string]int64{"kettle": 2}, Country: "DE"})
 }
 
-func TestCancelUnpaid(t *testing.T) {
-	t.Parallel()
-	after := func() *sagatest.Scenario {
-		return sagatest.For(t, checkout.CancelUnpaid).In("order-" + id).Given(placed)
-	}
-	after().After(15*time.Minute-time.Second).ThenNothing().
-		After(time.Second).ThenSendsTo(id, cancel(checkout.NotPaid))
-	after().WhenKeyed(taken).ThenNothing().After(time.Hour).ThenNothing().ThenCompleted()
-	after().WhenKeyed(order.Cancelled{Reason: "other"}).ThenNothing().After(time.Hour).ThenNothing().ThenCompleted()
-}
-
-func TestTakeOut(t *testing.T) {
+func TestTakeOutEachItem(t *testing.T) {
 	t.Parallel()
 	sagatest.For(t, checkout.TakeOut).
-		When(shipping.HandedOver(parcel)).ThenSendsTo("kettle", stock.TakeOut{SKU: "kettle", Order: id})
+		When(shipping.Dispatched(dispatch)).ThenSends(stock.TakeOut{SKU: "cup", Order: id}, stock.TakeOut{SKU: "samovar", Order: id})
 }

@@ -21,12 +21,13 @@ type payments struct{ provider Provider }
 
 // region payments
 
-func (p payments) charge(ctx context.Context, s State, in saga.Invocation) (struct{}, error) {
-	charge := provider.Charge{Order: s.Order, Account: s.Wanted.Account, Card: s.Wanted.Card, Cents: s.Wanted.Cents}
+func (p payments) charge(ctx context.Context, o Order, in saga.Invocation) (struct{}, error) {
+	_, cents := o.Basket.Total()
+	charge := provider.Charge{Order: o.ID, Account: o.Basket.Account, Card: o.Basket.Card, Cents: cents}
 	return struct{}{}, classify(p.provider.Take(ctx, in.Key, charge))
 }
 
-func (p payments) refund(ctx context.Context, _ State, in saga.Invocation) (provider.Refund, error) {
+func (p payments) refund(ctx context.Context, _ Order, in saga.Invocation) (provider.Refund, error) {
 	refund, err := p.provider.Refund(ctx, in.Key, in.Undoes)
 	return refund, classify(err)
 }

@@ -2,6 +2,9 @@ package checkout
 
 import (
 	"cmp"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
@@ -12,73 +15,130 @@ import (
 
 // The reasons for which an order is cancelled.
 const (
-	OutOfStock = "out of stock"
-	Declined   = "card declined"
-	NoAnswer   = "no answer about the payment"
-	NoCarrier  = "no carrier"
-	NotPaid    = "not paid"
+	OutOfStock  = "out of stock"
+	Rejected    = "rejected in review"
+	NotReviewed = "not reviewed in time"
+	Declined    = "card declined"
+	NoAnswer    = "no answer about the payment"
+	TimedOut    = "timed out"
+	NoCarrier   = "no carrier"
+	Withdrawn   = "by the customer"
+	NotPaid     = "not paid"
 )
 
-// State is the stored state of one order's saga.
-type State struct {
-	Order   string
-	Wanted  order.Placed
-	Receipt string
-	Why     string // the cancellation reason
+// Order is the stored state of one order's saga.
+type Order struct {
+	ID     string
+	Basket order.Basket
+	Grace  time.Duration
+	Review bool // the order needs an approval
+
+	SoldOut  []string // SKUs
+	Approved bool
+	PaidAt   time.Time
+	Why      string // the first reason to cancel
 }
 
-func begin(e saga.Event[order.Placed]) State { return State{Order: e.Stream.ID, Wanted: e.Payload} }
+func begin(e saga.Event[order.Submitted]) Order {
+	b := e.Payload.Basket
+	return Order{ID: e.Stream.ID, Basket: b, Grace: e.Payload.Grace, Review: b.NeedsReview()}
+}
+
+func (o Order) skus() []string {
+	skus := make([]string, len(o.Basket.Lines))
+	for i, line := range o.Basket.Lines {
+		skus[i] = line.SKU
+	}
+	return skus
+}
+
+func (o Order) needsReview() bool { return o.Review }
+
+func (o Order) graceEnds() time.Time { return o.PaidAt.Add(o.Grace) }
 
 // These methods return the target aggregate's ID and the command of each step.
 
-func (s State) reserve() (string, stock.Reserve) {
-	return s.Wanted.SKU, stock.Reserve{SKU: s.Wanted.SKU, Order: s.Order, Quantity: s.Wanted.Quantity}
+func (o Order) reserve(sku string) (string, stock.Reserve) {
+	return sku, stock.Reserve{SKU: sku, Order: o.ID, Quantity: o.Basket.Quantities()[sku]}
 }
 
-func (s State) release() (string, stock.Release) {
-	return s.Wanted.SKU, stock.Release{SKU: s.Wanted.SKU, Order: s.Order}
+func (o Order) release(sku string) (string, stock.Release) {
+	return sku, stock.Release{SKU: sku, Order: o.ID}
 }
 
-func (s State) handOver() (string, shipping.HandOver) {
-	return s.Order, shipping.HandOver{Order: s.Order, SKU: s.Wanted.SKU, Quantity: s.Wanted.Quantity, Country: s.Wanted.Country}
+func (o Order) dispatch() (string, shipping.Dispatch) {
+	return o.ID, shipping.Dispatch{Order: o.ID, Items: o.Basket.Quantities(), Country: o.Basket.Country}
 }
 
-func (s State) invoice() (string, order.Invoice) { return s.Order, order.Invoice{Order: s.Order} }
-func (s State) mail() (string, order.TellCustomer) {
-	return s.Order, order.TellCustomer{Order: s.Order}
-}
-func (s State) confirm() (string, order.Confirm) { return s.Order, order.Confirm{Order: s.Order} }
+func (o Order) invoice() (string, order.Invoice)   { return o.ID, order.Invoice{Order: o.ID} }
+func (o Order) mail() (string, order.TellCustomer) { return o.ID, order.TellCustomer{Order: o.ID} }
+func (o Order) confirm() (string, order.Confirm)   { return o.ID, order.Confirm{Order: o.ID} }
 
-func (s State) cancel() (string, order.Cancel) {
-	// Why is empty if no event gave a reason, as after a timeout.
-	return s.Order, order.Cancel{Order: s.Order, Reason: cmp.Or(s.Why, NoAnswer)}
+func (o Order) tooLate() (string, order.RefuseCancellation) {
+	return o.ID, order.RefuseCancellation{Order: o.ID}
+}
+
+func (o Order) cancel() (string, order.Cancel) {
+	return o.ID, order.Cancel{Order: o.ID, Reason: o.reason()}
+}
+
+// reason says why the order is cancelled. After a timeout, no event has set Why.
+func (o Order) reason() string {
+	switch {
+	case o.Why != "":
+		return o.Why
+	case o.Review && !o.Approved:
+		return NotReviewed
+	case o.Review: // the payment timed out, or the approval came just after its deadline
+		return TimedOut
+	}
+	return NoAnswer
+}
+
+// Explainer is the state of any version of the saga.
+type Explainer interface {
+	// Explain tells the customer why an order that is being compensated is cancelled.
+	Explain() string
+}
+
+// Explain implements [Explainer].
+func (o Order) Explain() string {
+	if o.Why == OutOfStock {
+		return "we have run out of " + strings.Join(slices.Sorted(slices.Values(o.SoldOut)), ", ")
+	}
+	return o.reason()
 }
 
 // These methods apply the answers to a step.
 
-func (s State) reserved(saga.Event[stock.Reserved]) State { return s }
+func (o Order) reserved(saga.Event[stock.Reserved]) Order { return o }
 
-func (s State) rejected(saga.Event[stock.Rejected]) State {
-	s.Why = OutOfStock
-	return s
+func (o Order) soldOut(e saga.Event[stock.Rejected]) Order {
+	o.SoldOut = append(o.SoldOut, e.Stream.ID)
+	return o.because(OutOfStock)
 }
 
-func (s State) paid(e saga.Event[payment.Taken]) State {
-	s.Receipt = e.Payload.Receipt
-	return s
+func (o Order) approved(saga.Event[order.Approved]) Order {
+	o.Approved = true
+	return o
 }
 
-func (s State) declined(string) State {
-	s.Why = Declined
-	return s
+func (o Order) paid(e saga.Event[payment.Taken]) Order {
+	o.PaidAt = e.RecordedAt
+	return o
 }
 
-func (s State) handedOver(saga.Event[shipping.HandedOver]) State { return s }
+func (o Order) dispatched(saga.Event[shipping.Dispatched]) Order { return o }
 
-func (s State) noCarrier(saga.Event[shipping.Refused]) State {
-	s.Why = NoCarrier
-	return s
+func (o Order) rejected(saga.Event[order.Rejected]) Order               { return o.because(Rejected) }
+func (o Order) declined(string) Order                                   { return o.because(Declined) }
+func (o Order) noCarrier(saga.Event[shipping.Refused]) Order            { return o.because(NoCarrier) }
+func (o Order) withdrawn(saga.Event[order.CancellationRequested]) Order { return o.because(Withdrawn) }
+
+// stopped applies the order's refusal to be sent. The saga may learn of it before it reads the customer's request.
+func (o Order) stopped(string) Order { return o.because(Withdrawn) }
+
+func (o Order) because(reason string) Order {
+	o.Why = cmp.Or(o.Why, reason)
+	return o
 }
-
-func (s State) invoiced(saga.Event[order.Invoiced]) State   { return s }
-func (s State) mailed(saga.Event[order.CustomerTold]) State { return s }

@@ -12,7 +12,7 @@ import (
 // Definition is version 1 of the saga of an order. It takes the payment with commands, whose handlers are in package
 // shop.
 //
-// Deprecated: Use [New].
+// Deprecated: Use [Process].
 var Definition = saga.Define(version1())
 
 // All returns version 1 of the saga, [CancelUnpaid] and [TakeOut].
@@ -20,17 +20,17 @@ var Definition = saga.Define(version1())
 // Deprecated: Use [Sagas].
 func All() []saga.Definition { return []saga.Definition{Definition, CancelUnpaid, TakeOut} }
 
-// version1 differs from the current version only in the payment step.
+// version1 differs from version 2 only in the payment step.
 func version1() saga.Process[State] {
-	p := process(payments{})
+	p := version2(payments{})
 	p.Version = 1
 	p.Steps[1] = saga.Step[State]{
 		Name:      "take-payment",
 		Send:      saga.Send(State.pay),
 		Undo:      saga.Send(State.refund),
-		Succeeded: answers{saga.OnKey(paid, State.paid)},
-		Refused:   answers{saga.On(func(s State, _ saga.Event[payment.Declined]) State { return s.declined("") })},
-		Failed:    answers{saga.On(State.postponed)},
+		Succeeded: answersV2{saga.OnKey(paid, State.paid)},
+		Refused:   answersV2{saga.On(func(s State, _ saga.Event[payment.Declined]) State { return s.declined("") })},
+		Failed:    answersV2{saga.On(State.postponed)},
 		Deadline:  8 * time.Minute,
 		Retry:     saga.Retry{Attempts: 3, Base: time.Second, Cap: time.Minute},
 	}

@@ -29,10 +29,13 @@ var (
 	TellCustomerType = bus.TypeOf[TellCustomer]("order.tell-customer")
 )
 
-// Decide marks an open order as sent.
+// Decide marks an open order as sent, unless the customer has asked to cancel it.
 func (c Send) Decide(o Order) ([]Event, error) {
 	switch o.Status {
 	case StatusOpen:
+		if o.CancellationRequested {
+			return nil, ErrWithdrawn
+		}
 		return []Event{Sent{}}, nil
 	case StatusSent, StatusConfirmed:
 		return nil, ErrSent

@@ -2,12 +2,16 @@
 // or cancelled.
 //
 //	orders := daybook.Aggregate(app, order.Type)
-//	_, err := orders.Handle(ctx, "812", order.Place{Account: "ann", SKU: "kettle", Quantity: 1, Cents: 4500}.Decide)
+//	basket := order.Basket{Account: "ann", Lines: []order.Line{{SKU: "kettle", Quantity: 1, Cents: 4500}}}
+//	_, err := orders.Handle(ctx, "812", order.Submit{Basket: basket}.Decide)
 //
 // # Guarantees
 //
 //   - A sent order cannot be cancelled, and a cancelled order cannot be sent. Only a sent order can be confirmed.
-//   - An order has at most one invoice and one confirmation mail.
+//   - An order cannot be sent after the customer has asked to cancel it.
+//   - A basket has 1 to [MaxLines] lines, each with another SKU.
+//   - An order has at most one invoice, one confirmation mail and one cancellation request.
+//   - An order is never both approved and rejected.
 //
-// The aggregate does not check stock or payment. The saga in package checkout confirms an order once both are secured.
+// The aggregate does not check stock, review or payment. The saga in package checkout does.
 package order

@@ -2,7 +2,7 @@ package order
 
 import (
 	"errors"
-	"fmt"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
@@ -13,9 +13,13 @@ var (
 	ErrInvalid   = errors.New("order: incomplete") // the account, SKU, quantity or price is missing
 	ErrPlaced    = errors.New("order: already placed with different contents")
 	ErrNotPlaced = errors.New("order: not placed")
-	ErrNotSent   = errors.New("order: not sent")          // only a sent order can be confirmed
-	ErrSent      = errors.New("order: sent already")      // a sent order cannot be cancelled or sent again
-	ErrCancelled = errors.New("order: cancelled already") // a cancelled order cannot be sent or confirmed
+	ErrNotSent   = errors.New("order: not sent")                         // only a sent order can be confirmed
+	ErrSent      = errors.New("order: sent already")                     // a sent order cannot be cancelled or sent again
+	ErrCancelled = errors.New("order: cancelled already")                // a cancelled order cannot be sent or confirmed
+	ErrWithdrawn = errors.New("order: the customer has asked to cancel") // such an order cannot be sent
+	ErrTooLarge  = errors.New("order: basket too large")
+	ErrNoReview  = errors.New("order: needs no review")
+	ErrReviewed  = errors.New("order: reviewed already with the opposite verdict")
 )
 
 // Event is a fact about an order.
@@ -23,15 +27,23 @@ var (
 //sumtype:decl
 type Event interface{ orderEvent() }
 
-// Placed records a customer's order.
-type Placed struct {
-	Account  string // the customer's account
-	SKU      string // the ordered item
-	Quantity int64
-	Cents    int64 // the total price
-	Card     string
-	Country  string // the destination
+// Submitted records a customer's order.
+type Submitted struct {
+	Basket Basket // has one line per SKU
+	Grace  time.Duration
 }
+
+// Approved records that a reviewer accepts the order.
+type Approved struct{ Reviewer string }
+
+// Rejected records that a reviewer does not accept the order.
+type Rejected struct{ Reviewer string }
+
+// CancellationRequested records that the customer no longer wants the order.
+type CancellationRequested struct{}
+
+// CancellationRefused records that the customer was told that the request came too late.
+type CancellationRefused struct{}
 
 // Sent records that the carrier has the parcel. The order can no longer be cancelled.
 type Sent struct{}
@@ -48,16 +60,25 @@ type Invoiced struct{ Number string }
 // CustomerTold records that the confirmation mail was sent.
 type CustomerTold struct{ Account string }
 
-func (Placed) orderEvent()       {}
-func (Sent) orderEvent()         {}
-func (Confirmed) orderEvent()    {}
-func (Cancelled) orderEvent()    {}
-func (Invoiced) orderEvent()     {}
-func (CustomerTold) orderEvent() {}
+func (Submitted) orderEvent()             {}
+func (Approved) orderEvent()              {}
+func (Rejected) orderEvent()              {}
+func (CancellationRequested) orderEvent() {}
+func (CancellationRefused) orderEvent()   {}
+func (Sent) orderEvent()                  {}
+func (Confirmed) orderEvent()             {}
+func (Cancelled) orderEvent()             {}
+func (Invoiced) orderEvent()              {}
+func (CustomerTold) orderEvent()          {}
 
 // Events maps the order's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Placed]("order.placed"),
+	eventstore.TypeOf[Submitted]("order.submitted"),
+	eventstore.TypeOf[Approved]("order.approved"),
+	eventstore.TypeOf[Rejected]("order.rejected"),
+	eventstore.TypeOf[CancellationRequested]("order.cancellation-requested"),
+	eventstore.TypeOf[CancellationRefused]("order.cancellation-refused"),
 	eventstore.TypeOf[Sent]("order.sent"),
 	eventstore.TypeOf[Confirmed]("order.confirmed"),
 	eventstore.TypeOf[Cancelled]("order.cancelled"),
@@ -71,7 +92,12 @@ var Type = aggregate.Define("order", Order.Evolve, Events,
 	aggregate.Refuses("not-placed", ErrNotPlaced),
 	aggregate.Refuses("not-sent", ErrNotSent),
 	aggregate.Refuses("sent", ErrSent),
-	aggregate.Refuses("cancelled", ErrCancelled))
+	aggregate.Refuses("cancelled", ErrCancelled),
+	aggregate.Refuses("withdrawn", ErrWithdrawn),
+	aggregate.Refuses("too-large", ErrTooLarge),
+	aggregate.Refuses("no-review", ErrNoReview),
+	aggregate.Refuses("reviewed", ErrReviewed),
+	aggregate.Refuses("no-basket", ErrNoBasket))
 
 // Status is the stage that an order has reached.
 type Status string
@@ -84,13 +110,27 @@ const (
 	StatusCancelled Status = "cancelled"
 )
 
+// Verdict is the result of a review.
+type Verdict string
+
+// The verdicts. An order that nobody has reviewed has the empty verdict.
+const (
+	VerdictApproved Verdict = "approved"
+	VerdictRejected Verdict = "rejected"
+)
+
 // Order is the state that commands decide on.
 type Order struct {
-	Placed
+	Placed   // for a basket, it has the totals and no SKU
 	Status   Status
 	Reason   string // the cancellation reason
 	Invoices int
 	Mails    int
+
+	Basket                *Basket // nil for an order of [Place]; see [Order.Contents]
+	Verdict               Verdict
+	CancellationRequested bool
+	CancellationRefusals  int
 }
 
 // Evolve applies one event to the state.
@@ -98,6 +138,20 @@ func (o Order) Evolve(e Event) Order {
 	switch e := e.(type) {
 	case Placed:
 		o.Placed, o.Status = e, StatusOpen
+	case Submitted:
+		b := e.Basket
+		quantity, cents := b.Total()
+		o.Placed = Placed{Account: b.Account, Quantity: quantity, Cents: cents, Card: b.Card, Country: b.Country}
+		o.Basket = &b
+		o.Status = StatusOpen
+	case Approved:
+		o.Verdict = VerdictApproved
+	case Rejected:
+		o.Verdict = VerdictRejected
+	case CancellationRequested:
+		o.CancellationRequested = true
+	case CancellationRefused:
+		o.CancellationRefusals++
 	case Sent:
 		o.Status = StatusSent
 	case Confirmed:
@@ -112,19 +166,10 @@ func (o Order) Evolve(e Event) Order {
 	return o
 }
 
-// Place creates an order.
-type Place Placed
-
-// Decide places the order. Repeating the command with the same contents succeeds without an event.
-func (c Place) Decide(o Order) ([]Event, error) {
-	switch {
-	case c.Account == "" || c.SKU == "" || c.Quantity < 1 || c.Cents < 1:
-		return nil, fmt.Errorf("%w: account %q, item %q, quantity %d, price %d: account and item must not be empty, and quantity and price must be at least 1",
-			ErrInvalid, c.Account, c.SKU, c.Quantity, c.Cents)
-	case o.Status == "":
-		return []Event{Placed(c)}, nil
-	case o.Placed != Placed(c):
-		return nil, fmt.Errorf("%w: use a new order ID", ErrPlaced)
+// Contents returns what was ordered.
+func (o Order) Contents() Basket {
+	if o.Basket == nil {
+		return o.Placed.Basket()
 	}
-	return nil, nil
+	return *o.Basket
 }

@@ -20,22 +20,23 @@ const NoCarrier = "AQ"
 //sumtype:decl
 type Event interface{ shippingEvent() }
 
-// HandedOver records that the carrier has the parcel.
-type HandedOver struct {
-	Order, SKU string
-	Quantity   int64
-	Country    string
+// Dispatched records that the carrier has the parcel.
+type Dispatched struct {
+	Order   string
+	Items   map[string]int64 // the quantity of each SKU
+	Country string
 }
 
 // Refused records that no carrier accepts the parcel.
 type Refused struct{ Order, Reason string }
 
-func (HandedOver) shippingEvent() {}
+func (Dispatched) shippingEvent() {}
 func (Refused) shippingEvent()    {}
 
 // Events maps the parcel's event types to their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[HandedOver]("shipping.handed-over"),
+	eventstore.TypeOf[Dispatched]("shipping.dispatched"),
 	eventstore.TypeOf[Refused]("shipping.refused"))
 
 // Type defines the parcel aggregate. A parcel has the ID of its order.
@@ -43,8 +44,20 @@ var Type = aggregate.Define("shipping", Parcel.Evolve, Events, aggregate.Refuses
 
 // Parcel is the state that commands decide on.
 type Parcel struct {
-	HandedOver *HandedOver // nil before the hand-over
+	HandedOver *HandedOver // set instead of Dispatched by [HandOver]
 	Refusals   int
+	Dispatched *Dispatched // nil before the hand-over
+}
+
+// Items returns the quantity of each SKU that the carrier has, or nil before the hand-over.
+func (p Parcel) Items() map[string]int64 {
+	switch {
+	case p.Dispatched != nil:
+		return p.Dispatched.Items
+	case p.HandedOver != nil:
+		return map[string]int64{p.HandedOver.SKU: p.HandedOver.Quantity}
+	}
+	return nil
 }
 
 // Evolve applies one event to the state.
@@ -52,25 +65,31 @@ func (p Parcel) Evolve(e Event) Parcel {
 	switch e := e.(type) {
 	case HandedOver:
 		p.HandedOver = &e
+	case Dispatched:
+		p.Dispatched = &e
 	case Refused:
 		p.Refusals++
 	}
 	return p
 }
 
-// HandOver gives a parcel to the carrier.
-type HandOver HandedOver
+// Dispatch gives a parcel to the carrier.
+type Dispatch Dispatched
 
-// HandOverType is the command type, with its name on the bus.
-var HandOverType = bus.TypeOf[HandOver]("shipping.hand-over")
+// DispatchType is the command type, with its name on the bus.
+var DispatchType = bus.TypeOf[Dispatch]("shipping.dispatch")
 
-// Decide returns a HandedOver event, or a Refused event if no carrier serves the country.
-func (c HandOver) Decide(p Parcel) ([]Event, error) {
+// Decide returns a Dispatched event, or a Refused event if no carrier serves the country.
+func (c Dispatch) Decide(p Parcel) ([]Event, error) {
+	return p.handOver(c.Order, c.Country, Dispatched(c))
+}
+
+func (p Parcel) handOver(order, country string, accepted Event) ([]Event, error) {
 	switch {
-	case p.HandedOver != nil:
-		return nil, fmt.Errorf("%w: order %s", ErrHandedOver, c.Order)
-	case c.Country == NoCarrier:
-		return []Event{Refused{Order: c.Order, Reason: "no carrier goes to " + c.Country}}, nil
+	case p.Dispatched != nil || p.HandedOver != nil:
+		return nil, fmt.Errorf("%w: order %s", ErrHandedOver, order)
+	case country == NoCarrier:
+		return []Event{Refused{Order: order, Reason: "no carrier goes to " + country}}, nil
 	}
-	return []Event{HandedOver(c)}, nil
+	return []Event{accepted}, nil
 }

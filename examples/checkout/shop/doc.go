@@ -1,4 +1,5 @@
-// Package shop handles the commands of the checkout saga and receives the payment provider's webhooks.
+// Package shop handles the commands of the checkout saga, receives the payment provider's webhooks, and tells customers
+// where their orders are.
 //
 //	s := shop.Register(app, provider.NewClient(url, 30*time.Second))
 //	http.Handle("POST "+shop.WebhookPath, s.Webhooks(secret))

@@ -77,33 +77,38 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, order.CancelType, s.Orders, func(c order.Cancel) string { return c.Order }, order.Cancel.Decide)
 	bus.HandleAggregate(b, order.InvoiceType, s.Orders, func(c order.Invoice) string { return c.Order }, order.Invoice.Decide)
 	bus.HandleAggregate(b, order.TellCustomerType, s.Orders, func(c order.TellCustomer) string { return c.Order }, order.TellCustomer.Decide)
+	bus.HandleAggregate(b, order.RefuseCancellationType, s.Orders, func(c order.RefuseCancellation) string { return c.Order }, order.RefuseCancellation.Decide)
 
 	bus.HandleAggregate(b, stock.ReserveType, s.Items, func(c stock.Reserve) string { return c.SKU }, stock.Reserve.Decide)
 	bus.HandleAggregate(b, stock.ReleaseType, s.Items, func(c stock.Release) string { return c.SKU }, stock.Release.Decide)
 	bus.HandleAggregate(b, stock.TakeOutType, s.Items, func(c stock.TakeOut) string { return c.SKU }, stock.TakeOut.Decide)
 
-	bus.Handle(b, shipping.HandOverType, s.handOver) // also changes the order
-	s.registerVersion1(b)
+	bus.Handle(b, shipping.DispatchType, s.dispatch) // also changes the order
+	s.registerEarlierVersions(b)
 }
 
 // endregion
 
+func (s *Shop) dispatch(ctx context.Context, c shipping.Dispatch) (bus.Reply, error) {
+	return s.handOver(ctx, c.Order, c.Decide)
+}
+
 // handOver hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
 // never ships.
-func (s *Shop) handOver(ctx context.Context, c shipping.HandOver) (bus.Reply, error) {
+func (s *Shop) handOver(ctx context.Context, id string, decide func(shipping.Parcel) ([]shipping.Event, error)) (bus.Reply, error) {
 	receipt, err := aggregate.Transact(ctx, s.store, func(w *aggregate.Work) error {
-		shipment := s.Shipments.In(w, c.Order)
-		if err := shipment.Decide(c.Decide); err != nil {
+		shipment := s.Shipments.In(w, id)
+		if err := shipment.Decide(decide); err != nil {
 			return err
 		}
 		parcel, err := shipment.State()
-		if err != nil || parcel.HandedOver == nil {
+		if err != nil || parcel.Items() == nil {
 			return err
 		}
-		return s.Orders.In(w, c.Order).Decide(order.Send{}.Decide)
+		return s.Orders.In(w, id).Decide(order.Send{}.Decide)
 	})
 	return bus.Reply{
-		Stream: shipping.Type.Stream(c.Order), Version: receipt.Versions[shipping.Type.Stream(c.Order)], Token: receipt.Token,
+		Stream: shipping.Type.Stream(id), Version: receipt.Versions[shipping.Type.Stream(id)], Token: receipt.Token,
 		Repeated: receipt.Repeated, Attempts: receipt.Attempts,
 	}, err
 }

@@ -10,10 +10,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/shipping"
 )
 
-// registerVersion1 registers the commands that only version 1 of the saga sends.
-func (s *Shop) registerVersion1(b *bus.Bus) {
+// registerEarlierVersions registers the commands that only versions 1 and 2 of the saga send.
+func (s *Shop) registerEarlierVersions(b *bus.Bus) {
+	bus.Handle(b, shipping.HandOverType, func(ctx context.Context, c shipping.HandOver) (bus.Reply, error) {
+		return s.handOver(ctx, c.Order, c.Decide)
+	})
 	bus.Handle(b, payment.TakeType, s.take)
 	bus.Handle(b, payment.RefundType, s.refund)
 }
