@@ -201,8 +201,8 @@ func (fx *Effects) latestCall(name string) (latest *flow.Step) {
 // startCall makes a call with a new intent, and therefore a new key.
 func (fx *Effects) startCall(s *flow.Step, call *flowCall) {
 	*s = flow.Step{
-		Name: s.Name, State: flow.Waiting, Intent: s.Intent + 1, UndoIntent: s.UndoIntent, Place: s.Place, Outlives: s.Outlives,
-		Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
+		Name: s.Name, State: flow.Waiting, Intent: s.Intent + 1, UndoIntent: s.UndoIntent, Undoes: s.Undoes, Place: s.Place,
+		Outlives: s.Outlives, Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
 	}
 	fx.clearStuck(s.Name)
 	fx.deferCall("sent", call.do, s.Intent, flow.Command{Step: s.Name, Direction: flow.Do, Intent: s.Intent, Retry: call.retry.remaining(0)})
