@@ -49,7 +49,7 @@ type readTrips struct {
 func (c *readTrips) count(statements ...string) {
 	n := 0
 	for _, sql := range statements {
-		if strings.Contains(sql, "stream_id = $1") {
+		if strings.Contains(sql, "stream_id = $1") || strings.Contains(sql, "stream_id = u.stream") {
 			n++
 		}
 	}
@@ -225,6 +225,54 @@ func TestWaitingFoldsShareRoundTrips(t *testing.T) {
 		running.Wait()
 		if trips := counts.trips.Load(); trips < test.min || trips > test.max {
 			t.Errorf("%s: %d round trips for %d reads, want %d to %d", name, trips, reads, test.min, test.max)
+		}
+	}
+}
+
+// One statement serves the first page of all these reads. Some continue with pages of their own.
+func TestSharedFoldsAgreeInEveryQueryMode(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	writer, pool := freshStore(t, postgres.Config{})
+	short, long, large := newStream("s"), newStream("s"), newStream("s")
+	mustAppend(t, writer, eventstore.To(short, eventstore.NoStream, manyEvents(5)...))
+	mustAppend(t, writer, eventstore.To(long, eventstore.NoStream, manyEvents(1100)...))
+	mustAppend(t, writer, eventstore.To(large, eventstore.NoStream, newEvent("first"), newEvent(strings.Repeat("x", 40_000)), newEvent("last")))
+	few, whole := foldFields(plainStream(t, pool, short)), plainStream(t, pool, large)
+	reads := []struct {
+		id   eventstore.StreamID
+		r    eventstore.Range
+		want []eventstore.RecordedEvent
+	}{
+		{short, eventstore.Range{}, few},
+		{short, eventstore.Range{From: 2, To: 4}, few[1:4]},
+		{short, eventstore.Range{From: 3, Limit: 1}, few[2:3]},
+		{short, eventstore.Range{From: 6}, nil},
+		{newStream("s"), eventstore.Range{}, nil},
+		{long, eventstore.Range{}, foldFields(plainStream(t, pool, long))},
+		{large, eventstore.Range{}, append(foldFields(whole[:1]), whole[1:]...)},
+	}
+	for mode := pgx.QueryExecModeCacheStatement; mode <= pgx.QueryExecModeSimpleProtocol; mode++ {
+		config := pool.Config()
+		config.ConnConfig.DefaultQueryExecMode = mode
+		store, counts := openCountedStore(t, livetest.Connect(t, config), postgres.Config{MaxConns: 1, TransactionPooler: mode == pgx.QueryExecModeCacheDescribe})
+		lock := beginTx(t, pool)
+		mustExec(t, lock, `LOCK daybook.events`)
+		var waiting, running sync.WaitGroup
+		running.Go(func() { _ = drain(readForFold(t.Context(), store, short, eventstore.Range{})) })
+		awaitBlocked(t, pool, 1)
+		for n, read := range reads {
+			waiting.Add(1)
+			ctx := waitingContext{t.Context(), sync.OnceFunc(waiting.Done)}
+			running.Go(func() {
+				wantRecorded(t, fmt.Sprint(mode, ", read ", n), readForFold(ctx, store, read.id, read.r), read.want)
+			})
+		}
+		waiting.Wait()
+		mustCommit(t, lock)
+		running.Wait()
+		if n := counts.statements.Load(); n > int64(len(reads)) { // 10 without sharing
+			t.Errorf("%v: %d statements for %d reads", mode, n, len(reads)+1)
 		}
 	}
 }

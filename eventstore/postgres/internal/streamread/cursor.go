@@ -150,9 +150,11 @@ func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
 }
 
 // headVersion returns the stream's current version from the extra row that [withHead] adds to a page.
-func headVersion(rows pgx.Rows) (int64, error) {
-	raw := rows.RawValues()[1]
-	if rows.FieldDescriptions()[1].Format == pgx.BinaryFormatCode {
+func headVersion(rows pgx.Rows) (int64, error) { return bigintAt(rows, 1) }
+
+func bigintAt(rows pgx.Rows, column int) (int64, error) {
+	raw := rows.RawValues()[column]
+	if rows.FieldDescriptions()[column].Format == pgx.BinaryFormatCode {
 		return int64(binary.BigEndian.Uint64(raw)), nil
 	}
 	return strconv.ParseInt(string(raw), 10, 64)

@@ -101,6 +101,9 @@ type Statements struct {
 	FromSnapshot  Queries // without Summed
 	FromPeriod    string  // FromSnapshot.Capped that starts no earlier than the current period
 	Head, Missing string
+	// Folds is Queries.Fold for several streams, one after the other. Its arguments are arrays, and a further column has the
+	// number of the stream.
+	Folds string
 }
 
 func NewStatements(schema string) Statements {
@@ -113,8 +116,16 @@ WITH start AS MATERIALIZED (
                     WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
 			withHead(columns, pageSQL(cappedColumns(columns, from), "e.version >= "+from)), schema)
 	}
+	// The subqueries hide the lengths of the arrays. Otherwise the server would plan the statement for each short list.
+	const folds = `
+SELECT p.*, u.number
+  FROM unnest((SELECT $1::text[]), (SELECT $2::bigint[]), (SELECT $3::bigint[]), (SELECT $4::bigint[]))
+       WITH ORDINALITY u(stream, first, last, most, number)
+ CROSS JOIN LATERAL (%s OFFSET 0) p`
+	fold := withHead(eventlog.FoldColumns, pageSQL(cappedColumns(eventlog.FoldColumns, "$2::bigint"), versionsSQL))
 	return Statements{
 		Queries: newQueries(schema, "", true),
+		Folds:   pgsql.Expand(fmt.Sprintf(folds, strings.NewReplacer("$1", "u.stream", "$2", "u.first", "$3", "u.last", "$4", "u.most").Replace(fold)), schema),
 		Head:    pgsql.Expand(`SELECT version, floor_position, truncated_before FROM {schema}.streams WHERE stream_id = $1`, schema),
 		Missing: pgsql.Expand(`
 SELECT row_security_active('{schema}.events'::regclass), {schema}.is_deleted($1)
@@ -124,8 +135,10 @@ SELECT row_security_active('{schema}.events'::regclass), {schema}.is_deleted($1)
 	}
 }
 
+const versionsSQL = "e.version BETWEEN $2::bigint AND $3::bigint"
+
 func newQueries(schema, bounds string, last bool) Queries {
-	where := "e.version BETWEEN $2::bigint AND $3::bigint" + bounds
+	where := versionsSQL + bounds
 	finish := func(columns, page string) string {
 		if last {
 			page = withHead(columns, page)

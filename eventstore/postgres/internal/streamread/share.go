@@ -2,6 +2,7 @@ package streamread
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -89,15 +90,26 @@ func (s *Sharing) send(ctx context.Context, db pgsql.DB, reads []*sharedRead) {
 	shared, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
+	collect := func(rows pgx.Rows) error {
+		err := reads[0].cursor.collect(rows)
+		reads[0].done <- err == nil
+		reads = reads[1:]
+		return err
+	}
 	b := &pgx.Batch{}
-	for _, r := range reads {
-		c := &r.cursor
-		b.Queue(c.choose(c.queries), c.stream, c.from, c.to, c.limit()).Query(func(rows pgx.Rows) error {
-			err := c.collect(rows)
-			r.done <- err == nil
-			reads = reads[1:]
-			return err
-		})
+	if slices.ContainsFunc(reads, (*sharedRead).needsOwnQuery) {
+		for _, r := range reads {
+			c := &r.cursor
+			b.Queue(c.choose(c.queries), c.stream, c.from, c.to, c.limit()).Query(collect)
+		}
+	} else {
+		queueTogether(b, reads, collect)
 	}
 	_ = db.SendBatch(shared, b).Close()
+}
+
+// needsOwnQuery reports whether [Statements.Folds] cannot serve the read.
+func (r *sharedRead) needsOwnQuery() bool {
+	c := &r.cursor
+	return c.choose(c.queries) != c.layout.sql.Fold
 }
