@@ -2,7 +2,6 @@ package saga
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/flow"
@@ -15,7 +14,8 @@ func (m *processMachine) Copy(i *flow.Instance) (*flow.Instance, error) {
 		return nil, err
 	}
 	copied := *i
-	copied.Steps, copied.Extra = slices.Clone(i.Steps), maps.Clone(i.Extra)
+	copied.Steps = append(make([]flow.Step, 0, len(i.Steps)+len(m.entries)), i.Steps...) // the copy starts further steps
+	copied.Extra = maps.Clone(i.Extra)
 	copied.Data, _, err = stored.DecodeState(m.state, stored.ContentType(m.state), data)
 	return &copied, err
 }

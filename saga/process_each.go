@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -95,6 +96,8 @@ func (t *transition) startItems(step *stepPlan) error {
 	if len(items) == 0 {
 		t.note("answered", step.name, "it has no items")
 	}
+	t.i.Steps = slices.Grow(t.i.Steps, len(items))
+	t.fx.Commands = slices.Grow(t.fx.Commands, len(items))
 	for _, item := range items {
 		if err := t.startStep(step.forItem(item)); err != nil {
 			return err

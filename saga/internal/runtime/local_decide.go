@@ -195,8 +195,17 @@ func (d *decider) start(step *localStep) {
 				report()
 			}
 		}()
+		growStack(0)
 		local.Dispatch(ctx, command)
 	}()
+}
+
+// growStack gives a new goroutine the stack that a command needs. Growing it deep inside the bus would copy every frame.
+//
+//go:noinline
+func growStack(n int) byte {
+	var frame [24 << 10]byte
+	return frame[n]
 }
 
 // finish handles the report of a step: it lets a copy of the instance react, and queues the command that follows.
@@ -211,8 +220,9 @@ func (d *decider) finish(step *localStep) {
 	d.decided, d.lastOfTarget[step.PartitionKey] = append(d.decided, step), step
 	d.lastOfStream[step.write.Stream] = step
 	d.ofInstance[step.From] = append(d.ofInstance[step.From], step)
+	d.events += max(1, len(step.write.Events)) // a step without events holds a goroutine too
 	for _, e := range step.write.Events {
-		d.events, d.bytes = d.events+1, d.bytes+len(e.Data)
+		d.bytes += len(e.Data)
 	}
 	queue := d.queues[step.PartitionKey][1:]
 	if d.queues[step.PartitionKey] = queue; len(queue) > 0 {

@@ -168,7 +168,7 @@ func writesByRound(steps []*localStep) (rounds [][]eventstore.Write) {
 // sortEvents separates the events of the steps from the rest of the saga's backlog. It also returns what the events may
 // concern, apart from the answers that the steps deliver themselves.
 func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (map[*localStep][]eventstore.RecordedEvent, concerns, error) {
-	owners := map[uuid.UUID]*localStep{}
+	owners := make(map[uuid.UUID]*localStep, len(a.steps))
 	for _, s := range a.steps {
 		for _, e := range s.write.Events {
 			owners[e.ID] = s
@@ -240,16 +240,16 @@ func (routed *routedEvent) otherKeys(s *localStep) (keys []string) {
 // applyAll lets copies of the instances react to the stored events. A step is invalid if the reaction before it sends
 // another command than in the deciding phase, as it does if the command has an event's position or time.
 func (a *stepAppend) applyAll(ctx context.Context, stored map[*localStep][]eventstore.RecordedEvent) {
-	sent := map[uuid.UUID]store.Command{}
+	sent := map[uuid.UUID]int{} // indexes in a.applied.sends
 	for _, s := range a.steps {
-		c, found := sent[s.ID]
-		same := len(s.after) == 0 || found && c.Target == s.Target && reflect.DeepEqual(c.Payload, s.Payload)
+		n, found := sent[s.ID]
+		same := len(s.after) == 0 || found && a.applied.sends[n].Target == s.Target && reflect.DeepEqual(a.applied.sends[n].Payload, s.Payload)
 		before := len(a.applied.sends)
 		if !same || a.applied.applyStep(ctx, a.t, s, stored[s]) != nil {
 			a.invalid[s] = true
 		}
-		for _, c := range a.applied.sends[before:] {
-			sent[c.ID] = c
+		for n := before; n < len(a.applied.sends); n++ {
+			sent[a.applied.sends[n].ID] = n
 		}
 	}
 }

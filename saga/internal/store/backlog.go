@@ -77,7 +77,7 @@ func (s Store) ReadBacklog(b *pgx.Batch, q BacklogQuery, into *Backlog) {
 		QueryRow(scan(&into.Log, &into.Checkpoints.Events, &into.Commands, &drawn, &into.Halted, &into.Messages, &into.Targets))
 	b.Queue(s.sql(backlogEventsSQL), consumer, after, q.Types, limit, window).Query(func(rows pgx.Rows) (err error) {
 		var size int
-		into.Events, size, err = eventlog.Collect(rows, 0)
+		into.Events, size, err = eventlog.Collect(rows, q.Appended)
 		into.TooLong = into.Messages == maxBacklogMessages || drawn > max(after, into.Checkpoints.Events)+int64(window) ||
 			len(into.Events) == limit || size >= pagesize.Bytes
 		return err

@@ -61,9 +61,15 @@ type columns []reflect.Value
 func (c *columns) add(row ...any) {
 	for i, v := range row {
 		if i == len(*c) {
-			*c = append(*c, reflect.Zero(reflect.SliceOf(reflect.TypeOf(v))))
+			*c = append(*c, reflect.New(reflect.SliceOf(reflect.TypeOf(v))).Elem())
 		}
-		(*c)[i] = reflect.Append((*c)[i], reflect.ValueOf(v))
+		column := (*c)[i]
+		n := column.Len()
+		if n == column.Cap() { // reflect.Append would allocate for every value
+			column.Grow(n + 1)
+		}
+		column.SetLen(n + 1)
+		column.Index(n).Set(reflect.ValueOf(v))
 	}
 }
 
