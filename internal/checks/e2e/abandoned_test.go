@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -225,4 +226,58 @@ func TestLateSuccessInAFlowIsUndoneOrStuck(t *testing.T) {
 	operator, applied := operate(t, app)
 	applied(operator.Answer(t.Context(), admin.Of("ended", "42"), "late_book", admin.HandAnswer{}))
 	awaitRow(t, app, "daybook.sagas WHERE saga = 'ended' AND state = 'compensated' AND stuck = ''")
+}
+
+// The first process runs the step as the leader, or as the claimant of a leader that lacks its handler.
+func TestHandlerThatOutlastsItsLeaseIsUndoneAgain(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type (
+		trip   struct{}
+		book   struct{}
+		cancel struct{}
+	)
+	for role, expire := range map[string]string{
+		"leader":   "UPDATE daybook.segments SET expires_at = now() WHERE consumer = 'commands'",
+		"claimant": "UPDATE daybook.command_offers SET expires_at = now()",
+	} {
+		t.Run(role, func(t *testing.T) {
+			t.Parallel()
+			pool, c := pgtest.New(t), newSlowCarrier(t)
+			var calls atomic.Int32
+			bookOnce := func(ctx context.Context) error {
+				if calls.Add(1) > 1 {
+					return bus.Permanent(errProviderDown)
+				}
+				return c.book(ctx)
+			}
+			register := func(app *daybook.App) {
+				apptest.RegisterOrders(app)
+				handleWith[book](app, "book", bookOnce, bus.WithoutKey())
+				handleWith[cancel](app, "cancel", c.cancel, bus.WithoutKey())
+				app.Sagas(saga.Define(saga.Process[trip]{
+					Name: "trip", Version: 1, Events: apptest.Events, Start: saga.StartOn(func(saga.Event[apptest.Placed]) trip { return trip{} }),
+					Steps: []saga.Step[trip]{{
+						Name: "book", Do: saga.Send(func(trip) (string, book) { return "a", book{} }), Undo: saga.Send(func(trip) (string, cancel) { return "a", cancel{} }),
+					}},
+				}))
+			}
+			if role == "claimant" {
+				apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) }))
+				livetest.Until(t, pool, "the first App leads", "SELECT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'commands' AND expires_at > now())")
+			}
+			apptest.PlaceOrder(t, apptest.Start(t, apptest.New(t, pool, register)), "1")
+			c.await(t, "the carrier", "ask")
+			apptest.Start(t, apptest.New(t, pool, register))
+			livetest.Eventually(t, "another process takes over", func() bool {
+				if calls.Load() == 1 {
+					livetest.Exec(t, pool, expire)
+				}
+				return calls.Load() > 1
+			})
+			livetest.Until(t, pool, "the saga compensates", "SELECT state = 'compensated' FROM daybook.sagas")
+			c.release()
+			c.await(t, "the carrier", "ask", "cancel", "book", "cancel")
+		})
+	}
 }
