@@ -50,6 +50,7 @@ func whyRefused(e admin.Explanation, paused bool, action, step string) string {
 		return "it has no buffered input"
 	case action == "cancel" && e.Kind == "process" && e.State != "running":
 		return "it is " + e.State + " already"
+	case action == "cancel" && e.Kind == "flow" && e.Stuck: // it may end without a ReactCancel
 	case action == "cancel" && e.State == "running" && !e.Cancelable:
 		return "it has reached its pivot, or its definition cannot cancel it now"
 	case step == "" || e.Kind == "after":

@@ -206,7 +206,8 @@ func (r *inspection) offerActions(e *Explanation) {
 	}
 	pending := slices.ContainsFunc(r.actions, func(a ActionInfo) bool { return a.State == "open" })
 	lacksCode := r.row.stuck == flow.HandlerMissing || r.cause().State || r.cause().Steps
-	e.Cancelable = (r.beforePivot() || r.endsWithoutUndo()) && !pending && r.row.pausedAt.IsZero() && !lacksCode
+	advised := slices.ContainsFunc(e.Problems, func(p Problem) bool { return slices.Contains(p.Commands, r.cliCommand("cancel", "")) })
+	e.Cancelable = (r.beforePivot() || advised) && !pending && r.row.pausedAt.IsZero() && !lacksCode
 }
 
 // endsWithoutUndo reports whether the instance is a stuck flow that has no reaction to a cancellation. A cancellation

@@ -69,7 +69,8 @@ type Explanation struct {
 	Order []string `json:"order,omitempty"`
 
 	// Retryable names the steps that [Operator.Retry] can help now. An empty name means a failed input or timer.
-	// Cancelable reports whether [Operator.Cancel] applies now.
+	// Cancelable reports whether [Operator.Cancel] applies now. For a flow without a ReactCancel, which it would end
+	// without an undo, Cancelable is set only if a remedy suggests that.
 	Retryable  []string `json:"retryable,omitempty"`
 	Cancelable bool     `json:"cancelable,omitempty"`
 
