@@ -11,14 +11,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/bench/delay"
 )
 
 const (
 	orderSteps     = 3
+	burstOrders    = 8000
 	ordersInFlight = 128
 	orderConns     = 16 // the default of an App
 	slowStep       = 750 * time.Millisecond
@@ -40,14 +41,43 @@ func rateAtLeast(bound float64) sagaMeasure {
 	return sagaMeasure{"sagas/s, 128 in flight", bound, true, (*orderEngine).rate}
 }
 
+var idleLatency = sagaMeasure{"ms per saga, 20 ms apart", 1.2, false, (*orderEngine).latencyAfterIdle}
+
 var slowStepRate = sagaMeasure{"sagas/s, 1 % take 750 ms", 1.5, true, (*orderEngine).rateWithSlowSteps}
 
-// sagaPeerFigures compares a saga with a DBOS workflow. Each has three steps that make one durable write.
-func sagaPeerFigures(steps stepKind, proxied bool, measures ...sagaMeasure) func(context.Context, *env) ([]figure, error) {
+// orderSetup describes the work of both engines.
+type orderSetup struct {
+	steps stepKind
+	// middleware authorizes and logs each step.
+	middleware bool
+	// idle is the number of further saga definitions, which get no instances.
+	idle int
+	// slowFlush makes the server wait a millisecond before each flush of its log, as a disk on a network does.
+	slowFlush bool
+}
+
+func (s orderSetup) String() string {
+	if s.middleware {
+		return string(s.steps) + " steps, Authorize and Log"
+	}
+	if s.slowFlush {
+		return string(s.steps) + " steps, flush 1 ms slower"
+	}
+	return string(s.steps) + " steps"
+}
+
+// sagaPeerFigures compares a saga with a DBOS workflow. Each of their steps makes one durable write.
+func sagaPeerFigures(setup orderSetup, proxied bool, measures ...sagaMeasure) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) ([]figure, error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 		defer cancel()
-		title, pool := string(steps)+" steps", e.pool
+		title, pool := setup.String(), e.pool
+		if setup.slowFlush {
+			database := "ALTER DATABASE " + pool.Config().ConnConfig.Database
+			if _, err := pool.Exec(ctx, database+" SET commit_delay = 1000; "+database+" SET commit_siblings = 0"); err != nil {
+				return nil, err
+			}
+		}
 		if proxied {
 			delayed, stop, err := delay.Proxy(ctx, pool)
 			if err != nil {
@@ -56,12 +86,12 @@ func sagaPeerFigures(steps stepKind, proxied bool, measures ...sagaMeasure) func
 			defer stop()
 			title, pool = title+", proxy", delayed
 		}
-		ours, err := daybookOrders(ctx, pool, "daybook", steps, 1)
+		ours, err := daybookOrders(ctx, pool, "daybook", setup)
 		if err != nil {
 			return nil, err
 		}
 		defer ours.stop()
-		theirs, err := dbosOrders(ctx, pool)
+		theirs, err := dbosOrders(ctx, pool, setup)
 		if err != nil {
 			return nil, err
 		}
@@ -73,11 +103,11 @@ func sagaPeerFigures(steps stepKind, proxied bool, measures ...sagaMeasure) func
 // sagaDefinitionFigures compares an App with 20 saga definitions, of which 19 are idle, with an App that has one.
 func sagaDefinitionFigures(ctx context.Context, e *env) (figures []figure, err error) {
 	for _, steps := range []stepKind{localSteps, functionSteps} {
-		many, err := daybookOrders(ctx, e.pool, "many_"+string(steps), steps, 20)
+		many, err := daybookOrders(ctx, e.pool, "many_"+string(steps), orderSetup{steps: steps, idle: 19})
 		if err != nil {
 			return nil, err
 		}
-		one, err := daybookOrders(ctx, e.pool, "one_"+string(steps), steps, 1)
+		one, err := daybookOrders(ctx, e.pool, "one_"+string(steps), orderSetup{steps: steps})
 		if err != nil {
 			many.stop()
 			return nil, err
@@ -92,20 +122,54 @@ func sagaDefinitionFigures(ctx context.Context, e *env) (figures []figure, err e
 	return figures, nil
 }
 
+// sagaBurstFigures compares the rate of an App in a burst of orders with its steady rate.
+func sagaBurstFigures(setup orderSetup) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) ([]figure, error) {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+		defer cancel()
+		engine, err := daybookOrders(ctx, e.pool, "daybook", setup)
+		if err != nil {
+			return nil, err
+		}
+		defer engine.stop()
+		if _, err := engine.rate(ctx); err != nil { // warms connections and plans
+			return nil, err
+		}
+		const against = "128 in flight"
+		name := setup.String() + ": sagas/s, burst of 8,000"
+		rates, err := compare(name,
+			side{"burst", func() (float64, error) { return engine.rateOf(ctx, burstOrders, burstOrders) }},
+			side{against, func() (float64, error) { return engine.rateOf(ctx, burstOrders/4, ordersInFlight) }})
+		if err != nil {
+			return nil, err
+		}
+		return []figure{newFigure("peers", name, "×", against, 0.8, true, divide(rates[0], rates[1]))}, engine.verify(ctx, e.pool)
+	}
+}
+
+// compareEngines compares ours with the form of theirs that has the best median.
 func compareEngines(ctx context.Context, e *env, title, against string, ours, theirs *orderEngine, measures ...sagaMeasure) (figures []figure, err error) {
-	for _, engine := range []*orderEngine{ours, theirs} { // warms connections and plans
-		if _, err := engine.rate(ctx); err != nil {
+	contest := func(measure func(*orderEngine, context.Context) (float64, error)) []side {
+		return append(ours.sides(ctx, "Daybook", measure), theirs.sides(ctx, against, measure)...)
+	}
+	for _, s := range contest((*orderEngine).rate) { // warms connections and plans
+		if _, err := s.measure(); err != nil {
 			return nil, err
 		}
 	}
 	for _, m := range measures {
-		values, err := compare(title+", "+m.name,
-			side{"Daybook", func() (float64, error) { return m.measure(ours, ctx) }},
-			side{against, func() (float64, error) { return m.measure(theirs, ctx) }})
+		sides := contest(m.measure)
+		values, err := compare(title+", "+m.name, sides...)
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, newFigure("peers", title+": "+m.name, "×", against, m.bound, m.atLeast, divide(values[0], values[1])))
+		best := 1
+		for i := 2; i < len(values); i++ {
+			if higher := median(values[i]) > median(values[best]); higher == m.atLeast {
+				best = i
+			}
+		}
+		figures = append(figures, newFigure("peers", title+": "+m.name, "×", sides[best].name, m.bound, m.atLeast, divide(values[0], values[best])))
 	}
 	return figures, errors.Join(ours.verify(ctx, e.pool), theirs.verify(ctx, e.pool))
 }
@@ -129,8 +193,12 @@ func (o order) work() {
 // writeStep is the function of one step, for DBOS and for saga.Call. It returns the number of the next step.
 func (o order) writeStep(ctx context.Context, pool *pgxpool.Pool, table string) (int, error) {
 	o.work()
-	_, err := pool.Exec(ctx, "INSERT INTO "+table+" VALUES ($1, $2, $3) ON CONFLICT DO NOTHING", o.id(), o.Step, stepDone{o.Step})
+	_, err := pool.Exec(ctx, insertStepSQL(table), o.id(), o.Step, stepDone{o.Step})
 	return o.Step + 1, err
+}
+
+func insertStepSQL(table string) string {
+	return "INSERT INTO " + table + " VALUES ($1, $2, $3) ON CONFLICT DO NOTHING"
 }
 
 // stepPool creates the table for [order.writeStep], and returns a new pool for it.
@@ -147,8 +215,28 @@ func stepPool(ctx context.Context, database *pgxpool.Pool, table string) (*pgxpo
 type orderEngine struct {
 	run      func(context.Context, order) error // returns when the completion is committed
 	stop     func()
-	countSQL string // selects the numbers of completed orders and of steps written
+	countSQL string   // selects the numbers of completed orders and of steps written
+	steps    uint64   // of each order
+	log      *stepLog // nil without middleware
 	started  atomic.Uint64
+
+	// forms lists the ways to run the steps, if there are several. form is the current one.
+	forms []string
+	form  string
+}
+
+// sides returns a contestant for each form of the engine.
+func (g *orderEngine) sides(ctx context.Context, name string, measure func(*orderEngine, context.Context) (float64, error)) (sides []side) {
+	if len(g.forms) == 0 {
+		return []side{{name, func() (float64, error) { return measure(g, ctx) }}}
+	}
+	for _, form := range g.forms {
+		sides = append(sides, side{name + " with " + form, func() (float64, error) {
+			g.form = form
+			return measure(g, ctx)
+		}})
+	}
+	return sides
 }
 
 func (g *orderEngine) next(ctx context.Context, slow bool) error {
@@ -157,6 +245,18 @@ func (g *orderEngine) next(ctx context.Context, slow bool) error {
 
 func (g *orderEngine) rate(ctx context.Context) (float64, error) {
 	return callsPerSecond(ctx, ordersInFlight, time.Second, func(ctx context.Context, _, _ int) error { return g.next(ctx, false) })
+}
+
+// rateOf runs a number of orders, of which at most inFlight at once. It counts the time until the last is complete.
+func (g *orderEngine) rateOf(ctx context.Context, orders, inFlight int) (float64, error) {
+	running, ctx := errgroup.WithContext(ctx)
+	running.SetLimit(inFlight)
+	start := time.Now()
+	for range orders {
+		running.Go(func() error { return g.next(ctx, false) })
+	}
+	err := running.Wait()
+	return float64(orders) / time.Since(start).Seconds(), err
 }
 
 // rateWithSlowSteps counts completions up to the first one after a fixed time. That leaves out the wait for the last
@@ -181,8 +281,18 @@ func (g *orderEngine) rateWithSlowSteps(ctx context.Context) (float64, error) {
 
 // latency returns the median of consecutive orders in milliseconds.
 func (g *orderEngine) latency(ctx context.Context) (float64, error) {
-	took := make([]float64, 100)
+	return g.medianLatency(ctx, 100, 0)
+}
+
+// latencyAfterIdle is like latency, but each order finds the engine idle.
+func (g *orderEngine) latencyAfterIdle(ctx context.Context) (float64, error) {
+	return g.medianLatency(ctx, 25, 20*time.Millisecond)
+}
+
+func (g *orderEngine) medianLatency(ctx context.Context, orders int, pause time.Duration) (float64, error) {
+	took := make([]float64, orders)
 	for i := range took {
+		time.Sleep(pause)
 		start := time.Now()
 		if err := g.next(ctx, false); err != nil {
 			return 0, err
@@ -197,45 +307,42 @@ func (g *orderEngine) verify(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := pool.QueryRow(ctx, g.countSQL).Scan(&completed, &steps); err != nil {
 		return err
 	}
-	if want := g.started.Load(); completed != want || steps != want*orderSteps {
-		return fmt.Errorf("%d orders completed with %d steps, want %d with %d", completed, steps, want, want*orderSteps)
+	if want := g.started.Load(); completed != want || steps != want*g.steps {
+		return fmt.Errorf("%d orders completed with %d steps, want %d with %d", completed, steps, want, want*g.steps)
+	}
+	if g.log != nil {
+		return g.log.await(ctx, steps)
 	}
 	return nil
 }
 
-// dbosOrders runs DBOS on the benchmark's database. It has no Conductor URL, key or enterprise feature, so it opens no
-// other connection.
-func dbosOrders(ctx context.Context, database *pgxpool.Pool) (*orderEngine, error) {
-	pool, err := stepPool(ctx, database, "order_steps")
-	if err != nil {
-		return nil, err
-	}
-	root, err := dbos.NewContext(ctx, dbos.Config{AppName: "bench", ApplicationVersion: "1", SystemDBPool: pool, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		pool.Close()
-		return nil, err
-	}
-	workflow := func(ctx dbos.Context, o order) (_ order, err error) {
-		for o.Step < orderSteps && err == nil {
-			o.Step, err = dbos.RunAsStep(ctx, func(ctx context.Context) (int, error) {
-				return o.writeStep(ctx, pool, "order_steps")
-			})
-		}
-		return o, err
-	}
-	dbos.RegisterWorkflow(root, workflow)
-	return &orderEngine{
-		run: func(_ context.Context, o order) error {
-			handle, err := dbos.RunWorkflow(root, workflow, o)
-			if err == nil {
-				_, err = handle.GetResult()
-			}
-			return err
-		},
-		stop: func() {
-			_ = dbos.Shutdown(root, 5*time.Second) // the results are verified by now
-			pool.Close()
-		},
-		countSQL: "SELECT (SELECT count(*) FROM dbos.workflow_status WHERE status = 'SUCCESS'), (SELECT count(*) FROM order_steps)",
-	}, dbos.Launch(root)
+// stepLog discards log lines, and counts them.
+type stepLog struct{ lines atomic.Uint64 }
+
+func (l *stepLog) Write(line []byte) (int, error) {
+	l.lines.Add(1)
+	return len(line), nil
 }
+
+func (l *stepLog) logger() *slog.Logger { return slog.New(slog.NewJSONHandler(l, nil)) }
+
+// await checks that each step is logged once. A local step is logged just after its saga has committed.
+func (l *stepLog) await(ctx context.Context, steps uint64) error {
+	for end := time.Now().Add(time.Second); l.lines.Load() < steps && time.Now().Before(end) && ctx.Err() == nil; {
+		time.Sleep(time.Millisecond)
+	}
+	if lines := l.lines.Load(); lines != steps {
+		return fmt.Errorf("%d steps were logged in %d lines", steps, lines)
+	}
+	return nil
+}
+
+// mayAct is the authorization check of both engines.
+func mayAct(actor string) error {
+	if actor != orderActor {
+		return fmt.Errorf("%q may not run a step", actor)
+	}
+	return nil
+}
+
+const orderActor = "saga:order"

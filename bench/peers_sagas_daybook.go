@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -21,36 +22,46 @@ type stepKind string
 const (
 	localSteps    stepKind = "local"    // an aggregate appends an event
 	functionSteps stepKind = "function" // a function inserts a row
+	basketSteps   stepKind = "basket"   // an aggregate reserves each of five lines, then a function inserts a row
 )
 
 type (
-	orderPlaced struct{ Order order }
-	stepDone    struct{ Step int }
-	neverOccurs struct{}
+	orderPlaced    struct{ Order order }
+	stepDone       struct{ Step int }
+	orderCancelled struct{}
+	neverOccurs    struct{}
 )
 
 var (
 	stepEvents  = eventstore.NewCatalog(eventstore.TypeOf[stepDone]("fulfilment.step_done"))
-	orderEvents = eventstore.Join(stepEvents,
-		eventstore.NewCatalog(eventstore.TypeOf[orderPlaced]("order.placed"), eventstore.TypeOf[neverOccurs]("order.never_occurs")))
+	orderEvents = eventstore.Join(stepEvents, stockEvents,
+		eventstore.NewCatalog(eventstore.TypeOf[orderPlaced]("order.placed"), eventstore.TypeOf[orderCancelled]("order.cancelled"),
+			eventstore.TypeOf[neverOccurs]("order.never_occurs")))
 )
 
-// daybookOrders runs an App with its default configuration. Only the first of its saga definitions gets instances.
-func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, steps stepKind, definitions int) (*orderEngine, error) {
+// daybookOrders runs an App with its default configuration.
+func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup orderSetup) (*orderEngine, error) {
 	table := schema + "_steps"
 	functionPool, err := stepPool(ctx, pool, table)
 	if err != nil {
 		return nil, err
 	}
 	watch := new(orderWatch)
-	app := daybook.New(pool, daybook.Config{Schema: schema, Observer: watch, Logger: slog.New(slog.DiscardHandler)})
+	cfg := daybook.Config{Schema: schema, Observer: watch, Logger: slog.New(slog.DiscardHandler)}
+	var log *stepLog
+	if setup.middleware {
+		log = new(stepLog)
+		authorize := bus.Authorize(func(_ context.Context, c *bus.Command) error { return mayAct(c.Metadata.Actor) })
+		cfg.Middleware = []bus.Middleware{bus.Log(log.logger()), authorize}
+	}
+	app := daybook.New(pool, cfg)
 	fulfilments := daybook.Aggregate(app, aggregate.Define("fulfilment", func(n int, _ stepDone) int { return n + 1 }, stepEvents))
 	daybook.Command(app, "fulfilment.step", fulfilments, func(o order, _ int) ([]stepDone, error) {
 		o.work()
 		return []stepDone{{o.Step}}, nil
 	})
 	step := saga.Step[order]{Deadline: time.Hour}
-	if steps == localSteps {
+	if setup.steps == localSteps {
 		step.Send = saga.Send(func(o order) (string, order) { return o.id(), o })
 		step.Undo, step.Succeeded = step.Send, []saga.Answer[order]{saga.On(watch.onEvent)}
 		watch.consumer, table = "saga-order", schema+".events WHERE type = 'fulfilment.step_done'"
@@ -68,8 +79,14 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, steps
 		step.Name = fmt.Sprint("step-", i)
 		process.Steps = append(process.Steps, step)
 	}
+	steps, written := orderSteps, "(SELECT count(*) FROM "+table+")"
+	if setup.steps == basketSteps {
+		process = checkout(app, process)
+		steps = basketLines + 1
+		written += " + (SELECT count(*) FROM " + schema + ".events WHERE type = 'stock.reserved')"
+	}
 	app.Sagas(saga.Define(process))
-	for i := 1; i < definitions; i++ {
+	for i := range setup.idle {
 		process.Name, process.Start = fmt.Sprint("idle-", i), saga.StartOn(func(saga.Event[neverOccurs]) order { return order{} })
 		for n := range process.Steps {
 			process.Steps[n].Succeeded = nil
@@ -105,7 +122,8 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, steps
 			stop()
 			functionPool.Close()
 		},
-		countSQL: fmt.Sprintf("SELECT (SELECT count(*) FROM %s.sagas WHERE state = 'completed'), (SELECT count(*) FROM %s)", schema, table),
+		countSQL: fmt.Sprintf("SELECT (SELECT count(*) FROM %s.sagas WHERE state = 'completed'), %s", schema, written),
+		steps:    uint64(steps), log: log,
 	}, nil
 }
 
