@@ -68,6 +68,9 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 	if fold := s.OnItemRefusal; fold != nil {
 		plan.onRefusal = func(state any, item, code string) any { return fold(state.(S), item, code) }
 	}
+	if fold := s.OnDeadline; fold != nil {
+		plan.onDeadline = func(state any) any { return fold(state.(S)) }
+	}
 	if each := s.Each; each != nil {
 		plan.kind, plan.items = flow.KindEach, func(state any) []string { return each(state.(S)) }
 		m.each[plan.name] = plan

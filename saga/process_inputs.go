@@ -253,13 +253,13 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 			t.fx.Ignored++
 			return nil // the step will be retried with a new deadline
 		}
-		t.note("timer", step.name, text)
+		t.recordDeadline(step, text)
 		return t.compensate("")
 	default:
 		t.fx.Ignored++
 		return nil
 	}
-	t.note("timer", step.name, text)
+	t.recordDeadline(step, text)
 	s.Text = text
 	if step.kind == flow.KindWait {
 		return t.onWaitDeadline(step, s, text)
@@ -278,6 +278,14 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 		t.i.Extra[reasonExtra+step.name] = flow.ReplyOverdue
 	}
 	return t.sendUndo(step, s, true) // validation ensures that a step with a deadline has an undo
+}
+
+// recordDeadline adds a missed deadline to the history and to the state.
+func (t *transition) recordDeadline(step *stepPlan, text string) {
+	t.note("timer", step.name, text)
+	if step.onDeadline != nil {
+		t.i.Data = step.onDeadline(t.i.Data)
+	}
 }
 
 func (m *processMachine) HasDeadline(s *flow.Step) bool {

@@ -47,6 +47,7 @@ type stepPlan struct {
 	cond              func(any) bool     // its If, or nil
 	send, undo        commandPlan
 	onRefusal         func(state any, item, code string) any // or nil
+	onDeadline        func(state any) any                    // or nil
 	answers           map[string]answerPlan                  // by event type
 	succeedsOnReply   bool                                   // Succeeded is empty, so a successful reply completes the step
 	deadline          time.Duration

@@ -22,9 +22,10 @@ const untilTimer = "/until"
 func Wait[S any]() Command[S] { return Command[S]{kind: flow.KindWait} }
 
 // Until returns the Do of a step that pauses until the time that f returns. f is called when the step starts, and must
-// be pure: derive the time from an event. If the time has passed, the step is done at once.
+// be pure: derive the time from an event. If the time is zero or has passed, the step does not pause.
 //
-// The step needs no Undo, and the saga can be cancelled while it pauses.
+// The step needs no Undo. A request to cancel that was recorded before the time takes effect before the next step starts,
+// even if the saga is behind.
 func Until[S any](f func(S) time.Time) Command[S] { return Command[S]{kind: flow.KindUntil, until: f} }
 
 // onlyWaits reports whether the step is a [Wait] or an [Until].
@@ -39,12 +40,17 @@ func (t *transition) startWait(step *stepPlan) {
 // startPause starts a step that waits for a time.
 func (t *transition) startPause(step *stepPlan, s *flow.Step) {
 	s.Until = flow.Instant(step.send.until(t.i.Data))
-	if !s.Until.After(t.now) {
+	timer := flow.Timer{Name: step.name + untilTimer, Description: "ends the pause " + step.name}
+	switch {
+	case s.Until.After(t.now):
+		timer.From = s.Until
+	case s.Until.IsZero() || step.afterPivot || len(t.m.cancelOn) == 0:
 		t.markDone(step, s, "its time had passed")
 		return
 	}
+	// A timer that is already due still waits for the unread events, among which may be a request to cancel.
 	t.note("waiting", step.name, "until "+s.Until.Format(time.RFC3339))
-	t.setTimer(flow.Timer{Name: step.name + untilTimer, From: s.Until, Description: "ends the pause " + step.name})
+	t.setTimer(timer)
 }
 
 // onWaitDeadline handles the expired deadline of a step that waits for an event. text describes the deadline.

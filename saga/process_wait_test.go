@@ -1,11 +1,13 @@
 package saga_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
 var riskyLine = basketPlaced{SKUs: []string{"a"}, Risky: true}
@@ -39,8 +41,11 @@ func TestWaitForAnEvent(t *testing.T) {
 		d.want(d.event(basketRejected{}), "reserve:a undo")
 	})
 	t.Run("late", func(t *testing.T) {
-		d := inReview(t, basketProcess())
+		p := basketProcess()
+		p.Steps[reviewStep].OnDeadline = func(b basket) basket { return b.soldOut("review", "missed") }
+		d := inReview(t, p)
 		d.want(d.fire("review/deadline"), "reserve:a undo")
+		d.want(strings.Join(d.state().SoldOut, ", "), "review missed")
 		d.done("reserve:a undo")
 		d.want(d.event(basketApproved{}), "")
 		d.wantEnd(flow.Compensated)
@@ -102,4 +107,23 @@ func TestPauseUntilATime(t *testing.T) {
 	d.want(d.input(flow.Input{Timer: "grace/until"}), "")
 	d.done("charge undo")
 	d.wantEnd(flow.Compensated)
+}
+
+// A saga that is behind may reach a pause after its end, with a timely request to cancel among its unread events.
+func TestElapsedPauseWaitsForUnreadEvents(t *testing.T) {
+	t.Parallel()
+	elapsed := basketPlaced{ShipAfter: time.Unix(1, 0).UTC()}
+	d, _ := placeBasket(t, basketProcess(), elapsed)
+	d.want(d.done("charge"), "")
+	if timer := d.timers["grace/until"]; timer.Name == "" || !timer.From.IsZero() || timer.After != 0 {
+		t.Fatalf("got %+v, want a timer that is due now", timer)
+	}
+	d.want(d.event(basketWithdrawn{}), "charge undo")
+
+	sagatest.For(t, saga.Define(basketProcess())).Given(elapsed).WhenReply("charge", saga.ReplyDone).ThenSends(basketCommand{})
+
+	final := basketProcess()
+	final.CancelOn, final.CancelRefused = nil, saga.Command[basket]{}
+	d, _ = placeBasket(t, final, elapsed)
+	d.want(d.done("charge"), "ship")
 }

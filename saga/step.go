@@ -49,6 +49,9 @@ type Step[S any] struct {
 	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
 	// Undo, even if it is the pivot, unless it is a [Wait]. The default is no deadline.
 	Deadline time.Duration
+	// OnDeadline optionally returns the state after the step has missed its deadline, so that a later command can say
+	// why. It must be pure.
+	OnDeadline func(S) S
 	// Retry is the policy for the errors of the step's handler or function, and for its Failed events. Attempts counts
 	// both together, so Attempts: 10 means at most ten calls. A dispatcher retries errors under the same command ID and
 	// idempotency key. A panic counts as an error. Refusals and errors marked with bus.Permanent are not retried.

@@ -62,7 +62,7 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
 	if g.Do.isSet() || g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
-		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.Each != nil {
+		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.OnDeadline != nil || g.Each != nil {
 		c.addError(g.Name, "set the other fields on its members", "a group may set only Name, If and Together")
 	}
 	if g.Pivot {
@@ -102,6 +102,9 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	checkRetry(c.validator, step.Name, "Retry", step.Retry)
 	checkDuration(c.validator, step.Name, "Deadline", step.Deadline)
+	if step.OnDeadline != nil && step.Deadline == 0 {
+		c.addError(step.Name, "set Deadline, or remove OnDeadline", "the step has OnDeadline and no Deadline")
+	}
 	c.checkAnswers(step)
 	c.checkEach(step)
 	if command.kind == flow.KindUntil {

@@ -29,6 +29,7 @@ func TestUnsafeBasketDefinitionsAreRefused(t *testing.T) {
 		"no command that could fail":          func(p *process) { p.Steps[reviewStep].Retry.Attempts = 3 },
 		"neither Undo nor NothingToUndo":      func(p *process) { p.Steps[reviewStep].NothingToUndo = "" },
 		"can only be the Do":                  func(p *process) { p.Steps[chargeStep].Undo = saga.Wait[basket]() },
+		"OnDeadline and no Deadline":          func(p *process) { p.Steps[chargeStep].OnDeadline = func(b basket) basket { return b } },
 		"Until has no function":               func(p *process) { p.Steps[graceStep].Do = saga.Until[basket](nil) },
 		"a step with Until may set only":      func(p *process) { p.Steps[graceStep].Deadline = time.Hour },
 		"too late would get no answer":        func(p *process) { p.CancelRefused = saga.Command[basket]{} },

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -44,7 +45,20 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded
 	s.applyEffects(fx)
+	s.endElapsedPauses(method, fx.Timers)
 	return nil
+}
+
+// endElapsedPauses fires the new timers of pauses whose time has already passed, as a manager does at once.
+func (s *Scenario) endElapsedPauses(method string, set []flow.Timer) {
+	s.t.Helper()
+	for _, t := range set {
+		due, pending := s.timers[t.Name]
+		if pending && !due.After(s.now) && strings.HasSuffix(t.Name, untilTimer) && s.parts.Machine.Kind() == "process" {
+			delete(s.timers, t.Name)
+			s.react(method, flow.Input{Now: s.now, Timer: t.Name})
+		}
+	}
 }
 
 // checkCopies fails the test if a personal value could not be erased from the state or a command.
