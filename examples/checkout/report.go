@@ -26,7 +26,6 @@ var outcomes = []struct{ reason, text string }{
 	{checkout.NotReviewed, "cancelled: " + checkout.NotReviewed},
 	{checkout.Declined, "cancelled: " + checkout.Declined},
 	{checkout.NoAnswer, "cancelled: " + checkout.NoAnswer},
-	{checkout.TimedOut, "cancelled: " + checkout.TimedOut},
 	{checkout.NoCarrier, "cancelled: " + checkout.NoCarrier},
 	{checkout.Withdrawn, "cancelled: " + checkout.Withdrawn},
 	{checkout.NotPaid, "cancelled: " + checkout.NotPaid},

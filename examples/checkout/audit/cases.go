@@ -42,13 +42,11 @@ func (b *Books) expect(o order.Order, t trail) (reasons []string) {
 		reasons = []string{checkout.NotReviewed}
 	case o.Verdict == order.VerdictRejected:
 		reasons = []string{checkout.Rejected}
-	case needsReview(o) && basket.Expect(o.Placed) == checkout.NoAnswer:
-		reasons = []string{checkout.TimedOut}
 	default:
 		reasons = []string{basket.Expect(o.Placed)}
 	}
 	if t.lateVerdict(b.ReviewWithin) {
-		reasons = append(reasons, checkout.NotReviewed, checkout.TimedOut)
+		reasons = append(reasons, checkout.NotReviewed)
 	}
 	if t.request != "" && t.sentAt.IsZero() {
 		reasons = append(reasons, checkout.Withdrawn)

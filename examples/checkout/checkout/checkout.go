@@ -59,6 +59,7 @@ func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
 			Do:            saga.Wait[Order](),
 			Succeeded:     answers{saga.OnKey(approved, Order.approved)},
 			Refused:       answers{saga.OnKey(rejected, Order.rejected)},
+			OnDeadline:    Order.notReviewed,
 			NothingToUndo: "only waits",
 		}, {
 			Name: "pay", Deadline: 8 * time.Minute, // errors are retried until then

@@ -89,14 +89,14 @@ func TestReviewFails(t *testing.T) {
 		WhenKeyed(order.Approved{}).ThenNothing().ThenCompensated()
 	atReview(t).After(reviewWithin).ThenSends(stock.Release{SKU: "cup", Order: id}, stock.Release{SKU: "samovar", Order: id}).
 		WhenKeyed(order.Approved{}).ThenNothing().
-		WhenReply("reserve", saga.ReplyDone).ThenSends(cancel(checkout.TimedOut)).ThenCompensated()
+		WhenReply("reserve", saga.ReplyDone).ThenSends(cancel(checkout.NotReviewed)).ThenCompensated()
 }
 
 func TestPaymentOrHandOverFails(t *testing.T) {
 	t.Parallel()
 	atPay(t).WhenCallReturns("pay", nil, bus.Refuse("card_declined", errors.New("no money"))).
 		ThenCompensates("reserve").ThenSends(cancel(checkout.Declined)).ThenCompensated()
-	atPay(t).WhenDeadline("pay").ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.TimedOut)).ThenCompensated().
+	atPay(t).WhenDeadline("pay").ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.NoAnswer)).ThenCompensated().
 		WhenKeyed(taken).ThenCompensates("pay").ThenCompensated()
 	atShip(t).When(shipping.Refused{Order: id}).ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.NoCarrier)).ThenCompensated()
 }

@@ -20,7 +20,6 @@ const (
 	NotReviewed = "not reviewed in time"
 	Declined    = "card declined"
 	NoAnswer    = "no answer about the payment"
-	TimedOut    = "timed out"
 	NoCarrier   = "no carrier"
 	Withdrawn   = "by the customer"
 	NotPaid     = "not paid"
@@ -33,10 +32,9 @@ type Order struct {
 	Grace  time.Duration
 	Review bool // the order needs an approval
 
-	SoldOut  []string // SKUs
-	Approved bool
-	PaidAt   time.Time
-	Why      string // the first reason to cancel
+	SoldOut []string // SKUs
+	PaidAt  time.Time
+	Why     string // the first reason to cancel
 }
 
 func begin(e saga.Event[order.Submitted]) Order {
@@ -82,18 +80,8 @@ func (o Order) cancel() (string, order.Cancel) {
 	return o.ID, order.Cancel{Order: o.ID, Reason: o.reason()}
 }
 
-// reason says why the order is cancelled. After a timeout, no event has set Why.
-func (o Order) reason() string {
-	switch {
-	case o.Why != "":
-		return o.Why
-	case o.Review && !o.Approved:
-		return NotReviewed
-	case o.Review: // the payment timed out, or the approval came just after its deadline
-		return TimedOut
-	}
-	return NoAnswer
-}
+// reason says why the order is cancelled. Why is empty if a participant did not answer in time.
+func (o Order) reason() string { return cmp.Or(o.Why, NoAnswer) }
 
 // Explainer is the state of any version of the saga.
 type Explainer interface {
@@ -118,10 +106,7 @@ func (o Order) soldOut(e saga.Event[stock.Rejected]) Order {
 	return o.because(OutOfStock)
 }
 
-func (o Order) approved(saga.Event[order.Approved]) Order {
-	o.Approved = true
-	return o
-}
+func (o Order) approved(saga.Event[order.Approved]) Order { return o }
 
 func (o Order) paid(e saga.Event[payment.Taken]) Order {
 	o.PaidAt = e.RecordedAt
@@ -131,6 +116,7 @@ func (o Order) paid(e saga.Event[payment.Taken]) Order {
 func (o Order) dispatched(saga.Event[shipping.Dispatched]) Order { return o }
 
 func (o Order) rejected(saga.Event[order.Rejected]) Order               { return o.because(Rejected) }
+func (o Order) notReviewed() Order                                      { return o.because(NotReviewed) }
 func (o Order) declined(string) Order                                   { return o.because(Declined) }
 func (o Order) noCarrier(saga.Event[shipping.Refused]) Order            { return o.because(NoCarrier) }
 func (o Order) withdrawn(saga.Event[order.CancellationRequested]) Order { return o.because(Withdrawn) }
