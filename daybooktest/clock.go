@@ -57,8 +57,8 @@ func (a *App) Now() time.Time {
 	switch {
 	case a.clock != nil:
 		return a.clock.now()
-	case a.ownClock != nil:
-		return a.ownClock().UTC()
+	case a.cfg != nil && a.cfg.Clock != nil:
+		return a.cfg.Clock().UTC()
 	}
 	return time.Now().UTC()
 }

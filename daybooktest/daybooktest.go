@@ -42,8 +42,8 @@ type App struct {
 	// Pool is a pool on the test's database, for reading views.
 	Pool *pgxpool.Pool
 
-	clock    *clock           // set by StartAt
-	ownClock func() time.Time // Config.Clock
+	clock *clock          // set by StartAt
+	cfg   *daybook.Config // a pointer keeps App comparable
 }
 
 // Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
@@ -99,7 +99,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 			t.Error(err)
 		}
 	})
-	return &App{App: app, Pool: pool, ownClock: cfg.Clock}
+	return &App{App: app, Pool: pool, cfg: &cfg}
 }
 
 // Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test, naming the cause, if a handler

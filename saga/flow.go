@@ -172,8 +172,6 @@ type Effects struct {
 	m   *flowMachine
 	err error
 	end flow.State
-
-	deferred []deferredCall
 }
 
 // Now returns the time of the reaction, in UTC. Use it instead of time.Now.

@@ -23,6 +23,8 @@ type recorder struct {
 	now  time.Time
 	fx   flow.Effects
 	over bool // the instance had ended before the input
+
+	deferred []deferredCall // only in a flow; it is here so that Effects stays comparable
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
