@@ -47,12 +47,12 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
 	attempt := keydetail.AttemptFrom(ctx)
-	if attempt == nil || hasKey(opts) {
+	if attempt == nil || hasKey(opts) || joined.Active(ctx) { // the command belongs to the commit, even if it is a repeat
 		return a.enqueue(ctx, prepared)
 	}
 	var operation uuid.UUID
 	series := strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00")
-	attempt.Write(series, "enqueue "+prepared.Type, func(key string) keydetail.Verdict {
+	attempt.Write(ctx, series, "enqueue "+prepared.Type, func(key string) keydetail.Verdict {
 		prepared.Key = key
 		operation, err = a.enqueue(ctx, prepared)
 		switch {

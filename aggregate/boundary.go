@@ -99,6 +99,9 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 		invalid.Remedy = err.Error()
 		return state, invalid
 	}
+	if w.firstUsed == "" {
+		w.firstUsed = q.Value
+	}
 	condition := tagging.Condition{Query: q}
 	err := store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {

@@ -28,6 +28,7 @@ type command struct {
 	start     time.Time
 	key       *commandKey // nil without an idempotency key
 	previous  any         // the member of an earlier staged command; see executeStaged
+	ahead     *decision   // the decision of the next attempt, if it is already made; see executeInAttempt
 
 	work          *Work                       // the latest unit of work
 	sent          bool                        // the latest attempt sent an append

@@ -18,8 +18,19 @@ var errOtherStream = errors.New("the earlier command did not use this stream")
 // the attempt, under which only events are stored. After a refusal, the next attempt therefore decides again.
 func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attempt) (receipt Receipt, err error) {
 	unused := *c
-	attempt.Write(c.tenant+"\x00"+c.operation, c.name, func(key string) keydetail.Verdict {
+	series := c.tenant + "\x00" + c.operation
+	var ahead *decision
+	if len(c.streams) == 0 { // transactions that begin with different streams are not compared, and take no turns
+		ahead = c.decideAhead(ctx)
+		series += "\x00" + ahead.work.firstUsed
+	}
+	attempt.Write(ctx, series, c.name, func(key string) keydetail.Verdict {
 		*c = unused
+		if ahead != nil {
+			defer c.discardAhead()
+			c.ahead = ahead
+			ahead = nil
+		}
 		option := WithIdempotencyKey(key, InScope(keydetail.AttemptScope), ForRequest(nil))
 		option.derived = true
 		receipt, err = c.executeWithKey(ctx, &option)
@@ -29,7 +40,7 @@ func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attem
 		case !receipt.Repeated:
 			return keydetail.Stored
 		}
-		same, compareErr := c.repeats(ctx, receipt, attempt.Began)
+		same, compareErr := c.repeats(ctx, &receipt, attempt.Began)
 		switch {
 		case compareErr != nil:
 			receipt = Receipt{}
@@ -43,9 +54,39 @@ func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attem
 	return receipt, err
 }
 
+// decision is a run of a command's function before the command has its key.
+type decision struct {
+	work     *Work
+	err      error
+	returned bool // the function did not panic
+}
+
+// decideAhead runs the function for the command's first attempt. After a panic, that attempt runs it again, because
+// only the key shows whether the panic matters.
+func (c *command) decideAhead(ctx context.Context) (d *decision) {
+	d = &decision{}
+	defer func() {
+		d.work = c.work
+		if !d.returned {
+			_ = recover()
+			d.work.evict()
+		}
+	}()
+	d.err = c.decide(ctx)
+	d.returned = true
+	return d
+}
+
+// discardAhead drops the states of a decision that no attempt has used.
+func (c *command) discardAhead() {
+	if c.ahead != nil {
+		c.ahead.work.evict()
+	}
+}
+
 // repeats reports whether the command is the one that returned earlier. A function cannot be compared, so repeats runs
-// it on the states that the earlier command saw, and compares the events.
-func (c *command) repeats(ctx context.Context, earlier Receipt, began time.Time) (bool, error) {
+// it on the states that the earlier command saw, and compares the events. It also sets the result, which is not stored.
+func (c *command) repeats(ctx context.Context, earlier *Receipt, began time.Time) (bool, error) {
 	w := &Work{
 		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{},
 		resumePoints: map[eventstore.StreamID]any{}, pinned: map[eventstore.StreamID]eventstore.Version{},
@@ -71,6 +112,7 @@ func (c *command) repeats(ctx context.Context, earlier Receipt, began time.Time)
 			return false, err
 		}
 	}
+	earlier.Result = w.result
 	return true, nil
 }
 

@@ -209,6 +209,11 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 // decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
 func (c *command) decide(ctx context.Context) error {
 	c.attempts++
+	if ahead := c.ahead; ahead != nil && ahead.returned {
+		c.ahead = nil
+		c.work = ahead.work
+		return ahead.err
+	}
 	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous}
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
@@ -249,6 +254,9 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 		writes, outcome.Streams = nil, streams
 	}
 	onlyEvents := c.key != nil && c.key.option.derived
+	if onlyEvents { // the caller has not asked for a stored result, which has a size limit
+		outcome.Result = nil
+	}
 	c.sent = c.storesOutcome() && !onlyEvents || events > 0
 	var err error
 	if onlyEvents && events == 0 { // the events of an earlier attempt may be the reason that none are left to decide

@@ -27,6 +27,7 @@ type Work struct {
 	resumePoints map[eventstore.StreamID]any
 	previous     any                 // a member whose staged events precede this unit of work, or nil
 	conditions   []tagging.Condition // one for each read of a [Boundary]
+	firstUsed    string              // the first ID or tag value that the function asked for
 	// pinned is nil unless the unit of work repeats an earlier command. It has the versions that the command loaded.
 	pinned map[eventstore.StreamID]eventstore.Version
 	result []byte

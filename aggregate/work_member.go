@@ -39,6 +39,9 @@ func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] {
 		return Member[S, E]{m: m}
 	}
 	m := &typedMember[S, E]{repository: r, work: w, id: stream}
+	if w.firstUsed == "" {
+		w.firstUsed = stream.ID
+	}
 	w.members[stream] = m
 	w.order = append(w.order, m)
 	return Member[S, E]{m: m}

@@ -23,7 +23,8 @@ func (c *Command) newAttempt() *keydetail.Attempt {
 	switch sender := keydetail.AttemptFrom(state.base); {
 	case state.identity != "":
 	case sender != nil:
-		state.identity = strings.Join([]string{sender.Identity(), c.Scope, c.Key}, "\x00")
+		// Different commands can share a key if their type ignores it.
+		state.identity = strings.Join([]string{sender.Identity(), c.Scope, c.Key, c.Type, c.Target, state.route.redactedPayload(*c)}, "\x00")
 	case state.route.withoutKey && !state.route.info.Pure && state.private.Retries > 0 && !joined.Active(state.base):
 		state.identity = uuid.NewString() // only Retry repeats it: each Send of such a type is meant to run
 	default:
@@ -35,12 +36,8 @@ func (c *Command) newAttempt() *keydetail.Attempt {
 
 // sendInAttempt sends a command without a key for a function that Daybook retries, under a key from the attempt.
 func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, command Command, r *route) (reply Reply, err error) {
-	series := []string{command.Metadata.Tenant, "send", command.Type, command.Target}
-	if encoded := command; !r.info.Pure && r.encodePayload(&encoded) == nil {
-		// The handler may pass the key to a provider, so different commands must not try the same one.
-		series = append(series, string(personal.Redacted(encoded.Data)))
-	}
-	attempt.Write(strings.Join(series, "\x00"), "send "+command.Type, func(key string) keydetail.Verdict {
+	series := strings.Join([]string{command.Metadata.Tenant, "send", command.Type, command.Target}, "\x00")
+	try := func(key string) keydetail.Verdict {
 		c := command
 		c.Key = key
 		reply, err = b.runChain(ctx, &c, r, false)
@@ -56,6 +53,22 @@ func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, com
 			return keydetail.Repeated
 		}
 		return keydetail.Stored
-	})
+	}
+	switch {
+	case r.info.Pure:
+		attempt.Write(ctx, series, "send "+command.Type, try)
+	case joined.Active(ctx): // its writes belong to the commit, even if they are repeats
+		try(command.Key)
+	default: // the handler may pass the key to a provider, so different commands must not try the same one
+		attempt.WriteEqual(series+"\x00"+r.redactedPayload(command), "send "+command.Type, try)
+	}
 	return reply, err
+}
+
+// redactedPayload returns c's encoded payload without its personal values, or "" if it cannot be encoded.
+func (r *route) redactedPayload(c Command) string {
+	if r.encodePayload(&c) != nil {
+		return ""
+	}
+	return string(personal.Redacted(c.Data))
 }

@@ -39,7 +39,7 @@ func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt,
 	}
 	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Request: appendRequest(writes), Call: uuid.New()}
 	var outcome eventstore.Outcome
-	attempt.Write(series, "append "+writes[0].Stream.Category, func(key string) keydetail.Verdict {
+	attempt.Write(ctx, series, "append "+writes[0].Stream.Category, func(key string) keydetail.Verdict {
 		claim.Key = key
 		outcome, err = s.appendOnceAtAnyVersion(ctx, claim, writes)
 		switch {

@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // AttemptScope is the scope of the keys that an [Attempt] derives. It is stored.
 const AttemptScope = "daybook:retried"
 
-// maxCompared limits the writes of earlier attempts with which one write is compared.
-const maxCompared = 16
+// maxSeries bounds the memory of an attempt.
+const maxSeries = 250_000
 
 // Attempt is one run of a function that Daybook may run again. It gives keys to the function's writes that have none.
 // It is safe for concurrent use.
@@ -32,14 +34,9 @@ type Attempt struct {
 	// identity is equal in all attempts that repeat the same work. Keys are stored, so it must not change.
 	identity func() string
 
-	mu     sync.Mutex
-	series map[uuid.UUID]*series
-	warned bool
-}
-
-type series struct {
-	highest int   // the highest number that was taken
-	unused  []int // sorted numbers that were taken and given back
+	mu       sync.Mutex
+	series   map[uuid.UUID]*series
+	reported []string // log messages
 }
 
 // NewAttempt starts an attempt. It calls identity for each write.
@@ -67,65 +64,81 @@ const (
 )
 
 // Write calls try with the keys of a series until one fits. operation describes the write in the log.
-func (a *Attempt) Write(seriesName, operation string, try func(key string) Verdict) {
-	id := uuid.NewSHA1(uuid.Nil, []byte(a.identity()+"\x00"+seriesName))
+//
+// The writes of a series take turns, because a write cannot be compared under a key that another one is trying.
+//
+// In the application's own transaction, a repeat is stored again and reported. The transaction's other statements are
+// not skipped either, and may have marked an item as done.
+func (a *Attempt) Write(ctx context.Context, seriesName, operation string, try func(key string) Verdict) {
+	s := a.seriesOf(seriesName, operation)
+	inTx := joined.Active(ctx)
+	if !inTx { // the write whose turn it is may be waiting for a lock of the transaction
+		defer s.awaitTurn(ctx)()
+	}
+	a.write(s, operation, inTx, try)
+}
+
+// WriteEqual is [Attempt.Write] for a series whose writes are all equal. They may run concurrently.
+func (a *Attempt) WriteEqual(seriesName, operation string, try func(key string) Verdict) {
+	a.write(a.seriesOf(seriesName, operation), operation, false, try)
+}
+
+func (a *Attempt) write(s *series, operation string, inTx bool, try func(key string) Verdict) {
 	for number, different := 0, 0; ; {
-		number = a.take(id, number, different < maxCompared)
-		verdict := try(uuid.NewSHA1(id, []byte(strconv.Itoa(number))).String())
-		if verdict == Unused || verdict == Different {
-			a.giveBack(id, number)
-		}
+		number = s.take(number, different < maxCompared)
+		verdict := try(uuid.NewSHA1(s.id, []byte(strconv.Itoa(number))).String())
+		s.record(number, verdict)
 		switch {
+		case verdict == Spent:
+			continue
 		case verdict == Different:
 			different++
+			continue
 		case verdict == Stored && different > 0:
-			a.warn(operation)
-			return
-		case verdict != Spent:
-			return
+			a.report(slog.LevelWarn, operation, "a retried function made a different write than its earlier attempt, and both are stored",
+				"if they are one write, give it an idempotency key, or make it equal in every attempt")
+		case verdict == Repeated && inTx:
+			a.report(slog.LevelWarn, operation, "a retried function repeated a write in its own transaction, and both are stored",
+				"give the write an idempotency key")
+			try(uuid.NewString())
+		case verdict == Repeated:
+			a.report(slog.LevelInfo, operation, "a retried function repeated a write, which is not stored again",
+				"if each attempt must add such a write, give it an idempotency key")
 		}
-	}
-}
-
-// take returns the lowest available number above after. Unless reuse is set, it is one that was never taken.
-func (a *Attempt) take(id uuid.UUID, after int, reuse bool) int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.series == nil {
-		a.series = map[uuid.UUID]*series{}
-	}
-	s := a.series[id]
-	if s == nil {
-		s = &series{}
-		a.series[id] = s
-	}
-	if i, _ := slices.BinarySearch(s.unused, after+1); reuse && i < len(s.unused) {
-		number := s.unused[i]
-		s.unused = slices.Delete(s.unused, i, i+1)
-		return number
-	}
-	s.highest++
-	return s.highest
-}
-
-func (a *Attempt) giveBack(id uuid.UUID, number int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	s := a.series[id]
-	i, _ := slices.BinarySearch(s.unused, number)
-	s.unused = slices.Insert(s.unused, i, number)
-}
-
-func (a *Attempt) warn(operation string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.warned {
 		return
 	}
-	a.warned = true
-	a.logger.Warn("a retried function made a different write than its earlier attempt, and both are stored",
-		"function", a.name, "operation", operation,
-		"remedy", "if they are one write, give it an idempotency key, or make it equal in every attempt")
+}
+
+// seriesOf returns the series with the given name. Beyond maxSeries, it returns one that no other write shares.
+func (a *Attempt) seriesOf(name, operation string) *series {
+	id := uuid.NewSHA1(uuid.Nil, []byte(a.identity()+"\x00"+name))
+	a.mu.Lock()
+	s := a.series[id]
+	if s == nil && len(a.series) < maxSeries {
+		if a.series == nil {
+			a.series = map[uuid.UUID]*series{}
+		}
+		s = newSeries(id)
+		a.series[id] = s
+	}
+	a.mu.Unlock()
+	if s != nil {
+		return s
+	}
+	a.report(slog.LevelWarn, operation, "a retried function writes to so many streams that a retry would repeat its further writes",
+		"give the writes idempotency keys")
+	return newSeries(uuid.New())
+}
+
+// report logs each message once per attempt.
+func (a *Attempt) report(level slog.Level, operation, message, remedy string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if slices.Contains(a.reported, message) {
+		return
+	}
+	a.reported = append(a.reported, message)
+	a.logger.Log(context.Background(), level, message, "function", a.name, "operation", operation, "remedy", remedy)
 }
 
 // WithAttempt returns the context for a function that is not the handler of a command.

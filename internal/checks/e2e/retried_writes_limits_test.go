@@ -1,0 +1,120 @@
+package e2e_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// callTwice runs write as a call that fails once after it, and waits for the second attempt. It returns the App's log.
+func callTwice(t *testing.T, a *amounts, register func(*daybook.App), write func(ctx context.Context, app *daybooktest.App, first bool) error) string {
+	t.Helper()
+	var log livetest.LogBuffer
+	started := make(chan struct{})
+	var app *daybooktest.App
+	call := failingOnce(errProviderDown, func(ctx context.Context, first bool) error {
+		<-started
+		err := write(ctx, app, first)
+		if err != nil {
+			t.Error(err)
+		}
+		return bus.Permanent(err)
+	})
+	app = startSignupWith(t, daybook.Config{Logger: log.Logger()}, signupSaga(saga.Step[signup]{Name: "book", Do: callOf(call), Pivot: true}), a.register, register)
+	close(started)
+	awaitRow(t, app, "daybook.saga_commands WHERE state <> 'sent'")
+	return log.String()
+}
+
+func TestConcurrentWritesOfARetryTakeEffectOnce(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var a amounts
+	all := []int64{1, 2, 3, 4, 5, 6}
+	want := map[string][]int64{"handled": all, "appended": all, "sent": all}
+	var streams []string
+	for n := range 20 { // more than one write is compared with
+		streams = append(streams, fmt.Sprint("own", n))
+		want[streams[n]] = []int64{1}
+	}
+	callTwice(t, &a, func(*daybook.App) {}, func(ctx context.Context, _ *daybooktest.App, first bool) error {
+		cents := all
+		if first {
+			cents = all[3:]
+		} else {
+			slices.Reverse(streams)
+		}
+		var writers sync.WaitGroup
+		errs := make([]error, len(cents))
+		for n, c := range cents {
+			writers.Go(func() {
+				errs[n] = errors.Join(a.handle(ctx, "handled", c), a.append(ctx, "appended", c), a.send(ctx, "sent", c))
+			})
+		}
+		writers.Wait()
+		return errors.Join(errors.Join(errs...), a.transact(ctx, streams...))
+	})
+	a.want(t, want)
+}
+
+func TestRetriedTransactionKeepsItsEvents(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var a amounts
+	// Each attempt takes another row of the application, so its events belong to the commit.
+	log := callTwice(t, &a, func(*daybook.App) {}, func(ctx context.Context, app *daybooktest.App, _ bool) error {
+		return pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
+			ctx := app.WithTx(tx).Context(ctx)
+			_, queued := app.Enqueue(ctx, "queued", apptest.Place{Cents: 1})
+			return errors.Join(queued, a.handle(ctx, "handled", 1), a.append(ctx, "appended", 1), a.send(ctx, "sent", 1))
+		})
+	})
+	livetest.Check(t, a.app.WaitIdle(t.Context()))
+	a.want(t, map[string][]int64{"handled": {1, 1}, "appended": {1, 1}, "sent": {1, 1}, "queued": {1, 1}})
+	if !strings.Contains(log, "repeated a write in its own transaction") {
+		t.Errorf("got no warning: %s", log)
+	}
+}
+
+func TestRetriedCallWithLargeResultsAndSharedKeys(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type count struct{ Item int }
+	var a amounts
+	register := func(app *daybook.App) {
+		handleWith[count](app, "count", func(ctx context.Context) error { return a.handle(ctx, "counted", 1) }, bus.WithoutKey())
+	}
+	large := bytes.Repeat([]byte("x"), 1<<20+1)
+	callTwice(t, &a, register, func(ctx context.Context, app *daybooktest.App, _ bool) error {
+		for item := range 2 { // the type ignores keys, so different commands may share one
+			if _, err := app.Send(ctx, "1", count{item}, bus.WithKey("shared")); err != nil {
+				return err
+			}
+		}
+		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+			w.SetResult(large)
+			return a.orders.In(w, "large").Decide(apptest.Place{Cents: 1}.Decide)
+		})
+		if err == nil && !bytes.Equal(receipt.Result, large) {
+			return fmt.Errorf("got a result of %d bytes, want %d", len(receipt.Result), len(large))
+		}
+		return err
+	})
+	a.want(t, map[string][]int64{"counted": {1, 1}, "large": {1}})
+}
