@@ -48,6 +48,10 @@ func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[
 		p.Status = Failed
 	case i.State == flow.Compensating && p.Status == Running: // its undo is yet to be sent
 		p.Status = Compensating
+	case s.State == flow.Refused && step != nil && step.answers[s.Text].outcome == refused: // the text is an event's type
+		p.Status = Refused
+	case s.State == flow.Refused && step != nil && step.answers[s.Text].outcome == failed:
+		p.Status = Failed
 	case p.Status != Running || step == nil:
 	case step.kind == flow.KindUntil:
 		p.Status = Waiting

@@ -48,3 +48,17 @@ func TestErasedFailureIsNoRefusal(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalOfKeepsTheWholeCode(t *testing.T) {
+	for text, want := range map[string][2]string{
+		"refused (declined): no funds (51): retry": {"declined", "no funds (51): retry"},
+		"refused (limit(day)): reached":            {"limit(day)", "reached"},
+		"refused (limit(day))":                     {"limit(day)", ""},
+		"refused (a) b): c":                        {"a) b", "c"},
+		"refused (decl":                            {"decl", ""},
+	} {
+		if state, code, reason := RefusalOf(text); state != ReplyRefused || [2]string{code, reason} != want {
+			t.Errorf("%q: got %s, %q and %q; want %q", text, state, code, reason, want)
+		}
+	}
+}

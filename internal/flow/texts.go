@@ -28,7 +28,7 @@ func IsStepFailure(kind, text string) bool {
 }
 
 // refusalForm captures the state, and then either the rest of a repeated failure, or the code and the reason.
-var refusalForm = regexp.MustCompile(`(?s)^(failed|expired|refused)(?:( \d+ times.*)|$|: (.*)| \(([^)]*)\)?(?:: )?(.*))`)
+var refusalForm = regexp.MustCompile(`(?s)^(failed|expired|refused)(?:( \d+ times.*)|$|: (.*)| \((.*?)(?:\): (.*)|\)?$))`)
 
 // RefusalOf decodes the text of a step in the state [Refused], which is also stored for a step that failed or expired.
 func RefusalOf(text string) (state ReplyState, code, reason string) {
