@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -202,4 +203,33 @@ func TestEndedFlowKeepsItsOpenCommand(t *testing.T) {
 		t.Errorf("got the runs %q, want both completed", got)
 	}
 	livetest.Check(t, app.Erasures().Start(t.Context(), deletion))
+}
+
+func TestRemovedFlowWithAnOpenCommandIsReported(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	provider := billingProvider{gate: make(chan struct{})}
+	defer close(provider.gate)
+	definition := membershipFlow(func(m membership, fx *saga.Effects) {
+		fx.Send("bill", m.ID, billMember{})
+		fx.Complete()
+	})
+	running := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		provider.register(app)
+		app.Sagas(saga.Define(definition))
+	})
+	appendPlanEvent(t, running, "plan-7", planChosen{})
+	awaitRow(t, running, "daybook.sagas WHERE state = 'completed'")
+	definition.Version = 2
+	for code, sagas := range map[string][]saga.Definition{"saga-unregistered": nil, "saga-version-missing": {saga.Define(definition)}} {
+		app := apptest.New(t, running.Pool, func(app *daybook.App) {
+			provider.register(app)
+			app.Sagas(sagas...)
+		})
+		livetest.Check(t, app.Migrate(t.Context()))
+		found, err := app.Findings(t.Context())
+		if err != nil || !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == code }) {
+			t.Errorf("got the findings %v, %v; want %s", found, err, code)
+		}
+	}
 }

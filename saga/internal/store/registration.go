@@ -140,7 +140,7 @@ type Installed struct {
 	Name       string
 	Types      []string // the event types that any version reads; empty for a reactor, because older releases do not store them
 	Retired    bool
-	Unfinished bool // it has instances that have not ended, or dead letters
+	Unfinished bool // it has instances that have not ended or have open commands, or dead letters
 }
 
 // ListInstalled returns all sagas and reactors, ordered by name.
@@ -149,6 +149,7 @@ func ListInstalled(ctx context.Context, db pgsql.DB, schema string) ([]Installed
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.retired,
        EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = n.saga AND s.ended_at IS NULL)
+       OR EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = n.saga AND `+flow.OpenAfterEndSQL+`)
        OR `+parking.HasBlockedSQL(events, "$1")+` OR `+parking.HasBlockedSQL(replies, "$1")+`
   FROM {schema}.saga_names n, LATERAL (SELECT `+registry.SagaRetiredSQL(events, "$1")+`) c(retired)
  WHERE c.retired IS NOT NULL ORDER BY n.saga`, schema), ConsumerVersion)
