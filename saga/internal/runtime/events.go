@@ -283,7 +283,11 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 				p.noteMissingInstance(rt, key)
 				continue
 			}
-			if inst.machine != nil && inst.machine != rt.machine || p.predatesRun(routed, inst, seen) {
+			if p.predatesRun(routed, inst, seen) {
+				continue
+			}
+			if inst.machine != nil && inst.machine != rt.machine {
+				p.noteOtherVersion(routed, rt, inst)
 				continue
 			}
 			in := in
