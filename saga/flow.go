@@ -257,7 +257,7 @@ func (fx *Effects) Cancel(name string) {
 // The commands and calls of this reaction still run, and so do all undos. If one of them fails, the instance is reopened as
 // stuck, until an operator retries or answers the command. A command of an earlier reaction is closed: it does not run
 // unless it has already begun. If such a call returns a result that the flow can no longer react to, the instance is
-// reopened too.
+// reopened too. So is one that is stuck at an unusable result, or at a failed undo that no reaction has seen.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
 // Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
@@ -270,14 +270,6 @@ func (fx *Effects) Stuck(name, reason string) {
 	if fx.ensureStep(name) != nil {
 		fx.markStuck(name, flow.DeadLetter, reason)
 	}
-}
-
-// report makes the instance stuck at a step that has no command. An operator's answer removes the step.
-func (fx *Effects) report(step, text string) {
-	if fx.i.Step(step) == nil {
-		fx.i.Steps = append(fx.i.Steps, flow.Step{Name: step, BeganAt: fx.now})
-	}
-	fx.markStuck(step, flow.DeadLetter, text)
 }
 
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the

@@ -9,9 +9,8 @@ import (
 // A call of a flow is one command for all its attempts. A retry runs that command again, so it has the same key and the
 // same state, however the flow has changed meanwhile.
 
-// lateStep plus the name of a call's step names the step at which a flow is stuck after a success that it cannot place.
-// It is stored.
-const lateStep = "late_"
+// resultLost is the code in the text of a call that has succeeded with an unusable result. It is stored.
+const resultLost = "result_lost"
 
 // onCallReply handles the result of a call or its undo.
 func (m *flowMachine) onCallReply(fx *Effects, s *flow.Step, o flow.Origin, r *flow.Reply) error {
@@ -26,7 +25,7 @@ func (m *flowMachine) onCallReply(fx *Effects, s *flow.Step, o flow.Origin, r *f
 		fx.note("late", s.Name, "the call succeeded, and its undo may have come first")
 		fx.startUndo(s, call)
 	case done && (!latest || call == nil || s.State == flow.Undone):
-		fx.report(lateStep+s.Name, fmt.Sprintf("call %d of %s succeeded after it had been undone or answered: "+
+		fx.report(flow.LateStep+s.Name, fmt.Sprintf("call %d of %s succeeded after it had been undone or answered: "+
 			"check its effect with the provider, and answer this step", o.Intent, s.Name))
 	case done:
 		return fx.onCallSuccess(s, call, r)
@@ -46,17 +45,20 @@ func (fx *Effects) onCallSuccess(s *flow.Step, call *flowCall, r *flow.Reply) er
 	if len(call.returned) == 0 || flowEnded(fx.i) {
 		fx.markReturned(s, "the call returned")
 		if len(call.returned) > 0 && !s.Outlives {
-			fx.markStuck(s.Name, flow.DeadLetter, "the call succeeded after the flow had ended, so nothing has reacted to it: "+
-				"undo its effect manually if necessary, and answer it")
+			fx.reportMissedResult(s, "the call succeeded after the flow had ended")
 		}
 		return nil
 	}
 	result, err := call.do.resultOf(r)
 	if err != nil {
-		fx.giveUpCall(s, replyText(&flow.Reply{State: flow.ReplyFailed, Code: "result_lost", Reason: err.Error()}))
+		fx.giveUpCall(s, replyText(&flow.Reply{State: flow.ReplyFailed, Code: resultLost, Reason: err.Error()}))
 		return nil
 	}
 	return fx.reactToResult(s, call, result, "the call returned")
+}
+
+func (fx *Effects) reportMissedResult(s *flow.Step, cause string) {
+	fx.markStuck(s.Name, flow.DeadLetter, cause+", so nothing has reacted to it: undo its effect manually if necessary, and answer it")
 }
 
 func (fx *Effects) reactToResult(s *flow.Step, call *flowCall, result any, text string) error {

@@ -24,7 +24,7 @@ func (fx *Effects) finish() error {
 	switch over := fx.i.State.Over(); {
 	case fx.end != "":
 		fx.endInstance()
-		if slices.ContainsFunc(fx.i.Steps, func(s flow.Step) bool { return reportsLateReply(fx.i, &s) }) {
+		if slices.ContainsFunc(fx.i.Steps, func(s flow.Step) bool { return isStuck(fx.i, &s) }) {
 			fx.reopen()
 		}
 	case over && slices.ContainsFunc(fx.i.Steps, failing):
@@ -44,9 +44,8 @@ func (fx *Effects) endInstance() {
 	fx.keepOwnCommands()
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
-		if isStuck(fx.i, s) && !reportsLateReply(fx.i, s) {
-			fx.clearStuck(s.Name)
-			fx.note("ignored", s.Name, "it was stuck when the instance ended")
+		if isStuck(fx.i, s) && !isLateReport(*s) {
+			fx.endStuckStep(s)
 		}
 		switch s.State {
 		case flow.UndoLater: // its timer is cancelled
@@ -64,6 +63,22 @@ func (fx *Effects) endInstance() {
 		}
 	}
 	fx.note(string(fx.end), "", "")
+}
+
+// endStuckStep ends the report of a stuck step, unless it has a known effect that no reaction has seen. An operator who
+// cancels the instance has seen it.
+func (fx *Effects) endStuckStep(s *flow.Step) {
+	unseen := fx.in.Action == nil || fx.in.Action.Name != flow.ActionCancel
+	state, code, _ := flow.RefusalOf(s.Text)
+	switch {
+	case unseen && s.State == flow.UndoFailed && (s.Call || len(fx.m.replies) == 0):
+	case unseen && s.Call && s.State == flow.Refused && state == flow.ReplyFailed && code == resultLost:
+		fx.markReturned(s, "the call returned")
+		fx.reportMissedResult(s, "the call succeeded with an unusable result before the flow ended")
+	default:
+		fx.clearStuck(s.Name)
+		fx.note("ignored", s.Name, "it was stuck when the instance ended")
+	}
 }
 
 // keepOwnCommands makes the instance await each command of the ending reaction. A step awaits only the latest command

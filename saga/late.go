@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -9,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// The functions in this file handle a late reply; see [flow.CodeLate].
+// The functions in this file handle a late reply (see [flow.CodeLate]), and late successes that no undo resolves.
 
 // wasUndone reports whether an undo was sent for an intent of a step, or for a later one.
 func wasUndone(s *flow.Step, intent int) bool { return s.UndoIntent > 0 && intent <= s.Undoes }
@@ -29,15 +30,69 @@ func (t *transition) onLateReply(step *stepPlan, s *flow.Step) error {
 	case !done:
 		t.fx.Ignored++
 		return nil
-	case step.pivot && !step.undo.isSet() && step.nothingToUndo == "" && (t.i.State == flow.Compensating || t.i.State == flow.Compensated):
-		t.i.State = flow.Compensating // this reopens an instance that has ended
-		s.State = flow.UndoFailed
-		s.EndedAt = time.Time{}
-		s.Text = "it succeeded after the saga had begun to compensate, and has no undo: reverse it by hand, then mark it as undone"
-		t.markStuck(step.name, flow.CompensationFailed, s.Text)
+	case t.compensatesDespite(step):
+		t.reportLatePivot(s)
 		return nil
 	}
 	return t.onExecuted(step, s)
+}
+
+// compensatesDespite reports whether the step is a pivot that cannot be undone, and compensation has begun.
+func (t *transition) compensatesDespite(step *stepPlan) bool {
+	return step.pivot && !step.canCompensate() && (t.i.State == flow.Compensating || t.i.State == flow.Compensated)
+}
+
+func (t *transition) reportLatePivot(s *flow.Step) {
+	t.i.State = flow.Compensating // this reopens an instance that has ended
+	s.State = flow.UndoFailed
+	s.EndedAt = time.Time{}
+	s.Text = "it succeeded after the saga had begun to compensate, and has no undo: reverse it by hand, then mark it as undone"
+	t.markStuck(s.Name, flow.CompensationFailed, s.Text)
+}
+
+// onIrreversibleSuccess handles the success of a replaced intent of a step that has neither Undo nor NothingToUndo. It
+// completes the step. If the later intent has another idempotency key, the effect may exist twice, which is reported.
+func (t *transition) onIrreversibleSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan, text string) error {
+	t.note("late", step.name, text)
+	if t.compensatesDespite(step) {
+		t.reportLatePivot(s)
+		return nil
+	}
+	completes := t.i.State == flow.Running && s.State != flow.Done &&
+		(t.in.Event == nil || !lacksResult(step, s)) // later steps need the result in the state
+	if s.KeyIntent == 0 || intent < s.KeyIntent {
+		t.reportLate(step.name, fmt.Sprintf("attempt %d of %s succeeded after another was sent, so it may have taken effect twice", intent, step.name))
+	}
+	if !completes {
+		return nil
+	}
+	if err := t.fold(answer); err != nil {
+		return err
+	}
+	return t.succeed(step, t.i.Step(step.name), text) // a report may have moved s
+}
+
+// reportLate makes the instance stuck because of a late success of a step. The instance continues, but does not end until
+// an operator has answered. One that has ended is reopened.
+func (t *transition) reportLate(step, cause string) {
+	switch t.i.State {
+	case flow.Completed:
+		t.i.State = flow.Running
+	case flow.Compensated:
+		t.i.State = flow.Compensating
+	}
+	t.report(flow.LateStep+step, cause+": check its effect with the provider, and answer this step")
+}
+
+// dismissLate applies an operator's answer to the report of a late success.
+func (t *transition) dismissLate(name string) error {
+	t.clearStuck(name)
+	t.i.Steps = slices.DeleteFunc(t.i.Steps, func(s flow.Step) bool { return s.Name == name })
+	t.noteAction(name, "dismissed")
+	if t.i.State == flow.Compensating {
+		return t.undoNext()
+	}
+	return t.advance()
 }
 
 // onLateReply handles the late reply to a flow's command or call. Only a reaction can build the undo of a command, so
@@ -63,13 +118,11 @@ func (m *flowMachine) onLateReply(fx *Effects, o flow.Origin, r flow.Reply) erro
 	}
 	undoneAgain := slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool { return c.Step == o.Step && c.Direction == flow.Undo })
 	if unresolved && !undoneAgain {
-		fx.report(lateStep+o.Step, "the handler of "+o.Step+" kept running after its command had been undone or given up: "+
+		fx.report(flow.LateStep+o.Step, "the handler of "+o.Step+" kept running after its command had been undone or given up: "+
 			"check its effect with the provider, and answer this step")
 	}
 	return nil
 }
 
-// reportsLateReply reports whether a step of a flow is stuck because of a late reply. An ending does not clear that.
-func reportsLateReply(i *flow.Instance, s *flow.Step) bool {
-	return strings.HasPrefix(s.Name, lateStep) && isStuck(i, s)
-}
+// isLateReport reports whether a step only reports a late success to an operator.
+func isLateReport(s flow.Step) bool { return strings.HasPrefix(s.Name, flow.LateStep) }

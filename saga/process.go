@@ -18,7 +18,8 @@ const (
 //
 // If a step succeeds after it was given up, its answer is applied to the state and the step is undone again, even if
 // the instance has ended. If the late success belongs to an attempt that another has replaced, one undo is sent for it.
-// Only the dispatcher retries that undo, after which it becomes a dead letter.
+// Only the dispatcher retries that undo, after which it becomes a dead letter. If it is refused, or the step has neither
+// Undo nor NothingToUndo and may have taken effect twice, the instance is stuck until an operator answers.
 //
 // S is the state: a struct that [eventstore.Msgpack] can store without loss. It must not share memory with values that
 // the definition's functions change later. The whole state is written at each reaction, so keep it small, and store IDs

@@ -86,6 +86,9 @@ func (t *transition) actOnItems(items []string, eligible func(*flow.Step) bool) 
 // act applies the action to a step that is eligible for it.
 func (t *transition) act(s *flow.Step) error {
 	a := t.in.Action
+	if isLateReport(*s) {
+		return t.dismissLate(s.Name)
+	}
 	if t.hasInvalidItems(s) {
 		return t.onInvalidItemsAction(t.m.each[s.Name], s)
 	}
@@ -169,7 +172,7 @@ func (t *transition) canAnswer(s *flow.Step) bool {
 		return s.State != flow.Done
 	}
 	if t.m.declared(s.Name) == nil || t.i.State != flow.Running {
-		return t.hasInvalidItems(s)
+		return t.hasInvalidItems(s) || isLateReport(*s)
 	}
 	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(t.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
 }

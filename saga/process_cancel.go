@@ -82,7 +82,7 @@ func (s *stepPlan) canCompensate() bool {
 
 // tooLateToCancel reports whether the instance has passed its pivot, or has done all its steps.
 func (m *processMachine) tooLateToCancel(i *flow.Instance) bool {
-	if i.State == flow.Completed || i.Step(string(flow.Completed)) != nil {
+	if i.State == flow.Completed || i.State == flow.Running && i.Reopened || i.Step(string(flow.Completed)) != nil {
 		return true
 	}
 	if m.pivot == nil {
@@ -103,7 +103,7 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 	if i.State != flow.Running {
 		return "", "the instance is " + string(i.State), "nothing is left to cancel"
 	}
-	if i.Step(string(flow.Completed)) != nil || m.pivot == nil && i.Step(flow.CancelRefusedStep) != nil {
+	if i.Step(string(flow.Completed)) != nil || m.pivot == nil && (i.Reopened || i.Step(flow.CancelRefusedStep) != nil) {
 		return "", "all steps are done", "wait for the instance to complete"
 	}
 	for n := range i.Steps {

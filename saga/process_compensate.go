@@ -3,6 +3,7 @@ package saga
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -155,6 +156,10 @@ func (t *transition) addUndoCommand(step *stepPlan, intent, undoes, failed int, 
 }
 
 func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) error {
+	if t.i.Extra[sideUndoExtra(step.name, t.in.Origin.Intent)] != "" {
+		t.onSideUndoReply(step, text)
+		return nil
+	}
 	if t.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
 		t.fx.Ignored++
 		return nil
@@ -219,6 +224,9 @@ func (t *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPl
 		return err
 	}
 	t.note("late", step.name, fmt.Sprintf("%s, when the step was %s", t.successText(), s.State))
+	if t.compensatesDespite(step) {
+		t.reportLatePivot(s)
+	}
 	if !step.undo.isSet() {
 		return nil
 	}
@@ -245,6 +253,9 @@ func (t *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPl
 // answer is used only to build that undo: the instance's state follows the later intent.
 func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
 	text := fmt.Sprintf("%s of attempt %d, when the step was %s", t.successText(), intent, s.State)
+	if !step.canCompensate() {
+		return t.onIrreversibleSuccess(step, s, intent, answer, text)
+	}
 	if !step.undo.isSet() {
 		t.ignore(step.name, text)
 		return nil
@@ -255,6 +266,25 @@ func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent in
 		return err
 	}
 	s.Undos++
+	t.i.Extra[sideUndoExtra(step.name, s.Undos)] = "1"
 	_, err = t.addUndoCommand(step, s.Undos, intent, 0, state)
 	return err
+}
+
+// sideUndoExtra returns the entry of Instance.Extra that is set while the undo of a replaced intent has no result. The
+// entry is stored, so its name must not change.
+func sideUndoExtra(step string, undo int) string { return "undo:" + step + "/" + strconv.Itoa(undo) }
+
+// onSideUndoReply handles the result of the undo of a replaced intent. A failure is a dead letter, but a refusal would
+// leave no trace.
+func (t *transition) onSideUndoReply(step *stepPlan, text string) {
+	delete(t.i.Extra, sideUndoExtra(step.name, t.in.Origin.Intent))
+	switch t.in.Reply.State {
+	case flow.ReplyDone:
+		t.fx.Ignored++
+	case flow.ReplyFailed:
+		t.ignore(step.name, "the undo of an earlier attempt has "+text)
+	default:
+		t.reportLate(step.name, "an earlier attempt of "+step.name+" succeeded late, and its undo was "+text)
+	}
 }

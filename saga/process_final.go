@@ -1,6 +1,10 @@
 package saga
 
-import "github.com/daybook-go/daybook/internal/flow"
+import (
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
 
 // finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
 func (t *transition) finish(state flow.State) error {
@@ -35,12 +39,15 @@ func (t *transition) sendFinal(s *flow.Step) error {
 
 func (t *transition) onFinalReply(text string) error {
 	s := t.i.Step(t.in.Origin.Step)
+	if s != nil && s.State != flow.Done && t.in.Reply.State == flow.ReplyDone { // of any attempt, however late
+		if t.in.Origin.Intent != s.Intent {
+			t.fx.Closed = append(t.fx.Closed, flow.CommandID(t.i.Ref, s.Name, flow.End, s.Intent))
+		}
+		return t.completeFinal(s, flow.ExecutedText)
+	}
 	if s == nil || t.in.Origin.Intent != s.Intent || s.State != flow.Waiting {
 		t.fx.Ignored++
 		return nil
-	}
-	if t.in.Reply.State == flow.ReplyDone {
-		return t.completeFinal(s, flow.ExecutedText)
 	}
 	if t.i.State == flow.Completed {
 		t.i.State = flow.Running // only a running instance can retry CancelRefused, or be stuck
@@ -80,9 +87,9 @@ func needsUndo(s *flow.Step) bool {
 	return s.State != flow.Refused && s.State != flow.Skipped && s.State != flow.Undone
 }
 
-// end ends the instance, unless it has yet to refuse a cancellation.
+// end ends the instance, unless it has yet to refuse a cancellation, or reports a late success.
 func (t *transition) end(state flow.State) {
-	if owesCancelRefusal(t.i) {
+	if owesCancelRefusal(t.i) || slices.ContainsFunc(t.i.Steps, isLateReport) {
 		return
 	}
 	t.i.State = state

@@ -158,7 +158,7 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		return nil
 	}
 	for _, s := range i.Steps {
-		known := m.declared(s.Name) != nil || flow.IsFinalStep(s.Name) ||
+		known := m.declared(s.Name) != nil || flow.IsFinalStep(s.Name) || isLateReport(s) ||
 			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)

@@ -163,6 +163,14 @@ func (r *recorder) markStuck(step, reason, text string) {
 	r.note("stuck", step, reason+": "+text)
 }
 
+// report makes the instance stuck at a step that has no command. An operator's answer removes the step.
+func (r *recorder) report(step, text string) {
+	if r.i.Step(step) == nil {
+		r.i.Steps = append(r.i.Steps, flow.Step{Name: step, BeganAt: r.now})
+	}
+	r.markStuck(step, flow.DeadLetter, text)
+}
+
 // attemptsUsed returns how many attempts the failure in the input counts as.
 func (r *recorder) attemptsUsed() int {
 	if r.in.Reply == nil {

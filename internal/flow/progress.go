@@ -49,6 +49,10 @@ const NoCancelExtra = "onward:"
 // EndingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
 const EndingExtra = "ending"
 
+// LateStep plus the name of a step names the step at which an instance is stuck after a late success that it cannot
+// resolve. Such a step has no command. It is stored.
+const LateStep = "late_"
+
 // The stored names of a cancellation by an event.
 const (
 	// CancelExtra is set in Instance.Extra while the answer to a request depends on the pivot. It holds the event's type.

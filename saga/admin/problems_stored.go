@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -98,6 +99,8 @@ func (r *inspection) adviseOnStep(p *Problem, step *flow.Step) {
 		r.advise(p, "append the event that it waits for; or retry, which sets a new deadline; or record its result manually", retry, answer)
 	case step.Kind == flow.KindEach:
 		r.advise(p, "correct the step's list and retry; or record the step as done without any item", retry, answer)
+	case strings.HasPrefix(step.Name, flow.LateStep):
+		r.offer(p, "resolve it manually, and record that", answer)
 	case r.row.kind == "flow" && step.Intent == 0: // Effects.Stuck has named a command that was never sent
 		r.advise(p, "resolve it manually, and record that", answer)
 		r.offerEnd(p)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -109,5 +111,41 @@ func TestRemovedCallOfAFlowIsReported(t *testing.T) {
 		if got := slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == "saga-steps-changed" }); got != want {
 			t.Errorf("with the call %q: got the findings %v; want saga-steps-changed: %v", name, found, want)
 		}
+	}
+}
+
+func TestPanicInTheReactionToAResultKeepsTheResult(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var charges callLog[membership]
+	var fixed atomic.Bool
+	charge := func(_ context.Context, m membership, call saga.Invocation) (string, error) {
+		charges.add(m, call)
+		return "receipt", nil
+	}
+	paid := func(m membership, receipt string, fx *saga.Effects) membership {
+		if receipt == "receipt" {
+			fx.Complete()
+		}
+		if !fixed.Load() {
+			panic("a bug")
+		}
+		return m
+	}
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		app.Sagas(saga.Define(membershipFlow(func(_ membership, fx *saga.Effects) { fx.Call("charge") }, saga.ReactCall("charge", charge, paid))))
+	})
+	appendPlanEvent(t, app, "plan-7", planChosen{})
+	awaitRow(t, app, "daybook.letters WHERE state = 'parked'")
+	awaitRow(t, app, "daybook.sagas WHERE state = 'running'")
+	fixed.Store(true)
+	letters, err := deadletter.New(app.Pool, deadletter.Config{})
+	livetest.Check(t, err)
+	filter := deadletter.Filter{Consumer: livetest.QueryValue[string](t, app.Pool, "SELECT consumer FROM daybook.letters")}
+	_, err = letters.Redrive(t.Context(), deadletter.Matching(filter), deadletter.Options{Actor: "ann", Reason: "test"})
+	livetest.Check(t, err)
+	awaitRow(t, app, "daybook.sagas WHERE state = 'completed'")
+	if _, calls := charges.all(); len(calls) != 1 {
+		t.Errorf("got the calls %v, want one", calls)
 	}
 }
