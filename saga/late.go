@@ -15,6 +15,13 @@ import (
 // wasUndone reports whether an undo was sent for an intent of a step, or for a later one.
 func wasUndone(s *flow.Step, intent int) bool { return s.UndoIntent > 0 && intent <= s.Undoes }
 
+// keepsLaterAnswer reports whether the state may hold the answer of a later intent that has not been undone. An undo that
+// is built from that state could reverse the later intent.
+func keepsLaterAnswer(step *stepPlan, s *flow.Step, intent int) bool {
+	answered := s.State == flow.Done || s.Answered || step.foldsResult() && s.Carried
+	return intent < s.Intent && !wasUndone(s, s.Intent) && answered && (step.foldsResult() || !step.succeedsOnReply)
+}
+
 // onLateReply handles the late reply to a step's command. If the handler has outlasted an undo, the step is undone again.
 func (t *transition) onLateReply(step *stepPlan, s *flow.Step) error {
 	r, intent := t.in.Reply, t.in.Origin.Intent
@@ -24,6 +31,9 @@ func (t *transition) onLateReply(step *stepPlan, s *flow.Step) error {
 		completesStep = r.ContentType != ""
 	}
 	switch {
+	case wasUndone(s, intent) && !(done && completesStep) && keepsLaterAnswer(step, s, intent):
+		t.reportLate(step.name, fmt.Sprintf("attempt %d of %s kept running after its undo, and another undo would use the answer of attempt %d", intent, step.name, s.Intent))
+		return nil
 	case wasUndone(s, intent) && !(done && completesStep):
 		unchanged := func(state, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
 		return t.onSuccess(step, s, intent, answerPlan{outcome: succeeded, fold: unchanged})

@@ -281,3 +281,29 @@ func TestHandlerThatOutlastsItsLeaseIsUndoneAgain(t *testing.T) {
 		})
 	}
 }
+
+func TestLateErrorDoesNotUndoALaterAttempt(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	c := newSlowCarrier(t)
+	var calls, undos callLog[signup]
+	book := func(ctx context.Context, s signup, call saga.Invocation) (signup, error) {
+		if calls.add(s, call) == 1 {
+			return signup{}, errors.Join(c.book(ctx), ctx.Err())
+		}
+		return lookedUp, nil
+	}
+	app := startSignupWith(t, abandonSoon, signupSaga(saga.Step[signup]{
+		Name: "book", Do: saga.Call(book, takeResult), Undo: saga.Call(undos.record, nil), Retry: saga.Retry{Attempts: 5, Base: time.Millisecond},
+	}))
+	awaitRow(t, app, "daybook.sagas WHERE state = 'completed'")
+	c.release()
+	awaitRow(t, app, "daybook.sagas WHERE stuck = 'dead_letter'")
+	operator, applied := operate(t, app)
+	applied(operator.Answer(t.Context(), admin.Of("signup", "42"), "late_book", admin.HandAnswer{}))
+	awaitRow(t, app, "daybook.sagas WHERE state = 'completed'")
+	app.Settle(t)
+	if states, _ := undos.all(); slices.Contains(states, lookedUp) {
+		t.Errorf("got undos of %v, want none with the result of the attempt that stays", states)
+	}
+}
