@@ -63,6 +63,7 @@ func errorsByStatus() map[int]map[string]error {
 		404: {
 			"aggregate/bus.ErrNoOperation":   bus.ErrNoOperation,
 			"aggregate/bus.NoOperationError": &bus.NoOperationError{},
+			"daybook.ErrNoInstance":          daybook.ErrNoInstance,
 			"eventstore.ErrStreamNotFound":   eventstore.ErrStreamNotFound,
 			"outbox/deadletter.ErrNotFound":  deadletter.ErrNotFound,
 			"projection.ErrNotFound":         projection.ErrNotFound,
