@@ -56,7 +56,7 @@ func (t *transition) reportLatePivot(s *flow.Step) {
 	t.i.State = flow.Compensating // this reopens an instance that has ended
 	s.State = flow.UndoFailed
 	s.EndedAt = time.Time{}
-	s.Text = "it succeeded after the saga had begun to compensate, and has no undo: reverse it by hand, then mark it as undone"
+	s.Text = "it has succeeded although the saga compensates, and has no undo: reverse it by hand, then mark it as undone"
 	t.markStuck(s.Name, flow.CompensationFailed, s.Text)
 }
 

@@ -212,3 +212,22 @@ func TestFlowEndingKeepsKnownEffectsStuck(t *testing.T) {
 	d.act(flow.ActionCancel, "") // the operator has seen that it is stuck
 	d.wantEnd(flow.Compensated)
 }
+
+func TestPivotThatSucceedsWithoutStartingIsStuck(t *testing.T) {
+	t.Parallel()
+	p := basketProcess()
+	p.Steps[pivotStep].Succeeded = byBasket[basketShipped]()
+	for _, early := range []bool{true, false} {
+		d, _ := placeBasket(t, p, basketPlaced{})
+		if early {
+			d.event(basketShipped{})
+		}
+		d.reply("charge", outOfStock)
+		if !early {
+			d.event(basketShipped{})
+		}
+		d.want(d.i.Stuck.Step+" "+d.i.Stuck.Reason, "ship "+flow.CompensationFailed)
+		d.act(flow.ActionMark, "")
+		d.wantEnd(flow.Compensated)
+	}
+}

@@ -107,7 +107,7 @@ func (t *transition) undoNext() error {
 		}
 		next.State, next.EndedAt = flow.Undone, t.now
 		t.closeStep(step, next)
-		t.note("undone", step.name, "nothing to undo: "+cmp.Or(step.nothingToUndo, "it only waits"))
+		t.note("undone", step.name, "nothing to undo: "+cmp.Or(step.nothingToUndo, "it has no Undo"))
 	}
 	return nil
 }

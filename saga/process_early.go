@@ -94,7 +94,7 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 		return nil
 	}
 	// The instance is compensating or has ended. If the external system did the work anyway, it must be undone.
-	if answer.outcome != succeeded || t.i.State == flow.Completed || !step.undo.isSet() {
+	if answer.outcome != succeeded || t.i.State == flow.Completed || !step.undo.isSet() && !t.compensatesDespite(step) {
 		t.ignore(step.name, eventType+", for a step that will not start")
 		return nil
 	}
@@ -104,6 +104,9 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 	t.note("late", step.name, eventType+", for a step that had not started")
 	t.i.State = flow.Compensating
 	t.appendDone(step)
+	if t.compensatesDespite(step) {
+		t.reportLatePivot(t.i.Step(step.name))
+	}
 	return t.undoNext()
 }
 
@@ -181,6 +184,9 @@ func (t *transition) takeEarlySuccesses() error {
 		if outcome == succeeded {
 			t.note("answered", step.name, eventType+", which arrived before the step started")
 			t.appendDone(step)
+			if t.compensatesDespite(step) {
+				t.reportLatePivot(t.i.Step(step.name))
+			}
 		}
 	}
 	return nil
