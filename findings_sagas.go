@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -40,7 +42,8 @@ func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 	return found, err
 }
 
-// versionFindings reports the sagas that have unfinished instances of a version that this App lacks.
+// versionFindings reports the sagas that have unfinished instances of a version that this App lacks, or whose newest
+// version it lacks.
 //
 // A version below the App's newest was removed too early. The processes that still have it are about to be replaced, so
 // no rollback explains that. A higher version belongs to a newer release, whose processes may be running.
@@ -56,6 +59,15 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 		if err != nil {
 			return found, err
 		}
+		newest, err := shapecheck.NewestSagaVersion(ctx, pool, a.cfg.Schema, name)
+		if err != nil {
+			return found, err
+		}
+		own := slices.Max(registered[name])
+		if newest > own && (len(missing) == 0 || missing[0] > own) {
+			found = append(found, outdatedFinding(name, own, newest, missing))
+			continue
+		}
 		if len(missing) == 0 {
 			continue
 		}
@@ -64,7 +76,7 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 			Cause:  fmt.Sprintf("saga %q has unfinished instances of version %d, which is not registered, so they cannot advance", name, missing[0]),
 			Remedy: fmt.Sprintf("pass the definition of version %d to App.Sagas too, until its instances have finished", missing[0]),
 		}
-		if missing[0] > slices.Max(registered[name]) {
+		if missing[0] > own {
 			f.AfterRollback = true
 			f.Guess = true
 			f.Cause = fmt.Sprintf("saga %q has unfinished instances of version %d, which only a newer release can advance", name, missing[0])
@@ -73,6 +85,21 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 		found = append(found, f)
 	}
 	return found, nil
+}
+
+// outdatedFinding reports a saga whose events this App leaves to a newer version. missing lists the newer versions that
+// have unfinished instances.
+func outdatedFinding(name string, own, newest int, missing []int) Finding {
+	f := Finding{
+		Code: "saga-version-missing", Subject: name, AfterRollback: true, Guess: true,
+		Cause: fmt.Sprintf("this release processes no events of saga %q, because version %d is installed, and it has none above %d", name, newest, own),
+		Remedy: fmt.Sprintf("finish the deployment; after a rollback, deploy version %d again, or run `%s`", newest,
+			safetext.Command("daybook saga withdraw %s --newest %s --reason WHY", name, strconv.Itoa(own))),
+	}
+	if len(missing) > 0 {
+		f.Cause += fmt.Sprintf("; only a newer release can advance the unfinished instances of version %d, also after a withdrawal", missing[0])
+	}
+	return f
 }
 
 // stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed in kind while

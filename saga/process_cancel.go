@@ -125,6 +125,12 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 	return "", "", ""
 }
 
+// OpenPivot returns the name of the pivot if only its unknown outcome prevents a cancellation, and otherwise "".
+func (m *processMachine) OpenPivot(i *flow.Instance) string {
+	step, _, _ := m.cancelObstacle(i)
+	return step
+}
+
 func (m *processMachine) Cancellable(i *flow.Instance) bool {
 	_, reason, _ := m.cancelObstacle(i)
 	return reason == ""

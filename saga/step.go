@@ -24,8 +24,8 @@ type Step[S any] struct {
 	// step is done when all items are, or if there are none. If an item is refused, the saga waits up to 10 s for the
 	// answers of the others, and then undoes together all that were not refused.
 	//
-	// A list has at most [MaxItems] distinct keys, each with 1 to 200 bytes of text. Keys are stored unencrypted, so they
-	// must not be personal values. Any other list makes the instance stuck before an item starts.
+	// A list has at most [MaxItems] distinct keys, each with 1 to 200 bytes of printable text. Keys are stored
+	// unencrypted, so they must not be personal values. Any other list makes the instance stuck before an item starts.
 	Each func(S) []string
 	// Do performs the step. It is a [Call] of a function, a command created by [Send] or [SendEach], a [Wait] for an
 	// event, or a pause created by [Until].

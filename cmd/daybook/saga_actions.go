@@ -112,13 +112,19 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 						refusals = append(refusals, fmt.Errorf("plan %s leaves out some of the named instances: %s", plan.ID, out))
 					}
 				}
+				var key string
+				if len(args) == 2 {
+					key = tenancy.Prefix(a.tenant, args[1])
+				}
 				switch {
 				case a.waits():
-					err = s.sagaPlans(db).wait(ctx, s, plan.ID, plan)
+					plans := s.sagaPlans(db)
+					plans.outcome = s.sagaOutcome(key)
+					err = plans.wait(ctx, s, plan.ID, plan)
 				case a.noWait || cmd.Flags().Changed("wait"):
-					err = s.awaitVerdict(ctx, db, plan, 0)
+					err = s.awaitVerdict(ctx, db, plan, key, 0)
 				default:
-					err = s.awaitVerdict(ctx, db, plan, verdictTimeout)
+					err = s.awaitVerdict(ctx, db, plan, key, verdictTimeout)
 				}
 				if err == nil && len(refusals) > 0 {
 					return &exitError{exitPlanFailed, errors.Join(refusals...)}

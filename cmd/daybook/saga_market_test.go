@@ -27,7 +27,7 @@ import (
 )
 
 // The sagas of the market send every command to a stall. The stall "closed" is closed, and "deleted" is deleted. The stall
-// "silent" records no event, and "broken" refuses until it is repaired.
+// "silent" records no event, "broken" refuses until it is repaired, and "down" fails with an unknown outcome.
 type (
 	stallEvent  any
 	stallUsed   struct{}
@@ -160,10 +160,21 @@ func newMarket(t *testing.T) *market {
 	return m
 }
 
+// failAtDownStall gives up the commands of the stall "down", so that their outcome is unknown.
+func failAtDownStall(next bus.Handler) bus.Handler {
+	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
+		if use, ok := c.Payload.(useStall); ok && use.Stall == "down" {
+			return bus.Reply{}, bus.Permanent(errors.New("the line is dead"))
+		}
+		return next(ctx, c)
+	}
+}
+
 func (m *market) start() {
 	m.app = daybook.New(m.pool, daybook.Config{
-		Logger: slog.New(slog.DiscardHandler),
-		Sagas:  saga.Config{Poll: 10 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 2},
+		Logger:     slog.New(slog.DiscardHandler),
+		Middleware: []bus.Middleware{failAtDownStall},
+		Sagas:      saga.Config{Poll: 10 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 2},
 	})
 	m.t.Cleanup(m.app.Close)
 	stalls := daybook.Aggregate(m.app, stallType)
@@ -243,10 +254,12 @@ func (m *market) remedies(sagaName, key string) (all [][]string) {
 	return all
 }
 
-// apply runs an action, and waits until a manager has accepted it.
-func (m *market) apply(action ...string) {
+// apply runs an action, waits until a manager has accepted it, and returns the output.
+func (m *market) apply(action ...string) string {
 	m.t.Helper()
-	if out, err := m.cli(action[0], slices.Concat([]string{"--wait"}, action[1:])...); err != nil {
+	out, err := m.cli(action[0], slices.Concat([]string{"--wait"}, action[1:])...)
+	if err != nil {
 		m.t.Fatalf("%q: %v\n%s", action, err, out)
 	}
+	return out
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +77,7 @@ func (s *settings) sagaPlans(db *pgxpool.Pool) planKind[admin.Plan] {
 		list: func(ctx context.Context, sagaName string, running bool) ([]admin.Plan, error) {
 			return admin.Plans(ctx, db, sagaName, running, schema)
 		},
-		progress: sagaProgress, outcome: s.sagaOutcome, print: printSagaPlan, printList: printSagaPlans,
+		progress: sagaProgress, outcome: s.sagaOutcome(""), print: printSagaPlan, printList: printSagaPlans,
 	}
 }
 
@@ -91,14 +92,19 @@ func sagaProgress(p admin.Plan) string {
 	return text
 }
 
-// sagaOutcome prints the refusals of a finished plan, and returns an error unless all instances accepted it.
-func (s *settings) sagaOutcome(out io.Writer, p admin.Plan) error {
+// sagaOutcome binds printSagaOutcome to the key of a plan's only instance, which is empty if it is unknown.
+func (s *settings) sagaOutcome(key string) func(io.Writer, admin.Plan) error {
+	return func(out io.Writer, p admin.Plan) error { return s.printSagaOutcome(out, p, key) }
+}
+
+// printSagaOutcome prints the refusals of a finished plan, and returns an error unless all instances accepted it.
+func (s *settings) printSagaOutcome(out io.Writer, p admin.Plan, key string) error {
 	printRefusals(out, p)
 	switch {
 	case p.State == "cancelled":
 		return &exitError{exitPlanFailed, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, pluralize(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
-		printf(out, "the step was restarted; see its result with %s\n", s.hint(safetext.Command("daybook saga why %s KEY", p.Saga)))
+		printf(out, "the step was restarted; see its result with %s\n", s.hint(safetext.Command("daybook saga why %s %s", p.Saga, cmp.Or(key, "KEY"))))
 	case p.Refused > 0:
 		return &exitError{exitPlanFailed, fmt.Errorf("plan %s: %d of %s refused", p.ID, p.Refused, pluralize(p.Items, "instance"))}
 	}

@@ -80,7 +80,7 @@ func stepsAndItems(order []string, steps []admin.StepInfo) []string {
 
 // awaitVerdict watches a plan briefly if a manager is running. It fails if an instance has refused by then. Otherwise it
 // says whether the action has been applied.
-func (s *settings) awaitVerdict(ctx context.Context, db *pgxpool.Pool, plan admin.Plan, timeout time.Duration) (err error) {
+func (s *settings) awaitVerdict(ctx context.Context, db *pgxpool.Pool, plan admin.Plan, key string, timeout time.Duration) (err error) {
 	for end := time.Now().Add(timeout); plan.Running() && plan.Waits == "" && time.Now().Before(end) && backoff.Sleep(ctx, 50*time.Millisecond); {
 		if plan, err = s.sagaPlans(db).read(context.WithoutCancel(ctx), plan.ID); err != nil {
 			return fmt.Errorf("the plan is stored, but its result is unknown: %w", err)
@@ -97,5 +97,5 @@ func (s *settings) awaitVerdict(ctx context.Context, db *pgxpool.Pool, plan admi
 			return nil
 		}
 	}
-	return s.sagaOutcome(s.out, plan)
+	return s.printSagaOutcome(s.out, plan, key)
 }

@@ -55,7 +55,7 @@ func TestRefusalOfAManagerFailsWithoutWait(t *testing.T) {
 	livetest.Check(t, err)
 	s := &settings{out: &strings.Builder{}, schema: "daybook"}
 	plans[0].State, plans[0].Refused = "running", 0
-	if err := s.awaitVerdict(t.Context(), d.pool, plans[0], 20*verdictTimeout); exitCode(err) != exitPlanFailed {
+	if err := s.awaitVerdict(t.Context(), d.pool, plans[0], "", 20*verdictTimeout); exitCode(err) != exitPlanFailed {
 		t.Errorf("got %v, want the refusal", err)
 	}
 }

@@ -181,7 +181,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 		suggested      string // the subcommands suggested for the first problem
 	}{
 		{"errand", "refused:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
-		{"errand", "failed:pay", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
+		{"errand", "failed:pay", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer answer"},
 		{"errand", "failed:ship", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonRetrying, "retry"},
 		{"errand", "refused:completed", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "retry answer"},
 		{"errand", "failed:completed", func(key string) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,19 +28,20 @@ func TestEveryStuckInstanceHasAWayOut(t *testing.T) {
 	cases := []struct {
 		saga    string
 		plan    errandPlan
-		printed string // the verbs of the remedies; empty if the instance ends by itself
+		printed string // the verbs of the remedies, with "refuse" for "answer --refused"; empty if the instance ends by itself
 		end     string // empty for a flow that waits again, unless it is cancelled
 	}{
 		{"basket", errandPlan{Step: "hold", Stall: "closed"}, "", "compensated"},
 		{"basket", errandPlan{Step: "reserve", Stall: "deleted", Items: []string{"tea"}}, "", "compensated"},
 		{"basket", errandPlan{Step: "pay", Stall: "closed"}, "", "compensated"},
+		{"basket", errandPlan{Step: "pay", Stall: "down"}, "retry answer refuse", "completed"},
 		{"basket", errandPlan{Step: "ship", Stall: "closed"}, "answer", "completed"},
 		{"basket", errandPlan{Step: "ship", Stall: "deleted"}, "answer", "completed"},
 		{"basket", errandPlan{Step: "ship", Stall: "broken"}, "retry answer", "completed"},
 		{"basket", errandPlan{Step: "completed", Stall: "closed"}, "answer", "completed"},
 		{"basket", errandPlan{Step: "too late", Stall: "closed"}, "answer", "completed"},
 		{"basket", errandPlan{Step: "sign"}, "retry answer", "completed"},
-		{"basket", errandPlan{Items: []string{"tea", "tea"}}, "retry answer cancel", "completed"},
+		{"basket", errandPlan{Items: []string{"tea", "tea"}}, "cancel retry answer", "completed"},
 		{"basket", errandPlan{Step: "release", Stall: "closed", Items: soldOut}, "mark", "compensated"},
 		{"basket", errandPlan{Step: "release", Stall: "deleted", Items: soldOut}, "mark", "compensated"},
 		{"basket", errandPlan{Step: "unreserve", Stall: "closed", Items: soldOut}, "mark", "compensated"},
@@ -52,7 +54,7 @@ func TestEveryStuckInstanceHasAWayOut(t *testing.T) {
 		{"rental", errandPlan{Step: "report"}, "answer cancel", ""},
 		{"rental", errandPlan{Step: "timer"}, "retry cancel", ""},
 		{"rental", errandPlan{Step: "last", Stall: "closed"}, "answer", "completed"},
-		{"rental", errandPlan{Step: "call"}, "retry answer", "completed"},
+		{"rental", errandPlan{Step: "call"}, "retry answer refuse", "completed"},
 		{"reminder", errandPlan{Stall: "closed"}, "", "completed"},
 		{"reminder", errandPlan{Stall: "deleted"}, "", "completed"},
 		{"callback", errandPlan{}, "retry answer", "completed"},
@@ -86,21 +88,35 @@ func TestEveryStuckInstanceHasAWayOut(t *testing.T) {
 			remedies := m.remedies(c.saga, key)
 			var verbs []string
 			for _, r := range remedies {
-				verbs = append(verbs, r[0])
+				if slices.Contains(r, "--refused") {
+					verbs = append(verbs, "refuse")
+				} else {
+					verbs = append(verbs, r[0])
+				}
 			}
 			if got := strings.Join(verbs, " "); got != c.printed {
 				t.Errorf("%s %+v: the remedies are %q, want %q:\n%s", c.saga, c.plan, got, c.printed, m.why(c.saga, key))
 				break
 			}
-			m.apply(remedies[n]...)
+			if strings.Contains(c.printed, "refuse") {
+				wantContains(t, m.why(c.saga, key), "records that the step succeeded", "with --refused it records that the step had no effect")
+			}
+			out := m.apply(remedies[n]...)
 			if verb == "retry" {
+				wantContains(t, out, "see its result with daybook saga why -- "+c.saga+" '"+key+"'\n")
+				continue
+			}
+			if verb == "refuse" && c.saga == "rental" { // it has no reaction to a refusal
+				if why := m.why(c.saga, key); !strings.Contains(why, "refused: by hand") || strings.Contains(why, "--refused") {
+					t.Errorf("want a refused call that is not offered to be refused again:\n%s", why)
+				}
 				continue
 			}
 			if c.plan.Step == "unreserve" { // the remedy named the first of two items
 				m.apply(m.remedies(c.saga, key)[n]...)
 			}
 			want := c.end
-			if verb == "cancel" {
+			if verb == "cancel" || verb == "refuse" {
 				want = "compensated"
 			}
 			e := m.until(c.saga, key, func(e admin.Explanation) bool { return want == "" || hasEnded(e) })

@@ -46,6 +46,10 @@ const (
 // NoCancelExtra is set in Instance.Extra while the instance cannot be cancelled, so that Explain does not suggest it.
 const NoCancelExtra = "onward:"
 
+// OpenPivotExtra is the entry of Instance.Extra that names the pivot while its unknown outcome prevents a cancellation.
+// Explain then knows that an operator can still refuse that step. It is stored.
+const OpenPivotExtra = "pivot:"
+
 // EndingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
 const EndingExtra = "ending"
 

@@ -49,6 +49,9 @@ func IsRefusal(text string) bool {
 	return match != nil && match[1] == string(ReplyRefused)
 }
 
+// singleFailure matches the stored count of a first failure.
+var singleFailure = regexp.MustCompile(`^((?:undoing|a buffered input|` + legacyInputName + `|timer \S+) failed) 1 times(?:, at last)?:`)
+
 // storedPhrases maps the openings of stored causes to plainer wording.
 var storedPhrases = []struct {
 	stored *regexp.Regexp
@@ -57,6 +60,7 @@ var storedPhrases = []struct {
 	{regexp.MustCompile(`^failed \(attempts_exhausted\):`), "every attempt failed:"},
 	{regexp.MustCompile(`^` + legacyInputName + ` failed`), "a buffered input failed"},
 	{regexp.MustCompile(`^it is undone, and was tried as often as it may be:`), "the step was undone and has no attempts left:"},
+	{singleFailure, "$1 once:"},
 	{regexp.MustCompile(`^((?:undoing )?failed \d+ times), at last:`), "$1; last error:"},
 }
 
@@ -90,6 +94,7 @@ func EntryText(kind, text string, isReason func(string) bool) string {
 	if reason, rest, found := strings.Cut(text, ": "); found && isReason(reason) {
 		text = rest
 	}
+	text = singleFailure.ReplaceAllString(text, "$1 once:")
 	for _, prefix := range []string{"failed (attempts_exhausted): ", kind + ": ", kind + " "} {
 		text = strings.TrimPrefix(text, prefix)
 	}

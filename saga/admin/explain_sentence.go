@@ -79,6 +79,9 @@ func (r *inspection) sentCommands(e Explanation) string {
 		if len(e.Problems) > 0 && e.Problems[0].concerns(c.Step) && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == WhereSetAside) {
 			continue
 		}
+		if e.Reason == ReasonRetrying && c.retrying() && (slices.Contains(e.Problems[0].Items, c.Step) || e.Text == r.describeRetry(c)) {
+			continue
+		}
 		if count++; count > sentenceCommands {
 			continue
 		}

@@ -120,6 +120,22 @@ func TestExplainRetrying(t *testing.T) {
 	w.wantCommands(e, "daybook saga retry checkout 812 --step take-payment --reason WHY")
 }
 
+func TestErrorOfARetriedCommandIsToldOnce(t *testing.T) {
+	t.Parallel()
+	for _, steps := range [][]string{{"reserve"}, {"reserve:tea", "reserve:jam"}} {
+		r := &inspection{now: noon, row: instanceRow{saga: "checkout", key: "812", kind: "process", state: string(flow.Running)}}
+		for _, name := range steps {
+			r.progress.Steps = append(r.progress.Steps, waiting(name, noon))
+			r.commands = append(r.commands, CommandInfo{
+				Type: "Reserve", Step: name, Direction: string(flow.Do), Intent: 1, SentAt: noon, Where: WhereRunning, Failures: 10, Reason: "busy",
+			})
+		}
+		if e := r.explain(); e.Reason != ReasonRetrying || strings.Count(e.Sentence, "has failed 10 times (busy)") != 1 {
+			t.Errorf("got %q, want the error once", e.Sentence)
+		}
+	}
+}
+
 func TestExplainPaused(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -156,7 +172,7 @@ func TestExplainStuck(t *testing.T) {
 			`checkout "812" is stuck at hand-over since 2026-01-02T12:00:10Z (1h), dead_letter: panic: nil map.`,
 			[]string{
 				"daybook saga retry checkout 812 --step hand-over --reason WHY", "daybook saga answer checkout 812 --step hand-over --reason WHY",
-				"daybook saga cancel checkout 812 --reason WHY",
+				"daybook saga answer checkout 812 --step hand-over --reason WHY --refused", "daybook saga cancel checkout 812 --reason WHY",
 			},
 		},
 		{
@@ -290,7 +306,7 @@ func TestExplainIsSafeForATerminal(t *testing.T) {
 		t.Errorf("got command %s, want control characters escaped", got)
 	}
 	w.exec(`UPDATE daybook.sagas SET key = '-x'`)
-	if e, err = Explain(t.Context(), w.pool, "checkout", "-x"); err != nil || e.Problems[0].Commands[2] != `daybook saga cancel --reason WHY -- checkout '-x'` {
+	if e, err = Explain(t.Context(), w.pool, "checkout", "-x"); err != nil || e.Problems[0].Commands[3] != `daybook saga cancel --reason WHY -- checkout '-x'` {
 		t.Errorf("got %v, %+v; want -- before a key that starts with a dash", err, e.Problems)
 	}
 	for text, want := range map[string]string{"": "''", "a b": "'a b'", "it's": `'it'\''s'`, "plain-1_x/y.z": "plain-1_x/y.z", "-x": "'-x'", "$(rm)": "'$(rm)'"} {

@@ -9,6 +9,9 @@ import (
 func TestStoredCausesAreReworded(t *testing.T) {
 	for stored, want := range map[string]string{
 		"what was kept for it failed 3 times: a bug":              "a buffered input failed 3 times: a bug",
+		"undoing failed 1 times, at last: 503":                    "undoing failed once: 503",
+		"what was kept for it failed 1 times: a bug":              "a buffered input failed once: a bug",
+		"timer remind failed 1 times: a bug":                      "timer remind failed once: a bug",
 		"failed (attempts_exhausted): 503":                        "every attempt failed: 503",
 		"undoing failed 5 times, at last: costs $1":               "undoing failed 5 times; last error: costs $1",
 		"it is undone, and was tried as often as it may be: busy": "the step was undone and has no attempts left: busy",

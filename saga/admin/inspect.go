@@ -53,6 +53,7 @@ type inspection struct {
 	// Facts shared by all instances of the saga.
 	hasTenants     bool
 	consumers      map[string]consumerStatus
+	missingVersion int // the newest version, if only processes that lack it are running
 	allDeadLetters []deadLetter
 	lastDrawn      int64              // the last position that the log has handed out
 	relayed        bool               // whether a relay publishes the commands
@@ -88,6 +89,9 @@ func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspect
 	}
 	r.now = cmp.Or(o.at.UTC(), r.now.UTC())
 	if err := r.readConsumers(ctx, partitions); err != nil {
+		return nil, err
+	}
+	if err := r.readMissingVersion(ctx); err != nil {
 		return nil, err
 	}
 	return r, r.readDeadLetters(ctx)

@@ -95,6 +95,7 @@ var planSelectSQL = `
 SELECT p.plan, p.saga, p.action, p.step, p.actor, p.reason, p.selection, p.state, p.items, p.done, p.refused, p.rate, p.created_at, p.ended_at,
        p.ended_by, p.ended_why,
        (SELECT g.leased > 0 FROM (` + registry.SummarySQL(registry.SagaConsumerSQL("p.saga"), "1") + `) g)
+       OR (SELECT g.leased > 0 FROM (` + registry.SummarySQL(registry.SagaRepliesSQL("p.saga"), "1") + `) g)
   FROM {schema}.saga_plans p`
 
 const refusalsSQL = `

@@ -14,7 +14,7 @@ import (
 func (r *inspection) problems() []Problem {
 	found := slices.Concat(r.pauseProblem(), r.storedProblems(), r.deadLetterProblems())
 	if !r.ended() && !r.row.tenantPaused { // a paused tenant's commands and timers are meant to wait
-		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.commandRetries(), r.retries())
+		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.unreadEvents(), r.overdueReplies(), r.commandRetries(), r.retries())
 	}
 	var all []Problem
 	for _, p := range found { // each step reports only its first problem
@@ -66,6 +66,31 @@ func (r *inspection) offer(p *Problem, remedy string, actions ...offered) {
 	}
 }
 
+// offerOutcomes adds to a remedy the answers that record the outcome of a step that has begun.
+func (r *inspection) offerOutcomes(p *Problem, refusable bool) {
+	r.offer(p, p.Remedy+"; or check what happened and answer, which records that the step succeeded, so the saga goes on", offered{"answer", p.Step})
+	if !refusable {
+		return
+	}
+	then := "the saga compensates"
+	if r.row.kind == "flow" {
+		then = "the flow reacts to a refusal, or is stuck if it has no such reaction"
+	}
+	p.Remedy += "; with --refused it records that the step had no effect, so " + then
+	p.Commands = append(p.Commands, r.storeCommand(flow.ActionCommand+"answer %s %s --step %s --reason WHY --refused", r.row.saga, r.row.key, p.Step))
+}
+
+// canRefuse reports whether an operator can record that a step had no effect.
+func (r *inspection) canRefuse(step string) bool {
+	switch {
+	case flow.IsFinalStep(step):
+		return false
+	case r.row.kind == "process":
+		return r.beforePivot() || r.progress.Extra[flow.OpenPivotExtra] == step
+	}
+	return r.row.kind == "flow"
+}
+
 // storeCommand formats a command line like [safetext.Command], and adds --schema if the store is not in the default
 // schema.
 func (r *inspection) storeCommand(format string, args ...any) string {
@@ -115,7 +140,7 @@ func (r *inspection) offerEnd(p *Problem) {
 // restrictRemedy removes from a remedy the commands that the instance would refuse now, and says what must happen
 // first.
 func (r *inspection) restrictRemedy(p *Problem) {
-	if len(flow.ActionsIn(p.Commands)) == 0 {
+	if len(flow.ActionsIn(p.Commands)) == 0 || p.Reason == ReasonOutboxBlocked { // its remedies do not act on the instance
 		return
 	}
 	i := r.row
@@ -231,10 +256,14 @@ func (r *inspection) commandRetries() []Problem {
 			if s := r.step(c.Step); s != nil {
 				since = cmp.Or(s.Failure(r.now).Since, c.failingSince, since)
 			}
-			p := Problem{Reason: ReasonRetrying, Step: c.Step, Since: since, Text: describeCommand(c) + " " + c.WhereText(r.now)}
+			p := Problem{Reason: ReasonRetrying, Step: c.Step, Since: since, Text: r.describeRetry(c)}
 			r.offer(&p, "wait, or retry now", offered{"retry", c.Step})
 			all = append(all, p)
 		}
 	}
 	return all
+}
+
+func (r *inspection) describeRetry(c CommandInfo) string {
+	return describeCommand(c) + " " + c.WhereText(r.now)
 }

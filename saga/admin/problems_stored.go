@@ -96,18 +96,27 @@ func (r *inspection) adviseOnStep(p *Problem, step *flow.Step) {
 		r.advise(p, closedForGood+"do the step's work in another way or go without it, and record the step as done", answer)
 		r.offerEnd(p)
 	case step.Kind == flow.KindWait:
-		r.advise(p, "append the event that it waits for; or retry, which sets a new deadline; or record its result manually", retry, answer)
+		r.offer(p, "append the event that it waits for; or retry, which sets a new deadline", retry)
+		r.offerOutcomes(p, r.canRefuse(p.Step))
+		r.advise(p, p.Remedy)
 	case step.Kind == flow.KindEach:
-		r.advise(p, "correct the step's list and retry; or record the step as done without any item", retry, answer)
+		if r.beforePivot() {
+			r.offer(p, "cancel the saga, which undoes its earlier steps; or ", offered{"cancel", ""})
+		}
+		r.offer(p, p.Remedy+"deploy an Each function that returns a valid list, and retry, which calls it again; "+
+			"or answer, which skips the step: no item is done, and the saga goes on as if it had succeeded", retry, answer)
 	case strings.HasPrefix(step.Name, flow.LateStep):
 		r.offer(p, "resolve it manually, and record that", answer)
 	case r.row.kind == "flow" && step.Intent == 0: // Effects.Stuck has named a command that was never sent
 		r.advise(p, "resolve it manually, and record that", answer)
 		r.offerEnd(p)
 	case r.row.kind == "flow" && !step.CanRetryInFlow():
-		r.advise(p, "record its result manually", answer)
+		r.advise(p, "do the step's work in another way and answer, which records that the step succeeded", answer)
 	default:
-		r.advise(p, "remove the cause and retry the step; or record its result manually", retry, answer)
+		returned := r.row.kind == "process" && step.Call && step.State == flow.Waiting // only its result is unusable
+		r.offer(p, "remove the cause and retry the step", retry)
+		r.offerOutcomes(p, r.canRefuse(p.Step) && !returned && !flow.IsRefusal(step.Text))
+		r.advise(p, p.Remedy)
 	}
 }
 

@@ -2,7 +2,9 @@ package e2e_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -74,6 +77,47 @@ func signupV2(steps ...saga.Step[signup]) saga.Definition {
 		Name: "signup", Version: 2, Events: CustomerType.Catalog(), Steps: steps,
 		Start: saga.StartOn(func(e saga.Event[Registered]) signup { return signup{Customer: e.Payload.Customer} }),
 	})
+}
+
+func TestRollbackWithoutWithdrawalNamesBothRemedies(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	d := newDeployment(t, time.Minute)
+	app, stop := d.start(func(*daybook.App) {})
+	d.register(app)
+	d.await("daybook.sagas WHERE state = 'completed'")
+	stop()
+	_, stop = d.start(func(app *daybook.App) {
+		app.Sagas(signupV2(saga.Step[signup]{Name: "greet", Do: saga.Call(new(callLog[signup]).record, nil), Pivot: true}))
+	})
+	stop()
+	app, _ = d.start(func(*daybook.App) {})
+	d.register(app)
+	d.await("daybook.segments WHERE consumer = 'saga-signup-replies' AND expires_at > now()")
+	livetest.Exec(t, d.pool, "UPDATE daybook.sagas SET state = 'running', ended_at = NULL")
+
+	found, err := app.Findings(t.Context())
+	livetest.Check(t, err)
+	reading, err := overview.Read(t.Context(), d.pool, "daybook")
+	livetest.Check(t, err)
+	e, err := admin.Explain(t.Context(), d.pool, "signup", "42", admin.At(time.Now().Add(35*time.Second)))
+	livetest.Check(t, err)
+	for source, told := range map[string]any{"findings": found, "status": reading.Problems, "why": e.Problems} {
+		data, err := json.Marshal(told)
+		livetest.Check(t, err)
+		text := strings.ToLower(string(data))
+		for _, want := range []string{"version 2 is installed", "deploy version 2", "daybook saga withdraw signup --newest "} {
+			if !strings.Contains(text, want) || strings.Contains(text, "saga retire") {
+				t.Errorf("%s: got %s, want %q and no advice to retire the saga", source, data, want)
+			}
+		}
+	}
+
+	livetest.Check(t, admin.Operator{DB: d.pool, Actor: "operator", Reason: "rolled back"}.Withdraw(t.Context(), "signup", 1))
+	found, err = app.Findings(t.Context())
+	if err != nil || slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == "saga-version-missing" }) {
+		t.Errorf("after the withdrawal: got %v, %v", found, err)
+	}
 }
 
 func TestCommandsOfAWithdrawnVersionWait(t *testing.T) {

@@ -151,6 +151,15 @@ SELECT DISTINCT version FROM (
                       AND n.newest = (SELECT count(*) FROM unnest($2::int[]) v WHERE v <= n.newest))
  ORDER BY version`
 
+// NewestSagaVersion returns the highest version of a saga that was installed and not withdrawn, or 0.
+func NewestSagaVersion(ctx context.Context, db pgsql.DB, schema, saga string) (newest int, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand(`SELECT coalesce(max(newest), 0) FROM {schema}.saga_names WHERE saga = $1`, schema), saga).Scan(&newest)
+	if err != nil {
+		return 0, fmt.Errorf("read the newest version of saga %q: %w", saga, err)
+	}
+	return newest, nil
+}
+
 // SnapshotIDs returns the IDs of up to 100 randomly chosen aggregates of a category that have snapshots.
 func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]string, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(snapshotIDsSQL, schema), category, pgsql.Quote(schema, "stream_snapshots")) // CollectRows returns the error

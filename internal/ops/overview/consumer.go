@@ -72,6 +72,8 @@ type Consumer struct {
 	otherVersion  int
 	otherOutdated bool
 
+	missingVersion int // the newest version of a saga, if only processes that lack it are running
+
 	absentFor time.Duration // the time since the heartbeat of an inline projection has expired
 
 	stopCause   string                             // why it has stopped, if a worker reports that

@@ -34,6 +34,9 @@ func (r *reader) readConsumers(ctx context.Context) error {
 	}
 	r.Consumers, r.noRelay = all, true
 	r.markDeployments()
+	if err := r.markMissingVersions(ctx); err != nil {
+		return err
+	}
 	for _, c := range r.Consumers {
 		if c.InService() {
 			r.DeadLetters.add(c.DeadLetters)
@@ -76,6 +79,26 @@ func (r *reader) markDeployments() {
 		}
 	}
 }
+
+// markMissingVersions finds the sagas whose processes lack the newest version: they take the replies, but not the events.
+func (r *reader) markMissingVersions(ctx context.Context) error {
+	for i := range r.Consumers {
+		c := &r.Consumers[i]
+		saga, isReplies := registry.SagaOf(c.Name)
+		if c.Kind != registry.Saga || isReplies || c.State != NoWorker || c.needsNewerCode() {
+			continue
+		}
+		if replies := r.findConsumer(registry.SagaReplies(saga), c.Version); replies == nil || replies.State != Running {
+			continue
+		}
+		if err := r.row(ctx, newestSQL, []any{saga}, &c.missingVersion); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const newestSQL = `SELECT coalesce(max(newest), 0) FROM {schema}.saga_names WHERE saga = $1 AND newest > 1`
 
 // queuedFor returns the age of the oldest event that waits for a built inline view, or 0.
 func (c Consumer) queuedFor() time.Duration {

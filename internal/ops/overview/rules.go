@@ -138,6 +138,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= workerGrace, Info, Critical), WorkerMissing,
 				fmt.Sprintf("Projection %s v%d is waiting for newer code, and the active v%d has had no worker for %s.", c.Name, c.otherVersion, c.Version, Span(c.NoWorkerFor)),
 				c.lagRemedy())
+		} else if c.missingVersion > 0 && c.failing == "" {
+			saga, _ := registry.SagaOf(c.Name)
+			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= workerGrace, Info, Critical), WorkerMissing,
+				fmt.Sprintf("Saga %s has processed no events for %s: version %d is installed, but only an older version runs.", saga, Span(c.NoWorkerFor), c.missingVersion),
+				c.lagRemedy())
 		}
 	case Blocked:
 		note := registry.NoteOf(c.Reason)
@@ -229,6 +234,10 @@ func (c Consumer) lagRemedy() string {
 		return deployNewer
 	case c.otherOutdated && c.State == NoWorker:
 		return fmt.Sprintf("Deploy the release that has v%d again. The older code cannot read the events that it wrote.", c.Version)
+	case c.missingVersion > 0:
+		saga, _ := registry.SagaOf(c.Name)
+		return fmt.Sprintf("Deploy version %d. After a rollback, run %s with the deployed version instead.",
+			c.missingVersion, suggest("daybook saga withdraw %s --newest VERSION --reason WHY", saga))
 	case c.NoWorkerFor >= workerGrace:
 		return startWorkers
 	case c.Kind == registry.Inline:
@@ -245,7 +254,7 @@ func (r *Reading) checkWorkers() {
 		var names []string
 		var latest Consumer
 		for _, c := range r.Consumers {
-			if c.State == NoWorker && !c.needsNewerCode() && !c.otherOutdated && (c.failing == "" || !c.reported) &&
+			if c.State == NoWorker && !c.needsNewerCode() && !c.otherOutdated && c.missingVersion == 0 && (c.failing == "" || !c.reported) &&
 				escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
 				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
 					latest = c

@@ -10,6 +10,7 @@ import (
 func TestEntryKindSeparatesRefusalsFromFailures(t *testing.T) {
 	for _, c := range [][3]string{
 		{"refused", "failed (attempts_exhausted): carrier: 503", "failed|carrier: 503"},
+		{"stuck", "compensation_failed: undoing failed 1 times, at last: 503", "stuck|undoing failed once: 503"},
 		{"refused", "failed 3 times, at last: failed (attempts_exhausted): 503", "failed|3 times, at last: failed (attempts_exhausted): 503"},
 		{"refused", "failed", "failed|"},
 		{"refused", "expired: too late", "expired|too late"},

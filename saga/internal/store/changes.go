@@ -45,8 +45,12 @@ func (c *Changes) AddHistory(r *Row, entries ...flow.Entry) {
 // Save stores i as the new state of r. Encoding runs user code, which may panic.
 func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 	delete(i.Extra, flow.NoCancelExtra)
+	delete(i.Extra, flow.OpenPivotExtra)
 	if !i.State.Over() && !m.Cancellable(i) {
 		i.Extra[flow.NoCancelExtra] = "1"
+		if process, ok := m.(interface{ OpenPivot(*flow.Instance) string }); ok && process.OpenPivot(i) != "" {
+			i.Extra[flow.OpenPivotExtra] = process.OpenPivot(i)
+		}
 	}
 	data, contentType, progress, err := m.Encode(i)
 	if err != nil {
