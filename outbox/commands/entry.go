@@ -54,6 +54,8 @@ type entry struct {
 	admitted bool
 	// recheck means that the command's saga step may be over, so the next run waits for neither a delay nor a limit.
 	recheck bool
+	// copyResult is the success of an earlier copy of a saga's command, which may not be committed yet.
+	copyResult *result
 
 	reportedRunning, retryLogged, failureLogged bool
 }

@@ -61,7 +61,8 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 		}
 		return d.finalize(ctx, e.command, res) // another process may have decoded and run it
 	}
-	if e.fromSaga && time.Since(e.sagaReadAt) > maxSagaRowAge {
+	resent := e.sagaRow != nil && e.sagaRow.resent // another copy may have just succeeded
+	if e.fromSaga && (resent || time.Since(e.sagaReadAt) > maxSagaRowAge) {
 		if err := d.loadSagaRows(ctx, []*entry{e}); err != nil {
 			return result{}, err
 		}

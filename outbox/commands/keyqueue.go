@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
@@ -181,8 +182,13 @@ func (q *keyQueues) remove(e *entry) {
 	k := e.key
 	k.entries[0], k.entries = nil, k.entries[1:]
 	q.release(e)
-	if e.fromSaga && k.find(e.command.ID) == nil {
-		delete(q.sagaKeys, e.command.ID)
+	if e.fromSaga {
+		next := k.find(e.command.ID)
+		if next == nil {
+			delete(q.sagaKeys, e.command.ID)
+		} else if e.result != nil && e.result.stored && e.result.state == bus.OperationDone {
+			next.copyResult = e.result
+		}
 	}
 	q.enqueue(k)
 	for _, waiting := range e.undos {

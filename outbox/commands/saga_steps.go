@@ -45,7 +45,8 @@ type sagaRow struct {
 	closed       bool               // the command's step is over
 	state        bus.OperationState // "sent" until the saga receives the result
 	code, reason string
-	done         bool        // the operation has succeeded; read only for a command that is being undone
+	done         bool        // the operation has succeeded; read only for a command that was resent or is being undone
+	resent       bool        // the outbox may have several copies of the command
 	command      bus.Command // has Data only for a command that is being undone
 }
 
@@ -86,7 +87,7 @@ func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (m
 			var s sagaRow
 			var saga string
 			c := &s.command
-			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
+			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &s.resent, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
 				return err
 			}
 			if s.state == bus.OperationDone && d.bus.RouteInfo(c.Type).Call {
@@ -109,6 +110,8 @@ func (s *sagaRow) finalResult() (result, bool) {
 		return result{state: bus.OperationRefused, code: CodeSagaOver, reason: "the command was not executed because its saga step is over", finalized: true}, true
 	case s.state.Finished():
 		return result{state: s.state, code: s.code, reason: s.reason, finalized: true}, true
+	case s.resent && s.done: // the operation keeps the result of the earlier copy
+		return result{state: bus.OperationDone, finalized: true}, true
 	}
 	return result{}, false
 }
@@ -117,6 +120,9 @@ func (s *sagaRow) finalResult() (result, bool) {
 func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBudget) (result, error) {
 	if res, final := e.sagaRow.finalResult(); final {
 		return res, nil
+	}
+	if e.copyResult != nil {
+		return *e.copyResult, nil
 	}
 	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
 		status, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
@@ -188,7 +194,8 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 // all operations into a hash table if there were few when it made the plan.
 const sagaRowsSQL = `
 SELECT c.command::text, c.closed, c.state, c.code, c.reason,
-       u.undone AND (SELECT o.state = 'done' FROM {schema}.operations o WHERE o.id = c.command) IS TRUE,
+       (u.undone OR c.resent_at IS NOT NULL) AND (SELECT o.state = 'done' FROM {schema}.operations o WHERE o.id = c.command) IS TRUE,
+       c.resent_at IS NOT NULL,
        c.saga, c.type, c.target, c.content_type, CASE WHEN u.undone THEN c.data ELSE '' END
   FROM {schema}.saga_commands c, LATERAL (SELECT c.command = ANY ($2::text[]::uuid[]) AS undone) u
  WHERE c.command = ANY ($1::text[]::uuid[] || $2::text[]::uuid[])`
