@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -25,11 +26,21 @@ func Wait[S any]() Command[S] { return Command[S]{kind: flow.KindWait} }
 // be pure: derive the time from an event. If the time is zero or has passed, the step does not pause.
 //
 // The step needs no Undo. A request to cancel that was recorded before the time takes effect before the next step starts,
-// even if the saga is behind.
+// even if the saga is behind or the request is a dead letter.
 func Until[S any](f func(S) time.Time) Command[S] { return Command[S]{kind: flow.KindUntil, until: f} }
 
 // onlyWaits reports whether the step is a [Wait] or an [Until].
 func (s *stepPlan) onlyWaits() bool { return s.kind == flow.KindWait || s.kind == flow.KindUntil }
+
+// AwaitsEvents implements [flow.EventAwaiter] for the deadline of a [Wait], and the end of a pause that can be cancelled.
+func (m *processMachine) AwaitsEvents(timer string) bool {
+	name, pause := strings.CutSuffix(timer, untilTimer)
+	if !pause {
+		name = strings.TrimSuffix(timer, deadlineTimer)
+	}
+	step := m.declared(name)
+	return step != nil && (step.kind == flow.KindWait || pause && !step.afterPivot && len(m.cancelOn) > 0)
+}
 
 // startWait starts a step that waits for an event.
 func (t *transition) startWait(step *stepPlan) {

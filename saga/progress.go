@@ -18,7 +18,7 @@ type Progress[S any] struct {
 	State S
 	// Status is Running, Compensating, Completed or Compensated.
 	Status Status
-	// Stuck reports that the instance needs an operator.
+	// Stuck reports that the instance needs an operator, for example because its event or reply is a dead letter.
 	Stuck bool
 	// Delayed reports that the instance is paused, or has inputs that it could not apply yet. The other fields do not
 	// reflect those inputs.
@@ -97,7 +97,7 @@ func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progres
 			"pass that type, or an interface that the states of all versions implement", i.Version, i.Data, reflect.TypeFor[S]())
 	}
 	p := Progress[S]{
-		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "", Delayed: read.Delayed,
+		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
 		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
 	}
 	if process, ok := read.Machine.(*processMachine); ok {

@@ -28,3 +28,9 @@ func ParseTimer(saga, text string) (ref Ref, name string, ok bool) {
 	}
 	return ref, name, true
 }
+
+// EventAwaiter is a [Machine] with timers that must not overtake an earlier event, even one that is a dead letter.
+type EventAwaiter interface {
+	// AwaitsEvents reports whether a timer is one of them.
+	AwaitsEvents(timer string) bool
+}

@@ -168,9 +168,9 @@ type TimerInfo struct {
 	SetAt    time.Time `json:"set_at"`
 	Attempts int       `json:"attempts"`        // failed attempts
 	Owner    string    `json:"owner,omitempty"` // the process that claimed it
-	Error    string    `json:"error,omitempty"` // of the last attempt
+	Error    string    `json:"error,omitempty"` // of the last attempt, or the partition key whose dead letter it waits for
 	// FreeAt is the earliest time at which a process can claim the timer: its due time, or the end of a lease or
-	// backoff. It is zero if the instance is paused or the timer has used up its attempts.
+	// backoff. It is zero if the instance is paused, or the timer has used up its attempts or waits for a dead letter.
 	FreeAt time.Time `json:"free_at,omitzero"`
 
 	visible time.Time // the column visible_at, from which FreeAt is derived

@@ -53,6 +53,9 @@ var listStages = []*listStage{
 		func(l *listing, t TimerInfo) bool {
 			return t.Attempts > 0 && t.visible.After(l.now.Add(timers.Never/2))
 		}),
+	timerStage("held", ReasonDeadLetter, "t.queue || '' = $1 AND "+timers.IsHeldSQL("t"), "t.id + 0",
+		func(l *listing) time.Time { return l.now.Add(timers.PausedOffset) }, func(l *listing) time.Time { return l.now.Add(timers.HeldOffset).AddDate(1, 0, 0) },
+		func(_ *listing, t TimerInfo) bool { return t.held() }),
 	rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
 		func(l *listing, r *inspection) bool {
 			return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.filter.Older)))

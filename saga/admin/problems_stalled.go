@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -100,6 +101,8 @@ func (r *inspection) timerProblems() []Problem {
 	var all []Problem
 	for _, t := range r.timers {
 		switch {
+		case t.held():
+			all = append(all, r.heldTimer(t)...)
 		case t.suspended():
 			if r.cause().Timer != t.Name {
 				all = append(all, r.exhaustedTimer(t))
@@ -127,6 +130,31 @@ func (r *inspection) timerProblems() []Problem {
 		}
 	}
 	return all
+}
+
+// held reports whether the timer waits for the events of a blocked partition key, which its Error names.
+func (t TimerInfo) held() bool { return t.visible.Sub(t.DueAt) == timers.HeldOffset }
+
+// heldTimer reports the dead letter that a timer waits for. There is none while the key's events are being applied.
+func (r *inspection) heldTimer(t TimerInfo) []Problem {
+	n := slices.IndexFunc(r.allDeadLetters, func(l deadLetter) bool {
+		return l.Consumer == store.EventsConsumer(r.row.saga) && (l.partitionKey == t.Error || "-"+l.partitionKey == t.Error)
+	})
+	if n < 0 {
+		return nil
+	}
+	l := r.allDeadLetters[n]
+	p := Problem{
+		Reason: ReasonDeadLetter, Step: timerStep(t.Name), Since: l.FailedAt, Letter: l.ID, Remedy: "remove the cause and redrive the dead letter",
+		Text: fmt.Sprintf("timer %s waits for an earlier event, which dead letter %s (%s) holds up: %s",
+			sanitize(t.Name, 100), l.ID, sanitize(l.Type, 100), sanitize(l.Error, 300)),
+		Commands: []string{r.storeCommand("daybook deadletter show %s", l.ID), r.storeCommand("daybook deadletter redrive %s", l.ID)},
+	}
+	if l.State == "retrying" {
+		p.Reason = ReasonRetrying
+		p.Remedy = "wait, or redrive the dead letter now"
+	}
+	return []Problem{p}
 }
 
 // exhaustedTimer reports a timer that has used up its attempts, if the instance is not already marked as stuck because

@@ -104,6 +104,10 @@ func (p *poller) poll(ctx context.Context) (more bool, err error) {
 		more, rejected = more || drained, cmp.Or(rejected, err)
 	}
 	rejected = errors.Join(rejected, p.reportMissing(ctx, status.Foreign))
+	if len(status.Unblocked) > 0 {
+		rejected = errors.Join(rejected, p.Store.EndHolds(ctx, p.pool.Load().Background, status.Unblocked))
+		p.timers.Wake()
+	}
 	due := status.PlanDue
 	for n := 0; due && err == nil && n < maxActions; n++ {
 		due, err = p.executeNext(ctx, nil, nil)

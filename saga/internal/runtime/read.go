@@ -14,7 +14,8 @@ import (
 type Reading struct {
 	Instance *flow.Instance
 	Machine  flow.Machine
-	Delayed  bool // it is paused, or has buffered inputs
+	Delayed  bool // it is paused, or has inputs that are buffered or held up by a dead letter
+	Parked   bool // such a dead letter needs an operator
 	EndedAt  time.Time
 	Timers   map[string]time.Time // due times by name
 }
@@ -38,7 +39,7 @@ func (sg *Saga) Read(ctx context.Context, db pgsql.DB, key string) (Reading, err
 		return Reading{}, err
 	}
 	return Reading{
-		Instance: inst.state, Machine: inst.machine, Delayed: inst.PausedAt != nil || inst.Buffered > 0,
-		EndedAt: latest.EndedAt, Timers: latest.Timers,
+		Instance: inst.state, Machine: inst.machine, Delayed: inst.PausedAt != nil || inst.Buffered > 0 || latest.HeldUp,
+		Parked: latest.Parked, EndedAt: latest.EndedAt, Timers: latest.Timers,
 	}, nil
 }

@@ -82,7 +82,8 @@ func (m *logMark) expired(now logMark) bool {
 // after a timeout.
 //
 // A timer waits for all events and replies recorded before its due time, including uncommitted ones and those hidden by
-// an open append. Later events do not delay it, so constant load cannot starve it. Dead letters count as processed.
+// an open append. Later events do not delay it, so constant load cannot starve it. Dead letters count as processed;
+// see [Saga.findHeldUp] for the timers that wait for them.
 func (sg *Saga) awaitReady(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) (ready, later []timers.Timer, err error) {
 	timeout := gateTimeout
 	if since, _ := sg.waitsSince(); !since.IsZero() {

@@ -75,6 +75,10 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 		return err
 	}
 	defer end()
+	heldUp, err := sg.findHeldUp(ctx, due)
+	if err != nil {
+		return err
+	}
 	ids := make([]store.ID, len(due))
 	for n, timer := range due {
 		ids[n], _ = sg.parseTimer(timer)
@@ -86,6 +90,7 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 			return err
 		}
 		t.counts[TimersIgnored] += int64(len(due) - len(held)) // cancelled, set again or claimed by another process
+		held = t.holdTimers(b, held, heldUp)
 		slices.SortStableFunc(held, byDueTime)
 		if err := sg.keepAlive(ctx, tx, func() error { return t.applyTimers(ctx, held) }); err != nil {
 			return err

@@ -18,6 +18,7 @@ type Status struct {
 	Buffered     []ID // instances that have buffered inputs and are not paused
 	Foreign      bool // an instance of another version has buffered inputs, and is neither stuck nor paused
 	PlanDue      bool
+	Unblocked    []string   // the stored names of held timers that need not wait any longer
 	OverdueSince *time.Time // when the oldest overdue, unclaimed timer became available
 	Stuck        int
 	StuckSince   *time.Time
@@ -27,8 +28,8 @@ type Status struct {
 func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int, overdueAfter time.Duration) (st Status, err error) {
 	b := &pgx.Batch{} // one implicit transaction
 	b.Queue(OrderedPlans)
-	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck).
-		QueryRow(scan(&st.Buffered, &st.Foreign, &st.PlanDue, &st.OverdueSince, &st.Stuck, &st.StuckSince))
+	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck, EventsConsumer(s.Saga)).
+		QueryRow(scan(&st.Buffered, &st.Foreign, &st.PlanDue, &st.Unblocked, &st.OverdueSince, &st.Stuck, &st.StuckSince))
 	err = db.SendBatch(ctx, b).Close()
 	return st, s.wrap("read the status", err)
 }
@@ -41,6 +42,7 @@ SELECT (SELECT json_agg(h) FROM (
          WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.stuck = '' AND s.version <> ALL ($3::int[]) ORDER BY s.held LIMIT 1) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.saga_plans p
                 WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= clock_timestamp()),
+       ARRAY(` + unblockedTimersSQL("$5", "$8", "$2") + ` LIMIT $4),
        (SELECT t.visible_at FROM (` + timers.OverdueSQL("$5", "(SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval)") + `) t
          ORDER BY t.visible_at, t.id + 0 LIMIT 1),
        count(*)::int, min(k.stuck_since)
@@ -75,6 +77,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM {schema}.saga_plans WHERE saga = $1 AND sta
             WHEN EXISTS (SELECT FROM {schema}.sagas WHERE saga = $1 AND held > 0 AND paused_at IS NULL AND (stuck = '' OR stuck_step <> '')) THEN 'buffered inputs'
             WHEN $3::timestamptz IS NULL AND `+timers.AnyDueSQL("$2", "now()")+` THEN 'due timers'
             WHEN $3::timestamptz IS NOT NULL AND EXISTS (SELECT FROM (`+timers.UpcomingSQL+`) t WHERE t.queue = $2 AND t.next_at <= $3) THEN 'due timers'
-            ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now()).Scan(&work)
+            WHEN EXISTS (`+unblockedTimersSQL("$2", "$4", "$3")+`) THEN 'due timers'
+            ELSE '' END`), s.Saga, TimerQueue(s.Saga), s.Now(), EventsConsumer(s.Saga)).Scan(&work)
 	return work, s.wrap("read the pending work", err)
 }
