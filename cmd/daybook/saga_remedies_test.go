@@ -207,7 +207,7 @@ func TestRemediesAreAccepted(t *testing.T) {
 			act("resume", "errand", key)
 		}, admin.ReasonDeadLetter, "retry skip cancel"},
 		{"errand", "event", func(key string) { appendEvents(key, errandConfirmed{key}) }, admin.ReasonDeadLetter, "show redrive"},
-		{"walk", "no answer", func(key string) { until("walk", key, "waits", commandDone) }, admin.ReasonReplyOverdue, "retry answer"},
+		{"walk", "no answer", func(key string) { until("walk", key, "waits", commandDone) }, admin.ReasonReplyOverdue, "retry answer answer"},
 		{"stroll", "refused:go", func(string) {}, admin.ReasonDeadLetter, "answer"},
 		{"walk", "no undo", func(key string) { // no dispatcher executes the compensation
 			stopDispatcher()

@@ -28,7 +28,8 @@ func TestExplainReplyOverdue(t *testing.T) {
 	e := w.explain(after(3606))
 	w.wantSentence(e, ReasonReplyOverdue, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (1h), reply_overdue: `+
 		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z (1h) and was executed at 2026-01-02T12:00:06Z; no answer has arrived.`)
-	w.wantCommands(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga answer checkout 812 --step take-payment --reason WHY")
+	w.wantCommands(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga answer checkout 812 --step take-payment --reason WHY",
+		"daybook saga answer checkout 812 --step take-payment --reason WHY --refused")
 	if e := w.explain(after(65), OverdueAfter(time.Minute/2)); e.Reason != ReasonReplyOverdue {
 		t.Errorf("with OverdueAfter: got %s, want reply_overdue", e)
 	}

@@ -116,7 +116,7 @@ func (r *inspection) timerProblems() []Problem {
 			if t.Error != "" {
 				p.Text += "; the last attempt failed: " + sanitize(t.Error, 300)
 			}
-			if !manager.lacksWorker() {
+			if !manager.lacksWorker() || r.missingVersion > 0 { // an older version fires timers too
 				p.Remedy = "check the logs and health report of its manager"
 			}
 			all = append(all, p)
@@ -203,7 +203,8 @@ func (r *inspection) overdueReplies() []Problem {
 		if c.Direction == string(flow.Undo) {
 			r.offer(&p, "retry, which resends the command with the same ID; or mark the step as undone", offered{"retry", c.Step}, offered{"mark", c.Step})
 		} else {
-			r.offer(&p, "retry, which resends the command with the same ID; or record its result manually", offered{"retry", c.Step}, offered{"answer", c.Step})
+			r.offer(&p, "retry, which resends the command with the same ID", offered{"retry", c.Step})
+			r.offerOutcomes(&p, r.canRefuse(c.Step))
 		}
 		all = append(all, p)
 	}
