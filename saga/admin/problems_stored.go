@@ -81,7 +81,8 @@ func (r *inspection) adviseOnUndo(p *Problem, step *flow.Step) {
 	case r.metClosedStream(p.Step, true, step.UndoIntent):
 		r.offer(p, closedForGood+"undo the step in another way if it still matters, and mark it as undone", mark)
 		r.offerEnd(p)
-	case r.row.kind == "flow" && !step.CanRetryInFlow():
+	case r.row.kind == "flow" && !step.CanRetryInFlow(),
+		step.State == flow.UndoFailed && step.UndoIntent == 0: // a pivot that has no undo
 		r.offer(p, "undo the step manually and mark it as undone", mark)
 	default:
 		r.offer(p, "remove the cause and retry the compensation; or undo the step manually and mark it as undone", offered{"retry", p.Step}, mark)

@@ -138,6 +138,9 @@ func TestLateSuccessOfAStepWithoutUndo(t *testing.T) {
 	awaitRow(t, app, "daybook.sagas WHERE saga = 'answered' AND stuck = 'compensation_failed'")
 	awaitRow(t, app, "daybook.saga_commands WHERE saga = 'mail' AND state = 'done'") // so a redrive repeats nothing
 	awaitRow(t, app, "daybook.operations WHERE type = 'mail' AND state = 'done' AND NOT EXISTS (SELECT FROM daybook.failed_commands)")
+	if e, err := admin.Explain(t.Context(), app.Pool, "answered", "42"); err != nil || len(e.Retryable) > 0 {
+		t.Errorf("got a retry of %q, %v; want none offered, because the pivot has no undo", e.Retryable, err)
+	}
 	plan, err := operator.Retry(t.Context(), answered, "ship")
 	if err == nil {
 		plan, err = admin.WaitPlan(t.Context(), app.Pool, plan.ID, nil)
