@@ -34,7 +34,7 @@ func newSagaFixture(t *testing.T) *sagaFixture {
 	d.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, stuck, stuck_step, stuck_text, stuck_since, awaits, progress, content_type, data, started_by, entries, started_at, changed_at, ended_at) VALUES
 		('checkout', '1', 1, 1, 'process', 'running', '', '', '', NULL, 'an answer to pay', '{"steps":[{"name":"stock","state":"done"},{"name":"pay","state":"waiting","intent":1}],"plan":["stock","pay","ship"]}', '', '', gen_random_uuid(), 2, now() - interval '2 hours', now() - interval '2 minutes', NULL),
 		('checkout', '2', 1, 1, 'process', 'running', 'dead_letter', 'ship', E'evil \x1b[31mred\n', now() - interval '3 hours', '', '{"steps":[{"name":"ship","state":"waiting"}]}', '', '', gen_random_uuid(), 0, now(), now(), NULL),
-		('checkout', '3', 1, 1, 'process', 'compensating', 'compensation_failed', 'pay', 'closed', now() - interval '1 hour', '', '{"steps":[{"name":"pay","state":"undo failed"}]}', '', '', gen_random_uuid(), 0, now(), now(), NULL),
+		('checkout', '3', 1, 1, 'process', 'compensating', 'compensation_failed', 'pay', 'closed', now() - interval '1 hour', '', '{"steps":[{"name":"pay","state":"undo failed","undoIntent":1}]}', '', '', gen_random_uuid(), 0, now(), now(), NULL),
 		('checkout', '4', 1, 1, 'process', 'completed', '', '', '', NULL, '', '{}', '', '', gen_random_uuid(), 0, now(), now(), now())`)
 	d.exec(`INSERT INTO daybook.saga_history (saga, key, run, entry, at, kind, step, text, actor, reason) VALUES
 		('checkout', '1', 1, 1, '2026-01-02T12:00:00Z', 'started', '', '', '', ''), ('checkout', '1', 1, 2, '2026-01-02T12:00:01Z', 'action', 'pay', E'a\x1bb', 'ann', 'because')`)
