@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/retry"
@@ -120,6 +121,13 @@ type stillRunsError struct{ limit time.Duration }
 
 func (e *stillRunsError) Error() string {
 	return fmt.Sprintf("handler still runs: it ignores the end of its context, which came "+afterTimeout, e.limit)
+}
+
+// HungOrKilled reports whether a dead letter's last attempt hung, or killed its process. It takes the stored handler and
+// fingerprint, because an erasure may have replaced the errors.
+func HungOrKilled(handler, fingerprint string) bool {
+	return fingerprint == retry.Fingerprint(handler, eventstore.Permanent, crash.ErrKilled) ||
+		fingerprint == retry.Fingerprint(handler, eventstore.Transient, &stillRunsError{DefaultTimeout}) // any limit has this fingerprint
 }
 
 // afterTimeout ends the text of a handler that was too slow or hangs.

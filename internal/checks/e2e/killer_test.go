@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -203,6 +204,12 @@ var killerCases = map[string]killerCase{
 	"relay": {die: killProcess, isolated: killedLetter, register: func(app *daybook.App, k killer) { app.Publish("orders", k) }, after: (*killerRun).redrive},
 	"saga event": {die: exitProcess, isolated: killedLetter, register: func(app *daybook.App, k killer) {
 		killerFlow(app, func(s killerState, _ *saga.Effects) { k.react(s.Order) })
+	}, after: func(r *killerRun) { // timers must know not to route this event
+		var handler, fingerprint string
+		livetest.Check(r.t, r.pool.QueryRow(r.t.Context(), "SELECT handler, fingerprint FROM daybook.letters").Scan(&handler, &fingerprint))
+		if !consumer.HungOrKilled(handler, fingerprint) {
+			r.t.Error("the fingerprint does not show that the event kills its process")
+		}
 	}},
 	"saga reply": {die: panicInGoroutine, isolated: killedLetter, register: func(app *daybook.App, k killer) {
 		call := func(context.Context, killerState, saga.Invocation) (string, error) { return "receipt", nil }

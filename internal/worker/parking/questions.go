@@ -44,6 +44,12 @@ func OpenOfKeySQL(consumer, version, topic, key string) string {
 		" AND own.topic = " + topic + " AND own.sequence = " + key + " AND own.state IN ('retrying', 'parked')"
 }
 
+// CauseOfKeySQL selects the handler and the fingerprint of the dead letter that blocks a key, if there is one.
+func CauseOfKeySQL(consumer, version, topic, key string) string {
+	return "SELECT own.handler, own.fingerprint" + lettersOf(consumer, version) +
+		" AND own.topic = " + topic + " AND own.sequence = " + key + " AND own.state IN ('retrying', 'parked') LIMIT 1"
+}
+
 func lettersOf(consumer, version string) string {
 	return " FROM {schema}.letters own WHERE own.consumer = " + consumer + " AND own.version = " + version
 }

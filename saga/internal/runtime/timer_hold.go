@@ -76,10 +76,11 @@ func (sg *Saga) findHeldUp(ctx context.Context, due []timers.Timer) (heldUpEvent
 	return found, nil
 }
 
-// routeBlocked adds the events of a blocked key to found, and reports whether it could read them all.
+// routeBlocked adds the events of a blocked key to found, and reports whether it could read them all. It leaves
+// out a key whose event has made the definition hang or kill its process, because that could happen again.
 func (sg *Saga) routeBlocked(ctx context.Context, key store.BlockedKey, checkpoints []int64, found heldUpEvents) (bool, error) {
 	source, ok := sg.gate.sources[0].(consumer.KeyReader)
-	if !ok || key.Dangerous || key.Partition >= len(checkpoints) {
+	if !ok || consumer.HungOrKilled(key.Handler, key.Fingerprint) || key.Partition >= len(checkpoints) {
 		return false, nil
 	}
 	filter := sg.filter()

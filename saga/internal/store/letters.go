@@ -6,9 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -17,22 +15,21 @@ type BlockedKey struct {
 	Name      string
 	Partition int
 	First     int64 // the position of the first event that has not taken effect
-	Dangerous bool  // that event has made the definition hang, or has killed its process
+	// Handler and Fingerprint are those of that event's dead letter, if it has an open one.
+	Handler, Fingerprint string
 }
 
 // BlockedKeys returns the blocked keys of the saga's events. Config.MaxParked limits their number.
 func (s Store) BlockedKeys(ctx context.Context, db pgsql.DB) ([]BlockedKey, error) {
-	dangers := []string{crash.ErrKilled.Error(), service.ErrAbandoned.Error()}
-	rows, _ := db.Query(ctx, s.sql(blockedKeysSQL), EventsConsumer(s.Saga), ConsumerVersion, dangers)
+	rows, _ := db.Query(ctx, s.sql(blockedKeysSQL), EventsConsumer(s.Saga), ConsumerVersion)
 	keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[BlockedKey])
 	return keys, s.wrap("read the blocked keys", err)
 }
 
-const blockedKeysSQL = `
-SELECT p.sequence, p.partition, p.first_position,
-       EXISTS (SELECT FROM (` + parking.OpenSQL + `) l
-                WHERE l.consumer = $1 AND l.version = $2 AND l.topic = '' AND l.sequence = p.sequence AND l.errors && $3::text[])
-  FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = $2 AND p.topic = ''`
+var blockedKeysSQL = `
+SELECT p.sequence, p.partition, p.first_position, coalesce(l.handler, ''), coalesce(l.fingerprint, '')
+  FROM {schema}.parked p LEFT JOIN LATERAL (` + parking.CauseOfKeySQL("$1", "$2", "''", "p.sequence") + `) l ON true
+ WHERE p.consumer = $1 AND p.version = $2 AND p.topic = ''`
 
 // unblockedTimersSQL selects the held timers whose partition key is no longer blocked. The obstacle of a saga's held
 // timer is that key. The parameters are SQL expressions.
