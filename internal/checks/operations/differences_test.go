@@ -40,9 +40,9 @@ var differences = map[string][]difference{
 		{target, "{waiting,finished,continued}/{effects,erasures,schedules}/*", is(absent), "nothing of the tenant remains or runs"},
 		{target, "*/{parked letters,statement of *,receipts of *,event table of *,contact of *,period of *,partition key of *,error of *,hour *}", is(absent), "its rows are gone"},
 		{target, "*/views/global view of *", is("ErrNotFound"), "a global view is rebuilt without its events"},
-		{target, "*/sagas/instance *", is("ErrNoInstance"), "its sagas are removed, and not compensated"},
+		{target, "*/{sagas,held timers}/instance *", is("ErrNoInstance"), "its sagas are removed, and not compensated"},
 		{target, "finished/*/* accepted", is("false"), "an operator finds no work of it"},
-		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,tags,windows,messaging,letters,sagas,* commands}/*", is("ErrUnknownTenant"),
+		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,tags,windows,messaging,letters,sagas,retried writes,* commands}/*", is("ErrUnknownTenant"),
 			"its name is never used again"},
 	},
 
@@ -57,7 +57,7 @@ var differences = map[string][]difference{
 		{everyTenant, "continued/queued commands/state of keyed", is("done at version 2"), "without its key, a repeated command takes effect again"},
 		{everyTenant, "continued/effects/inbox received price 1", is("once"), otherInbox},
 		{everyTenant, "waiting/messaging/parked letters", is(absent), "a file has no messages"},
-		{everyTenant, "*/sagas/instance *", is("ErrNoInstance"), "a file has no sagas"},
+		{everyTenant, "*/{sagas,held timers}/instance *", is("ErrNoInstance"), "a file has no sagas"},
 		{everyTenant, "{waiting,finished}/queued commands/state of keyed", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/state of bad *", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/error of *", is(absent), "a file has no queued commands"},
@@ -65,18 +65,19 @@ var differences = map[string][]difference{
 		{everyTenant, "finished/effects/*", is(absent), unfinished},
 		{everyTenant, "finished/*/* accepted", is("false"), unfinished},
 		{everyTenant, "{finished,continued}/sagas/order unpaid", is("placed, billed"), unfinished},
+		{everyTenant, "{finished,continued}/sagas/order held", is("placed, billed, paid"), unfinished},
 	},
 
 	"dump and restore": {},
 
 	"adopt": {
-		{target, "operating/*/refusal before finishing {messaging,letters}", is("has a dead letter"), needsOperator},
+		{target, "operating/*/refusal before finishing {messaging,letters,held timers}", is("has a dead letter"), needsOperator},
 		{target, "operating/*/refusal before finishing failed commands", is("has failed: retry or dismiss it"), needsOperator},
 		{target, "operating/*/refusal before finishing sagas", is("has the unfinished instance"), "waiting sagas and timers are not copied"},
 		{target, "operating/*/refusal before finishing queued commands", is("queued commands: 1"), "the outbox is not copied"},
 		{target, "{finished,continued}/views/read with an old token", is("ErrHistory"), otherLog},
 		{target, "continued/effects/inbox received price 1", is("once"), otherInbox},
-		{target, "{finished,continued}/sagas/instance *", is("ErrNoInstance"), "the IDs of a saga's commands depend on the tenant"},
+		{target, "{finished,continued}/{sagas,held timers}/instance *", is("ErrNoInstance"), "the IDs of a saga's commands depend on the tenant"},
 		{target, "finished/queued commands/state of keyed", is("ErrNoOperation"), otherOperationID},
 		{target, "{finished,continued}/* commands/state of bad *", is("ErrNoOperation"), otherOperationID},
 		{target, "{finished,continued}/* commands/error of *", is(absent), otherOperationID},
@@ -85,7 +86,7 @@ var differences = map[string][]difference{
 	},
 
 	"move": {
-		{target, "operating/*/refusal before finishing {messaging,letters}", is("has a dead letter"), needsOperator},
+		{target, "operating/*/refusal before finishing {messaging,letters,held timers}", is("has a dead letter"), needsOperator},
 		{target, "operating/*/refusal before finishing failed commands", is("has failed: retry or dismiss it"), needsOperator},
 		{target, "operating/*/refusal before finishing sagas", is("has the unfinished instance"), "waiting sagas and timers do not move"},
 		{target, "operating/*/refusal before finishing queued commands", is("queued commands: 1"), "the outbox does not move"},

@@ -1,6 +1,7 @@
 package operations
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -28,7 +29,10 @@ type (
 	Billed    struct{}
 	Paid      struct{}
 	Canceled  struct{}
-	Regretted struct{}
+	Regretted struct {
+		// FailsIn names the function of checkout that panics until it is repaired: "key", "fold" or none.
+		FailsIn string
+	}
 
 	// Order lists what has happened to it.
 	Order struct{ History string }
@@ -37,7 +41,7 @@ type (
 	Bill   struct{}
 	Pay    struct{}
 	Cancel struct{}
-	Regret struct{}
+	Regret Regretted
 )
 
 func (o Order) Evolve(e OrderEvent) Order {
@@ -54,19 +58,18 @@ func (o Order) Evolve(e OrderEvent) Order {
 	return o
 }
 
-func (c Place) Decide(Order) ([]OrderEvent, error) { return []OrderEvent{Placed(c)}, nil }
-func (Bill) Decide(Order) ([]OrderEvent, error)    { return []OrderEvent{Billed{}}, nil }
-func (Pay) Decide(Order) ([]OrderEvent, error)     { return []OrderEvent{Paid{}}, nil }
-func (Cancel) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Canceled{}}, nil }
-func (Regret) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Regretted{}}, nil }
+func (c Place) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Placed(c)}, nil }
+func (Bill) Decide(Order) ([]OrderEvent, error)     { return []OrderEvent{Billed{}}, nil }
+func (Pay) Decide(Order) ([]OrderEvent, error)      { return []OrderEvent{Paid{}}, nil }
+func (Cancel) Decide(Order) ([]OrderEvent, error)   { return []OrderEvent{Canceled{}}, nil }
+func (c Regret) Decide(Order) ([]OrderEvent, error) { return []OrderEvent{Regretted(c)}, nil }
 
 var (
 	orderEvents = eventstore.NewCatalog(
 		eventstore.TypeOf[Placed]("order.placed"), eventstore.TypeOf[Billed]("order.billed"),
 		eventstore.TypeOf[Paid]("order.paid"), eventstore.TypeOf[Canceled]("order.canceled"), eventstore.TypeOf[Regretted]("order.regretted"))
-	orderType      = aggregate.Define("order", Order.Evolve, orderEvents)
-	paidOrder      = saga.KeyOf(func(e saga.Event[Paid]) string { return e.Stream.ID })
-	regrettedOrder = saga.KeyOf(func(e saga.Event[Regretted]) string { return e.Stream.ID })
+	orderType = aggregate.Define("order", Order.Evolve, orderEvents)
+	paidOrder = saga.KeyOf(func(e saga.Event[Paid]) string { return e.Stream.ID })
 )
 
 const paymentPeriod = 10 * time.Hour
@@ -114,9 +117,25 @@ func checkout(s *shop) saga.Definition {
 		}
 		return o.ID, Task{name, o.Person, o.Email}
 	}
+	readRegret := func(function string, e saga.Event[Regretted]) {
+		if e.Payload.FailsIn == function && s.outside.rejects(unreadableRegret(cmp.Or(e.Metadata.Tenant, firstTenant))) {
+			panic("cannot read the regret")
+		}
+	}
+	regrettedOrder := saga.KeyOf(func(e saga.Event[Regretted]) string {
+		if s.onRegretKey != nil {
+			s.onRegretKey()
+		}
+		readRegret("key", e)
+		return e.Stream.ID
+	})
+	regret := func(o state, e saga.Event[Regretted]) state {
+		readRegret("fold", e)
+		return o
+	}
 	return saga.Define(saga.Process[state]{
 		Name: "checkout", Version: 1, Events: orderEvents, Start: saga.StartOn(startCheckout),
-		CancelOn:      []saga.Answer[state]{saga.OnKey(regrettedOrder, func(o state, _ saga.Event[Regretted]) state { return o })},
+		CancelOn:      []saga.Answer[state]{saga.OnKey(regrettedOrder, regret)},
 		CancelRefused: saga.Send(offerReturn),
 		Steps: []saga.Step[state]{
 			{Name: "pick", Each: state.items, Do: forItem("pick"), Undo: forItem("put back")},
@@ -136,27 +155,40 @@ func checkout(s *shop) saga.Definition {
 	})
 }
 
-// loyalty is a flow for the order bad. It calls a function, which fails until it is repaired.
+// cards are the tasks that loyalty sends as it ends, by order. The first fails, which reopens the flow.
+// The second stays open.
+var cards = map[string]string{"late": "bad card of ", "open": "bad for now card of "}
+
+// loyalty is a flow. For the order bad it calls a function, which grants vouchers and then fails until it is repaired.
+// Two other orders get a card.
 func loyalty(s *shop) saga.Definition {
 	type state = checkoutState
 	credit := func(ctx context.Context, o state, _ saga.Invocation) (int, error) {
+		if err := s.grantVouchers(ctx, Granted{o.Person, o.Email}); err != nil {
+			return 0, bus.Permanent(err)
+		}
 		if s.outside.rejects(o.Order + " points") {
 			return 0, bus.Permanent(fmt.Errorf("cannot reach %s", o.Email))
 		}
 		s.outside.record(tenantOf(ctx), "points for "+o.Order, o.Email)
 		return 5, nil
 	}
-	onlyBad := saga.KeyOf(func(e saga.Event[Placed]) string {
-		if e.Stream.ID != "bad" {
+	loyal := saga.KeyOf(func(e saga.Event[Placed]) string {
+		if e.Stream.ID != "bad" && cards[e.Stream.ID] == "" {
 			return ""
 		}
 		return e.Stream.ID
 	})
 	return saga.Define(saga.Flow[state]{
-		Name: "loyalty", Version: 1, Events: orderEvents, Start: saga.StartOnKey(startCheckout, onlyBad),
+		Name: "loyalty", Version: 1, Events: orderEvents, Start: saga.StartOnKey(startCheckout, loyal),
 		Reactions: []saga.Reaction[state]{
 			saga.React(func(o state, _ saga.Event[Placed], fx *saga.Effects) state {
-				fx.Call("credit")
+				if card := cards[o.ID]; card != "" {
+					fx.Send("card", "card of "+o.ID, Task{card + o.Order, o.Person, o.Email})
+					fx.Complete()
+				} else {
+					fx.Call("credit")
+				}
 				return o
 			}),
 			saga.ReactCall("credit", credit, func(o state, _ int, fx *saga.Effects) state {
@@ -179,8 +211,8 @@ func mailAbout(subject string) func(saga.Event[Placed]) (string, SendMail) {
 // refuses the cancellation of late fails.
 var orderIDs = []string{"done", "waiting", "unpaid", "paused", "bad", "resting", "undecided", "late"}
 
-// sagas has ended, waiting, paused and stuck instances, items, deadlines, cancellations, a flow's call, delayed commands
-// and a reactor.
+// sagas has ended, reopened, waiting, paused and stuck instances, items, deadlines, cancellations, a flow's call,
+// delayed commands and a reactor.
 var sagas = feature{
 	name: "sagas",
 	register: func(s *shop) {
@@ -218,15 +250,17 @@ var sagas = feature{
 		t.catchUp()
 	},
 	read: func(t *tenant) {
-		for _, id := range orderIDs {
+		for _, id := range append([]string{heldOrder}, orderIDs...) {
 			order, err := t.shop().orders.Load(t.ctx(), id)
 			t.note("order "+id, order.State.History, err)
 			e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "checkout", t.sagaKey(id))
 			t.note("instance "+id, []any{e.State, "stuck:", e.Stuck, "timers:", len(e.Timers), "buffered:", e.Held, "has history:", len(e.Timeline) > 0, t.addressInSaga(id)}, err)
 			t.note("instance "+id+" has the steps", describeSteps(e), err)
 		}
-		e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "loyalty", t.sagaKey("bad"))
-		t.note("instance of loyalty", []any{e.State, "stuck:", e.Stuck, describeSteps(e)}, err)
+		for _, id := range []string{"bad", "late"} {
+			e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "loyalty", t.sagaKey(id))
+			t.note("instance of loyalty for "+id, []any{e.State, "stuck:", e.Stuck, describeSteps(e)}, err)
+		}
 	},
 	finish: func(t *tenant) {
 		_, err := t.send("waiting", Pay{})
@@ -240,9 +274,10 @@ var sagas = feature{
 		t.outside.repair("bad return of " + t.mark("late"))
 		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("checkout", t.sagaKey("undecided"), t.sagaKey("late")), "")
 		t.note("retry after a cancellation accepted", err == nil, nil)
-		t.outside.repair(t.mark("bad") + " points")
-		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("loyalty", t.sagaKey("bad")), "credit")
-		t.note("retry of a flow's call accepted", err == nil, nil)
+		t.note("retry of a flow's call accepted", t.retryCredit() == nil, nil)
+		t.outside.repair(cards["late"] + t.mark("late"))
+		_, err = t.sagaOperator().Retry(t.Context(), sagaadmin.Of("loyalty", t.sagaKey("late")), "card")
+		t.note("retry of a reopened flow accepted", err == nil, nil)
 		t.catchUp()
 		t.outside.advanceTo(t.orderTime() + paymentPeriod)
 	},
@@ -253,6 +288,12 @@ var sagas = feature{
 		_, err = t.send("new", Pay{})
 		t.note("pay", "done", err)
 	},
+}
+
+func (t *tenant) retryCredit() error {
+	t.outside.repair(t.mark("bad") + " points")
+	_, err := t.sagaOperator().Retry(t.Context(), sagaadmin.Of("loyalty", t.sagaKey("bad")), "credit")
+	return err
 }
 
 // describeSteps names the items, the steps that are not done, and the state of a cancellation.

@@ -34,7 +34,7 @@ var forget = operation{
 		if err != nil {
 			return err
 		}
-		const events = 12 // three deposits, a membership and eight orders
+		const events = 18 // three deposits, a membership, nine orders and five vouchers
 		if status.Events != events || !status.CompletedAt.After(status.RequestedAt) {
 			t.Errorf("the erasure has the status %+v", status)
 		}

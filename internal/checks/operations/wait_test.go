@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // catchUp waits until the workers have done all that they can. Unlike App.WaitIdle, it accepts dead letters and commands
@@ -58,7 +59,7 @@ func (w *world) dueWork(s *shop) string {
 }
 
 // dueWorkSQL describes the due work, apart from unread events and messages. $1 is the shop's time.
-const dueWorkSQL = `
+var dueWorkSQL = `
 SELECT 'erasure of ' || subject || ' at ' || phase FROM daybook.erasures WHERE completed_at IS NULL
 UNION ALL SELECT 'build of ' || consumer || ' ' || problem FROM daybook.projection_versions WHERE role NOT IN ('active', 'retired')
 UNION ALL SELECT 'queue of ' || consumer FROM daybook.projection_pending JOIN daybook.projection_versions USING (consumer, version) WHERE role = 'active'
@@ -69,6 +70,7 @@ UNION ALL SELECT 'plan for ' || saga FROM daybook.saga_plans WHERE state = 'runn
 UNION ALL SELECT 'input of ' || key FROM daybook.saga_inputs JOIN daybook.sagas USING (saga, key, run) WHERE paused_at IS NULL
 UNION ALL SELECT 'timer ' || name || ' in ' || queue FROM daybook.timers WHERE due_at <= $1
              AND tenant NOT IN (SELECT name FROM daybook.tenants WHERE state = 'suspended')
+             AND NOT (` + timers.IsHeldSQL("timers") + ` AND error COLLATE "C" IN (SELECT sequence FROM daybook.parked WHERE consumer = replace(queue, ':', '-')))
 UNION ALL SELECT 'firing of ' || job FROM daybook.schedule_firings WHERE ended_at IS NULL
 UNION ALL SELECT 'schedule for ' || name
             FROM (SELECT name FROM daybook.tenants WHERE state = 'active' UNION ALL SELECT '' FROM daybook.store WHERE NOT tenants) t

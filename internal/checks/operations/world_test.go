@@ -71,6 +71,8 @@ type deployment struct {
 type release struct {
 	version       int // of views and windows
 	asyncContacts bool
+	sagaTimeout   time.Duration
+	onRegretKey   func() // runs in the key function of a cancellation
 }
 
 // databases are pools by the name of their shard.
@@ -86,6 +88,7 @@ type shop struct {
 	accounts *aggregate.Repository[Account, AccountEvent]
 	tickets  *aggregate.Repository[int, SeatTaken]
 	orders   *aggregate.Repository[Order, OrderEvent]
+	vouchers *aggregate.Repository[int, Granted]
 }
 
 // firstTenant is the target of operations. Its name is a prefix of its neighbor's.
@@ -126,6 +129,8 @@ func (w *world) config() daybook.Config {
 	cfg.Commands.RetryClock = time.Now
 	cfg.Relay.CleanEvery = time.Hour // the feature cleanup decides when
 	cfg.Relay.Retention = 365 * day
+	cfg.Sagas.Attempts = 1
+	cfg.Sagas.Timeout = w.release.sagaTimeout
 	cfg.Sagas.Poll = poll
 	cfg.Schedules.Poll = poll
 	cfg.Schedules.Refresh = 2 * poll

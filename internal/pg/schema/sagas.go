@@ -4,7 +4,7 @@ const sagaOwner = "saga/internal/store"
 
 var (
 	sagaCopies    = Treatment{Reported, "the status names each saga that has handled the stream's events"}
-	endedSagas    = Treatment{Copied, "once the instances have ended"}
+	endedSagas    = Treatment{Copied, "once the instances have ended, and their commands have finished"}
 	sagaIDsChange = Treatment{NotCopied, "the IDs of a saga's commands depend on the tenant"}
 	tenantJobs    = Treatment{Deleted, "the errors of jobs without a tenant are redacted"}
 	jobsRestart   = Treatment{NotCopied, "each job starts at its next slot"}
@@ -99,9 +99,10 @@ var sagaTables = []Table{
 	{
 		Name: "timers", Owner: "internal/worker/timers", Worker: readWrite,
 		TenantRows: inTenantColumn,
-		Columns:    Columns{ErrorText: "error", Identifier: "name does tenant", Metadata: "payload", Label: "queue owner"},
+		// The error of a held timer is the partition key that it waits for.
+		Columns: Columns{ErrorText: "error", Identifier: "name does tenant", Metadata: "payload", Label: "queue owner"},
 		Treatments: Treatments{
-			Forget:       {Redacted, "the errors of the subject's sagas, and of all jobs"},
+			Forget:       {Redacted, "the errors of the subject's sagas, and of all jobs; a timer that waits for a dead letter notes its partition key again"},
 			DeleteStream: sagaCopies,
 			DeleteTenant: tenantJobs,
 			Move:         {Recomputed, "for schedules; the timers of sagas are awaited"},
