@@ -41,8 +41,8 @@ func TestPrintedCommandsFindTheirInstance(t *testing.T) {
 				}
 			}
 		}
-		if pasted != 4 {
-			t.Errorf("%d commands, want retry, answer, cancel and history:\n%s", pasted, why)
+		if pasted != 5 {
+			t.Errorf("%d commands, want retry, both answers, cancel and history:\n%s", pasted, why)
 		}
 	}
 }
