@@ -176,10 +176,6 @@ func (r *crashRun) kill(process string) {
 	r.mu.Lock()
 	stop := r.cancels[process]
 	r.mu.Unlock()
-	r.terminateConnections(process)
-	if r.fault.rewind && process == managerProcess {
-		r.rewind()
-	}
 	stop()
 }
 

@@ -2,6 +2,7 @@ package sagatest
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"path/filepath"
@@ -52,7 +53,7 @@ type crashRun struct {
 
 	mu              sync.Mutex
 	visitCounts     map[string]int    // by crash point
-	cancels         map[string]func() // by process name; each stops its process
+	cancels         map[string]func() // by process name; each kills its process
 	commandsStarted int
 	deadlineSteps   map[string]bool // the steps that have a deadline
 	sender          *faultySender
@@ -68,6 +69,8 @@ const (
 	managerProcess    = "manager"
 	dispatcherProcess = "dispatcher"
 )
+
+var errKilled = errors.New("sagatest: the process was killed")
 
 func (r *crashRun) run() result {
 	r.t.Helper()
@@ -125,16 +128,30 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 	for ctx.Err() == nil {
 		cfg := r.world.Pool.Config()
 		cfg.ConnConfig.RuntimeParams["application_name"] = name
+		var dead atomic.Bool
+		cfg.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) {
+			if dead.Load() { // otherwise the process would reconnect, and store its results while it shuts down
+				return false, errKilled
+			}
+			return true, nil
+		}
 		pool, err := pgxpool.NewWithConfig(ctx, cfg)
 		if err != nil {
 			return
 		}
 		processCtx, kill := context.WithCancel(ctx)
 		r.mu.Lock()
-		r.cancels[name] = kill
+		r.cancels[name] = func() {
+			dead.Store(true)
+			r.terminateConnections(name)
+			if r.fault.rewind && name == managerProcess {
+				r.rewind()
+			}
+			kill()
+		}
 		r.mu.Unlock()
 		err = process(processCtx, pool)
-		killed := processCtx.Err() != nil
+		killed := processCtx.Err() != nil || dead.Load()
 		kill()
 		pool.Close()
 		if err != nil && !killed {
