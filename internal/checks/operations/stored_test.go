@@ -3,6 +3,7 @@ package operations
 import (
 	"encoding/hex"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -27,8 +28,18 @@ var unstableColumns = map[string][]string{
 // rowsOf returns the tenant's rows of a table. In a store without tenants, it returns all rows.
 func (t *tenant) rowsOf(pool *pgxpool.Pool, table schema.Table) []string {
 	sql := "SELECT (to_jsonb(r) - coalesce($2::text[], '{}'))::text FROM {schema}." + table.Name + " r WHERE $1::text = '' OR " + table.TenantRows
-	return livetest.QueryColumn[string](t, pool, pgsql.Expand(sql, ""), t.storedName(), unstableColumns[table.Name])
+	rows := livetest.QueryColumn[string](t, pool, pgsql.Expand(sql, ""), t.storedName(), unstableColumns[table.Name])
+	for n, row := range rows {
+		if table.Name == "timers" && strings.Contains(row, `"queue": "schedules"`) {
+			rows[n] = timerDescription.ReplaceAllString(row, "")
+		}
+	}
+	return rows
 }
+
+// timerDescription matches the column that a move leaves empty in a schedule's timer. The next process that starts fills
+// it in, in the background.
+var timerDescription = regexp.MustCompile(`"does": "[^"]*", `)
 
 // tenantTables returns the tables whose rows belong to tenants.
 func tenantTables() []schema.Table {
