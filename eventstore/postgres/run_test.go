@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // maintenanceTracer records which maintenance functions have been called.
@@ -40,7 +41,11 @@ func TestIdleRunUsesOnePoolConnection(t *testing.T) {
 	var called maintenanceTracer
 	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &called }))
 	store := openStore(t, pool, postgres.Config{})
-	livetest.Start(t, store.Run)
+	// As in an App, the process report uses the workers' connections. On the store's, it could overlap a slow task.
+	workers, err := service.Open(pool, pool.Config(), service.MinConns)
+	livetest.Check(t, err)
+	t.Cleanup(workers.Close)
+	livetest.Start(t, func(ctx context.Context) error { return store.Run(service.WithPool(ctx, workers)) })
 	livetest.Eventually(t, "both tasks have run", func() bool { return called.ranges.Load() && called.outcomes.Load() })
 	if n := store.Pool().Stat().NewConnsCount(); n != 1 {
 		t.Errorf("the store opened %d connections, want 1", n)
