@@ -43,8 +43,12 @@ func SendEach[S, C any](f func(state S, item string) (to string, command C)) Com
 // forItem returns the plan of one item of a step with Each.
 func (s *stepPlan) forItem(item string) *stepPlan {
 	bound := *s
-	bound.name, bound.group, bound.item = flow.ItemStep(s.name, item), s.name, item
-	bound.kind, bound.items, bound.cond = "", nil, nil
+	bound.name = flow.ItemStep(s.name, item)
+	bound.group = s.name
+	bound.item = item
+	bound.kind = ""
+	bound.items = nil
+	bound.cond = nil
 	return &bound
 }
 

@@ -54,7 +54,9 @@ func (t *transition) onFinalReply(text string) error {
 	}
 	switch t.in.Reply.State {
 	case flow.ReplyRefused:
-		s.State, s.Text, s.KeyIntent = flow.Refused, text, 0
+		s.State = flow.Refused
+		s.Text = text
+		s.KeyIntent = 0
 		t.note("refused", s.Name, text)
 		t.markStuck(s.Name, flow.DeadLetter, text)
 	default:
@@ -65,7 +67,10 @@ func (t *transition) onFinalReply(text string) error {
 
 // completeFinal records that a final command was executed, and ends the instance if nothing else is left.
 func (t *transition) completeFinal(s *flow.Step, text string) error {
-	s.State, s.EndedAt, s.Text, s.Carried = flow.Done, t.now, "", true
+	s.State = flow.Done
+	s.EndedAt = t.now
+	s.Text = ""
+	s.Carried = true
 	t.cancelRetries(s)
 	t.clearStuck(s.Name)
 	t.note("answered", s.Name, text)

@@ -22,7 +22,9 @@ const (
 	// maxPlanItems bounds the instances of one plan.
 	maxPlanItems = 100_000
 	// Limits in bytes of the values stored with a plan.
-	maxActor, maxReason, maxPayload = 200, 4000, 1 << 20
+	maxActor   = 200
+	maxReason  = 4000
+	maxPayload = 1 << 20
 	// maxName has room for the name of a step and the key of an item.
 	maxName = 250
 )
