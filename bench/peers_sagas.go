@@ -292,7 +292,7 @@ func (g *orderEngine) latencyAfterIdle(ctx context.Context) (float64, error) {
 func (g *orderEngine) medianLatency(ctx context.Context, orders int, pause time.Duration) (float64, error) {
 	took := make([]float64, orders)
 	for i := range took {
-		time.Sleep(pause)
+		time.Sleep(pause) // part of the workload: each order finds the engine idle
 		start := time.Now()
 		if err := g.next(ctx, false); err != nil {
 			return 0, err
@@ -329,7 +329,7 @@ func (l *stepLog) logger() *slog.Logger { return slog.New(slog.NewJSONHandler(l,
 // await checks that each step is logged once. A local step is logged just after its saga has committed.
 func (l *stepLog) await(ctx context.Context, steps uint64) error {
 	for end := time.Now().Add(time.Second); l.lines.Load() < steps && time.Now().Before(end) && ctx.Err() == nil; {
-		time.Sleep(time.Millisecond)
+		time.Sleep(time.Millisecond) // polls the count, because nothing signals the last line
 	}
 	if lines := l.lines.Load(); lines != steps {
 		return fmt.Errorf("%d steps were logged in %d lines", steps, lines)
