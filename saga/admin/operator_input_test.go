@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -107,5 +108,14 @@ func TestConcurrentOperatorsStoreOnePlan(t *testing.T) {
 	plans, err := Plans(t.Context(), w.pool, "checkout", true)
 	if err != nil || successes != 1 || len(plans) != 1 || plans[0].Items != 2 {
 		t.Errorf("got %d successes, error %v and plans %+v; want one plan of 2 instances", successes, err, plans)
+	}
+}
+
+// An instance can be stuck at a late success of an item whose step and key both have the greatest length.
+func TestOperatorCanNameTheLongestStep(t *testing.T) {
+	t.Parallel()
+	step := flow.LateStep + flow.ItemStep(strings.Repeat("s", 48), strings.Repeat("k", 200))
+	if _, err := newListFixture(t).operator().Answer(t.Context(), Of("checkout", "k01"), step, HandAnswer{}); err != nil {
+		t.Error(err)
 	}
 }
