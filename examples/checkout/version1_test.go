@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -26,16 +27,17 @@ func (s cli) leaveOrder(t *testing.T, id string, earlier func(checkout.Provider)
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), runTimeout)
 	defer stop()
-	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	// The provider never answers. An error would use up the payment's attempts while the App shuts down.
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // the server notices a disconnection only after the end of the body
 		var charge provider.Charge
-		if json.NewDecoder(r.Body).Decode(&charge) == nil && charge.Order == id {
+		if json.Unmarshal(body, &charge) == nil && charge.Order == id {
 			stop()
 		}
-		<-ctx.Done() // an order that was left before must not use up its attempts
-		w.WriteHeader(http.StatusInternalServerError)
+		<-r.Context().Done()
 	}))
-	defer failing.Close()
-	client := provider.NewClient(failing.URL, clientTimeout)
+	defer silent.Close()
+	client := provider.NewClient(silent.URL, runTimeout)
 	defer client.Close()
 	app := daybook.New(s.pool, daybook.Config{Strict: true, Logger: slog.New(slog.DiscardHandler)})
 	defer app.Close()
