@@ -37,7 +37,11 @@ func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt,
 	for _, w := range writes {
 		series += "\x00" + w.Stream.String()
 	}
-	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Request: appendRequest(writes), Call: uuid.New()}
+	request, err := appendRequest(writes)
+	if err != nil {
+		return eventstore.AppendResult{}, err
+	}
+	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Request: request, Call: uuid.New()}
 	var outcome eventstore.Outcome
 	attempt.Write(ctx, series, "append "+writes[0].Stream.Category, func(key string) keydetail.Verdict {
 		claim.Key = key
@@ -100,20 +104,22 @@ func (s *Store) appendOnceAtAnyVersion(ctx context.Context, claim eventstore.Cla
 	return outcome, err
 }
 
-// appendRequest returns the request that identifies the events of writes. A request can keep the personal values of one
-// payload erasable, so those of later events are not compared.
-func appendRequest(writes []eventstore.Write) []byte {
+// appendRequest returns the request that identifies the events of writes. Their personal values stay out of the digest,
+// so that they can be erased.
+func appendRequest(writes []eventstore.Write) ([]byte, error) {
 	digest := sha256.New()
-	var firstPersonal []byte
+	var payloads [][]byte
 	for n, w := range writes {
 		for _, e := range w.Events {
 			data := personal.Redacted(e.Data)
 			fmt.Fprintf(digest, "%d %q %d ", n, e.Type, len(data))
 			digest.Write(data)
-			if firstPersonal == nil && personal.IsMarked(e.Data) {
-				firstPersonal = e.Data
-			}
+			payloads = append(payloads, e.Data)
 		}
 	}
-	return fmt.Appendf(nil, "append\x00%x\x00%s", digest.Sum(nil), firstPersonal)
+	values, err := personal.JoinValues(payloads)
+	if err != nil {
+		return nil, fmt.Errorf("postgres: append: %w", err)
+	}
+	return fmt.Appendf(nil, "append\x00%x\x00%s", digest.Sum(nil), values), nil
 }

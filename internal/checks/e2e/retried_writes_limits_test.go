@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -117,4 +118,62 @@ func TestRetriedCallWithLargeResultsAndSharedKeys(t *testing.T) {
 		return err
 	})
 	a.want(t, map[string][]int64{"counted": {1, 1}, "large": {1}})
+}
+
+func TestRetriedWritesThatDifferInAPersonalValueAreKept(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const ada, before, after = "ada@example.com", "before@example.com", "after@example.com"
+	var a amounts
+	type noted Registered // starts no saga
+	contactType := aggregate.Define("contact", func(n int, _ noted) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[noted]("contact.noted")))
+	var contacts *aggregate.Repository[int, noted]
+	register := func(app *daybook.App) {
+		contacts = daybook.Aggregate(app, contactType)
+		daybook.Command(app, "contact.note", contacts, func(c noted, _ int) ([]noted, error) { return []noted{c}, nil })
+	}
+	appendTo := func(ctx context.Context, id string, payloads ...noted) error {
+		write := eventstore.To(contactType.Stream(id), eventstore.AnyVersion)
+		for _, payload := range payloads {
+			event, err := contactType.Catalog().Encode(payload)
+			if err != nil {
+				return err
+			}
+			write.Events = append(write.Events, event)
+		}
+		_, err := a.app.Store().Append(ctx, write)
+		return err
+	}
+	callTwice(t, &a, register, func(ctx context.Context, app *daybooktest.App, first bool) error {
+		fixed := noted{Customer: "ada", Email: ada}
+		changed := noted{Customer: "bob", Email: after}
+		if first {
+			changed.Email = before
+		}
+		_, handled := contacts.Handle(ctx, "handled", func(int) ([]noted, error) { return []noted{fixed, changed}, nil })
+		_, sent := app.Send(ctx, "sent", changed)
+		_, queued := app.Enqueue(ctx, "queued", changed)
+		return errors.Join(handled, sent, queued,
+			appendTo(ctx, "equal", fixed, noted{Customer: "bob", Email: before}),
+			appendTo(ctx, "first", changed, fixed),
+			appendTo(ctx, "later", fixed, changed),
+			appendTo(ctx, "one-subject", fixed, noted{Customer: "ada", Email: changed.Email}))
+	})
+	livetest.Check(t, a.app.WaitIdle(t.Context()))
+
+	for id, want := range map[string][]string{
+		"handled": {ada, before, ada, after}, "sent": {before, after}, "queued": {before, after},
+		"equal": {ada, before}, "first": {before, ada, after, ada}, "later": {ada, before, ada, after}, "one-subject": {ada, before, ada, after},
+	} {
+		var got []string
+		for e, err := range a.app.Store().ReadStream(t.Context(), contactType.Stream(id), eventstore.Range{}) {
+			livetest.Check(t, err)
+			payload, err := contactType.Catalog().Decode(e)
+			livetest.Check(t, err)
+			got = append(got, payload.(noted).Email)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", id, got, want)
+		}
+	}
 }

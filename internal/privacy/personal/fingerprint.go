@@ -29,6 +29,29 @@ func ParseRequest(request []byte, hash func(request []byte) []byte) Request {
 	return Request{rest[:n], func(data []byte) []byte { return hash(slices.Concat(request[:len(request)-len(rest)], data, rest[n:])) }}
 }
 
+// JoinValues returns one marked envelope with the personal values of all marked payloads, or nil if there are none. It
+// is the payload of a [Request] that stands for several.
+func JoinValues(payloads [][]byte) ([]byte, error) {
+	var plain []byte
+	var values []Value
+	for _, data := range payloads {
+		if !IsMarked(data) {
+			continue
+		}
+		err := eachSecret(data, func(subject string, secret []byte) {
+			values = append(values, Value{Start: len(plain), End: len(plain) + len(secret), Subject: subject})
+			plain = append(plain, secret...)
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	if len(values) == 0 {
+		return nil, nil
+	}
+	return mark(plain, values), nil
+}
+
 // Fingerprint returns the hash, and the marked digests if there are personal values.
 func (r Request) Fingerprint() (hash, digests []byte, err error) {
 	var values []Value
