@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -19,7 +20,7 @@ func (r *inspection) readMissingVersion(ctx context.Context) error {
 	if err != nil || slices.ContainsFunc(stored, awaitsNewerEvent) {
 		return err
 	}
-	newest, err := store.Store{Schema: r.schema, Saga: r.row.saga}.NewestVersion(ctx, r.tx)
+	newest, err := shapecheck.NewestSagaVersion(ctx, r.tx, r.schema, r.row.saga)
 	if newest > 1 {
 		r.missingVersion = newest
 	}

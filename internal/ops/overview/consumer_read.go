@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -91,14 +92,16 @@ func (r *reader) markMissingVersions(ctx context.Context) error {
 		if replies := r.findConsumer(registry.SagaReplies(saga), c.Version); replies == nil || replies.State != Running {
 			continue
 		}
-		if err := r.row(ctx, newestSQL, []any{saga}, &c.missingVersion); err != nil {
+		newest, err := shapecheck.NewestSagaVersion(ctx, r.tx, r.Schema, saga)
+		if err != nil {
 			return err
+		}
+		if newest > 1 { // otherwise no older version can be running
+			c.missingVersion = newest
 		}
 	}
 	return nil
 }
-
-const newestSQL = `SELECT coalesce(max(newest), 0) FROM {schema}.saga_names WHERE saga = $1 AND newest > 1`
 
 // queuedFor returns the age of the oldest event that waits for a built inline view, or 0.
 func (c Consumer) queuedFor() time.Duration {

@@ -126,12 +126,6 @@ SELECT n.newest, n.types, n.newest_by, n.newest_why,
   FROM {schema}.saga_names n, (` + registry.SummarySQL("$2", "$3") + `) g
  WHERE n.saga = $1`
 
-// NewestVersion returns the newest version, or 0. Unlike [Store.ReadNewest], it reads no operator's name or reason.
-func (s Store) NewestVersion(ctx context.Context, db pgsql.DB) (newest int, err error) {
-	err = db.QueryRow(ctx, s.sql(`SELECT coalesce(max(newest), 0) FROM {schema}.saga_names WHERE saga = $1`), s.Saga).Scan(&newest)
-	return newest, s.wrap("read the newest version", err)
-}
-
 // Retire pauses the saga's consumers. Later statements in tx see everything that the consumers have committed.
 func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) error {
 	reason = registry.Retirement(actor, reason)
