@@ -125,7 +125,7 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 	return "", "", ""
 }
 
-// OpenPivot returns the name of the pivot if only its unknown outcome prevents a cancellation, and otherwise "".
+// OpenPivot implements [flow.PivotFinder].
 func (m *processMachine) OpenPivot(i *flow.Instance) string {
 	step, _, _ := m.cancelObstacle(i)
 	return step

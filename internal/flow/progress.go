@@ -50,6 +50,12 @@ const NoCancelExtra = "onward:"
 // Explain then knows that an operator can still refuse that step. It is stored.
 const OpenPivotExtra = "pivot:"
 
+// PivotFinder is a [Machine] whose instances may have a pivot.
+type PivotFinder interface {
+	// OpenPivot returns the name of the pivot if only its unknown outcome prevents a cancellation, and otherwise "".
+	OpenPivot(i *Instance) string
+}
+
 // EndingExtra is the entry of Instance.Extra that holds the state in which a reopened flow had ended. It is stored.
 const EndingExtra = "ending"
 

@@ -48,8 +48,10 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 	delete(i.Extra, flow.OpenPivotExtra)
 	if !i.State.Over() && !m.Cancellable(i) {
 		i.Extra[flow.NoCancelExtra] = "1"
-		if process, ok := m.(interface{ OpenPivot(*flow.Instance) string }); ok && process.OpenPivot(i) != "" {
-			i.Extra[flow.OpenPivotExtra] = process.OpenPivot(i)
+		if finder, ok := m.(flow.PivotFinder); ok {
+			if pivot := finder.OpenPivot(i); pivot != "" {
+				i.Extra[flow.OpenPivotExtra] = pivot
+			}
 		}
 	}
 	data, contentType, progress, err := m.Encode(i)
