@@ -26,6 +26,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -102,6 +103,9 @@ type group struct {
 }
 
 var groups = []group{
+	{"ledger/hot", ledgerFigures(ledger.Hot)},
+	{"ledger/processes", ledgerFigures(ledger.Processes)},
+	{"ledger/spread", ledgerFigures(ledger.Spread)},
 	{"app/append", withApp(false, appAppends(rateTarget{1, 0.5}, rateTarget{32, 1}, rateTarget{128, 1.5}))},
 	{"app/command", withApp(false, appCommands("", rateTarget{1, 0.4}, rateTarget{32, 0.8}, rateTarget{128, 1.2}))},
 	{"app/proxy", withApp(true, appCommands(", through the proxy", rateTarget{1, 0.75}, rateTarget{128, 1.3}))},
@@ -208,6 +212,9 @@ func selectGroups(only string) ([]group, error) {
 func run(ctx context.Context, only string) error {
 	if os.Getenv(workerServerVar) != "" {
 		return runWorkerProcess(ctx)
+	}
+	if ledger.IsSecondProcess() {
+		return ledger.RunSecondProcess(ctx)
 	}
 	selected, err := selectGroups(only)
 	if err != nil {
