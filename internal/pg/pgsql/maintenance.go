@@ -24,11 +24,15 @@ const (
 	liftTimeoutsSQL = `SELECT set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), ` + NoTransactionTimeoutSQL + `,
        CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval BETWEEN '1ms' AND '1min'
             THEN set_config('idle_in_transaction_session_timeout', '1min', true) END`
+
+	// maintenanceSQL also prevents compilation. The estimate for one tenant or stream grows with the whole table, so
+	// PostgreSQL would compile a statement that reads a few rows.
+	maintenanceSQL = liftTimeoutsSQL + `, ` + NoJITSQL
 )
 
 // MaintenanceTx returns the options of a read committed transaction that the role's timeouts do not end.
 func MaintenanceTx() pgx.TxOptions {
-	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; " + liftTimeoutsSQL}
+	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; " + maintenanceSQL}
 }
 
 // MaintenanceTxIdleFor is [MaintenanceTx] with its own limit on the time between two statements.
@@ -40,7 +44,7 @@ func MaintenanceTxIdleFor(limit time.Duration) pgx.TxOptions {
 
 // SnapshotTx returns the options of a read-only transaction without any timeout. It takes its snapshot at once.
 func SnapshotTx() pgx.TxOptions {
-	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; " + liftTimeoutsSQL}
+	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; " + maintenanceSQL}
 }
 
 // Maintenance returns a DB that runs each statement or batch in a [MaintenanceTx], and plans it with its arguments. That
