@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -50,7 +51,10 @@ func (l lazyStore) ReadAll(ctx context.Context, after eventstore.Position, f eve
 	if err != nil {
 		return failedRead(err)
 	}
-	return l.ofTenant(ctx, s.ReadAll(ctx, after, f))
+	if tenancy.From(ctx) != "" {
+		return s.ReadTenant(ctx, after, f)
+	}
+	return s.ReadAll(ctx, after, f)
 }
 
 func (l lazyStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
@@ -73,24 +72,6 @@ func (l lazyStore) Tenant(ctx context.Context) (string, error) {
 		return "", err
 	}
 	return s.Tenant(ctx)
-}
-
-// ofTenant leaves the events of other tenants out of a read of the log, if ctx has a tenant.
-func (l lazyStore) ofTenant(ctx context.Context, all eventSeq) eventSeq {
-	if !l.app.cfg.Tenants || tenancy.From(ctx) == "" {
-		return all
-	}
-	tenant, err := l.Tenant(ctx)
-	if err != nil {
-		return failedRead(err)
-	}
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		for e, err := range all {
-			if (err != nil || tenancy.Of(&e.EventData) == tenant) && !yield(e, err) {
-				return
-			}
-		}
-	}
 }
 
 // checkTenancy returns an error unless the store agrees with Config.Tenants. With enable, it gives an empty store tenants.

@@ -4,10 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -24,6 +29,39 @@ func (s *Store) Tenant(ctx context.Context) (string, error) {
 
 // Tenant is [Store.Tenant].
 func (t *TxStore) Tenant(ctx context.Context) (string, error) { return t.store.Tenant(ctx) }
+
+// ReadTenant is [Store.ReadAll] for the tenant of ctx, and fails as [Store.Tenant] does. Its cost follows the size of the
+// tenant, not that of the log. f.Limit counts only the tenant's events. In a store without tenants, it is ReadAll.
+func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
+	if !s.hasTenants {
+		return s.ReadAll(ctx, after, f)
+	}
+	planned := pgsql.Batcher(func(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+		return pgsql.SendBetween(ctx, s.pool, "SELECT "+pgsql.IndexScansSQL+", "+pgsql.CustomPlansSQL, b)
+	})
+	log := eventlog.Reader{DB: planned, Schema: s.cfg.Schema}
+	return func(yield func(eventstore.RecordedEvent, error) bool) {
+		tenant, err := s.Tenant(ctx)
+		if err := cmp.Or(err, f.Validate()); err != nil {
+			yield(eventstore.RecordedEvent{}, err)
+			return
+		}
+		end, err := s.SafeHead(ctx)
+		if err != nil {
+			yield(eventstore.RecordedEvent{}, err)
+			return
+		}
+		for e, err := range log.Matching(ctx, eventlog.TenantQuery{Tenant: tenant, After: after.Ordinal(), Through: end.Ordinal(), Filter: f}) {
+			if err != nil {
+				s.resetOnStalePlan(err)
+				err = fmt.Errorf("postgres: read the log: %w", markOutage(err))
+			}
+			if !yield(e, err) {
+				return
+			}
+		}
+	}
+}
 
 // tenantOf is like [Store.Tenant], but does not check the tenant.
 func (s *Store) tenantOf(ctx context.Context) string {

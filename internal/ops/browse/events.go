@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 const (
@@ -34,7 +35,8 @@ type EventQuery struct {
 	// Limit is at most 1,000. Default 50.
 	Limit int
 	// Scan is the number of positions to search. Default 100,000. With the indexes for filters, one filter by type or
-	// category covers the whole log, and a combined filter covers a tenth of Scan for each type or category.
+	// category covers the whole log, and a combined filter covers a tenth of Scan for each type or category. The
+	// search of a small tenant always covers the whole log.
 	Scan int64
 }
 
@@ -114,10 +116,10 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 	}
 	q.Limit, q.Scan = cmp.Or(q.Limit, defaultEvents), cmp.Or(q.Scan, defaultScan)
 	var safe *int64
-	var indexed bool
+	var indexed, hasTenants bool
 	b := &pgx.Batch{}
 	b.Queue(pgsql.Expand(eventlog.SafeHeadSQL, r.Schema), 0).QueryRow(func(row pgx.Row) error { return row.Scan(nil, &safe, nil, nil, nil, nil) })
-	b.Queue(pgsql.Expand(eventsInfoSQL, r.Schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&p.Through, &indexed) })
+	b.Queue(pgsql.Expand(eventsInfoSQL, r.Schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&p.Through, &indexed, &hasTenants) })
 	if err := r.DB.SendBatch(ctx, b).Close(); err != nil {
 		return p, wrap("the head of the log", err)
 	}
@@ -132,14 +134,24 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 		column, values = categorySQL, distinctNames(q.Categories)
 	}
 	p.From, p.needsIndex = max(p.Through-q.Scan+1, 1), !indexed && len(values) > 0
-	if !indexed {
+	var listed []int64
+	if q.Tenant != "" && hasTenants {
+		listed, _, err = r.log().ListTenant(ctx, eventlog.TenantQuery{Tenant: q.Tenant, Through: p.Through}, eventlog.SmallTenant)
+		if err != nil {
+			return p, wrap("events", err)
+		}
+	}
+	if listed != nil {
+		p.From = 1
+	}
+	if !indexed || listed != nil {
 		values = nil
 	} else if len(values) > 0 {
 		if p.From, err = r.indexedStart(ctx, q, column, values, p.Through); err != nil {
 			return p, err
 		}
 	}
-	sql, args := q.sql(column, values, p.From, p.Through)
+	sql, args := q.sql(column, values, listed, p.From, p.Through)
 	events, err := r.log().Page(ctx, "position DESC", sql, args...)
 	if err != nil {
 		return p, wrap("events", err)
@@ -184,10 +196,12 @@ func indexRange(column, from, through string) string {
      ORDER BY %[1]s DESC, position DESC`, column, from, through)
 }
 
-// sql returns the query for a page. If values is not empty, it reads the index on column once for each.
-func (q EventQuery) sql(column string, values []string, from, through int64) (string, []any) {
+// sql returns the query for a page. If values is not empty, it reads the index on column once for each. If listed
+// is not nil, it reads only those positions.
+func (q EventQuery) sql(column string, values []string, listed []int64, from, through int64) (string, []any) {
 	var s bulk.Query
 	s.Filter(true, "position BETWEEN %s::bigint AND %s::bigint", from, through)
+	s.Filter(listed != nil, "position = ANY (%s::bigint[])", listed)
 	s.Filter(len(q.Types) > 0 && len(values) == 0, "type = ANY (%s::text[])", q.Types)
 	s.Filter(len(q.Categories) > 0 && (len(values) == 0 || column != categorySQL), categorySQL+" = ANY (%s::text[])", q.Categories)
 	s.Filter(q.Tenant != "", "tenant = %s", q.Tenant)
@@ -204,6 +218,6 @@ const (
 	categorySQL = `split_part(stream_id, '-', 1)` // must match the index
 
 	eventsInfoSQL = `
-SELECT ` + eventlog.EndSQL + `, count(*) = 2 FROM pg_index
+SELECT ` + eventlog.EndSQL + `, count(*) = 2, ` + tenantsql.HasTenantsSQL + ` FROM pg_index
  WHERE indisvalid AND indexrelid IN (to_regclass('{schema}.events_by_type'), to_regclass('{schema}.events_by_category'))`
 )

@@ -27,13 +27,18 @@ type TailQuery struct {
 	Categories, Types []string
 	Tenant            string
 	// After is the position to start after. If it is nil, the tail starts with the Last matches among the newest
-	// million events.
+	// million events, or among all events of a small tenant.
 	After *int64
 	Last  int
 	// Follow waits for new events until the context ends.
 	Follow bool
 	// NoMatch, if set, is called once when none of the searched events matches, before waiting for new ones.
 	NoMatch func()
+}
+
+// ofTenant returns the query for the matches in (after, through]. q must have a tenant.
+func (q TailQuery) ofTenant(after, through int64) eventlog.TenantQuery {
+	return eventlog.TenantQuery{Tenant: q.Tenant, After: after, Through: through, Filter: eventstore.Filter{Categories: q.Categories, Types: q.Types}}
 }
 
 // Tail emits events in log order. It reads only up to the safe head, so it cannot skip an event that commits late.
@@ -70,6 +75,20 @@ func (r Reader) Tail(ctx context.Context, store *postgres.Store, q TailQuery, em
 		}
 	}
 	reached(after)
+	if q.Tenant != "" && after < head.Ordinal() {
+		for e, err := range r.log().Matching(ctx, q.ofTenant(after, head.Ordinal())) {
+			if err != nil {
+				return after, err
+			}
+			if err := emit(r.event(e)); err != nil {
+				return after, err
+			}
+			after = e.Position.Ordinal()
+			unmatched = false
+		}
+		after = head.Ordinal()
+		reached(after)
+	}
 	for log := store.Log(); q.Follow || after < head.Ordinal(); {
 		page, err := log.ReadPage(ctx, eventstore.PositionAt(after), filter, pageEvents)
 		if err != nil {
@@ -135,6 +154,15 @@ func (r Reader) tailStart(ctx context.Context, q TailQuery, head int64) (int64, 
 			err = invalid("after", *q.After, "is outside the log", fmt.Sprintf("give a position from 0 to %d", end))
 		}
 		return *q.After, err
+	}
+	if q.Tenant != "" {
+		positions, _, err := r.log().ListTenant(ctx, q.ofTenant(0, head), eventlog.SmallTenant)
+		if err != nil {
+			return 0, wrap("the newest events", err)
+		}
+		if positions != nil {
+			return append(positions, head+1)[max(len(positions)-q.Last, 0)] - 1, nil
+		}
 	}
 	start, err := pgx.CollectOneRow(r.query(ctx, `
 SELECT coalesce(min(position) - 1, $1::bigint) FROM (
