@@ -22,8 +22,8 @@ func ledgerFigures(entry ledger.Entry) func(context.Context, *env) ([]figure, er
 	}
 }
 
-// boundaryFigures measures an entry of the group boundary.
-func boundaryFigures(entry boundary.Entry) func(context.Context, *env) ([]figure, error) {
+// boundaryFigures measures an entry of package boundary for a group.
+func boundaryFigures(group string, entry boundary.Entry) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) (figures []figure, _ error) {
 		ratios, err := entry.Measure(ctx, e.pool, *quick, func(sides []boundary.Side) ([][]float64, error) {
 			var all []side
@@ -33,7 +33,7 @@ func boundaryFigures(entry boundary.Entry) func(context.Context, *env) ([]figure
 			return compare("calls/s", all...)
 		})
 		for _, r := range ratios {
-			figures = append(figures, newFigure("boundary", r.Name, "", r.Against, r.Bound, !r.AtMost, divide(r.Values, r.Baseline)))
+			figures = append(figures, newFigure(group, r.Name, "", r.Against, r.Bound, !r.AtMost, divide(r.Values, r.Baseline)))
 		}
 		return figures, err
 	}

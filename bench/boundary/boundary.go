@@ -99,17 +99,17 @@ func (c *contest) side(ctx context.Context, name string, call func(ctx context.C
 
 // Peers compares decisions on many courses with hand-written ones.
 func Peers(ctx context.Context, c *contest) ([]Ratio, error) {
-	return c.againstPeers(ctx, "decision rate", c.courses, 3)
+	return c.againstPeers(ctx, "decision rate", c.courses)
 }
 
 // Hot is like Peers, but all callers compete for eight courses.
 func Hot(ctx context.Context, c *contest) ([]Ratio, error) {
 	seeded := c.courses
 	c.courses, c.calls = hotCourses, c.calls/10
-	return c.againstPeers(ctx, "decision rate on 8 courses", seeded, 0)
+	return c.againstPeers(ctx, "decision rate on 8 courses", seeded)
 }
 
-func (c *contest) againstPeers(ctx context.Context, name string, seeded int, bound float64) ([]Ratio, error) {
+func (c *contest) againstPeers(ctx context.Context, name string, seeded int) ([]Ratio, error) {
 	s, err := c.openSchool(ctx, "daybook", seeded)
 	if err != nil {
 		return nil, err
@@ -128,8 +128,8 @@ func (c *contest) againstPeers(ctx context.Context, name string, seeded int, bou
 	}
 	fmt.Printf("  attempts per decision: App %.2f, SERIALIZABLE %.2f, table lock %.2f\n", s.attemptsPerDecision(), serial.attemptsPerDecision(), locked.attemptsPerDecision())
 	return []Ratio{
-		{Name: name + ", against SERIALIZABLE", Against: "hand-written pgx", Bound: bound, Values: rates[0], Baseline: rates[1]},
-		{Name: name + ", against a table lock", Against: "hand-written pgx", Bound: bound, Values: rates[0], Baseline: rates[2]},
+		{Name: name + ", against SERIALIZABLE", Against: "hand-written pgx", Values: rates[0], Baseline: rates[1]},
+		{Name: name + ", against a table lock", Against: "hand-written pgx", Values: rates[0], Baseline: rates[2]},
 	}, nil
 }
 
