@@ -143,6 +143,7 @@ var groups = []group{
 	{"growth/spread", spreadFigures},
 	{"growth/boundary", boundaryFigures("growth", boundary.Length)},
 	{"growth/state", singleFigure(largeStateFigure)},
+	{"growth/jobs", jobGrowthFigures},
 	{"growth-long", sizeGrowthFigures},
 	{"soak-long", soakFigures},
 	{"read", readFigures},

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/jobs"
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/tenants"
 )
@@ -54,4 +55,17 @@ func tenantFigures(entry tenants.Entry) func(context.Context, *env) ([]figure, e
 		}
 		return figures, err
 	}
+}
+
+// jobGrowthFigures compares stores of 100,000 and 1 million events, a tenth of that with -quick.
+func jobGrowthFigures(ctx context.Context, _ *env) (figures []figure, _ error) {
+	size := 100_000
+	if *quick {
+		size /= 10
+	}
+	results, err := jobs.Growth(ctx, size, rounds)
+	for _, r := range results {
+		figures = append(figures, newFigure("growth", r.Name, "", r.Against, r.Bound, false, r.Rounds))
+	}
+	return figures, err
 }
