@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -30,27 +31,37 @@ const noRangeRetries = 50
 // three with hooks. A conflict may take one more. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
 //
 // After a deadlock or lock timeout, Append retries a few times and then returns [eventstore.ErrBusy].
-func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
+func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
 	}
 	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && lacksEventIDs(writes) && ctx.Value(lockedKey{s}) == nil {
 		return s.appendInAttempt(ctx, attempt, writes)
 	}
+	return s.append(ctx, nil, writes)
+}
+
+// append is Append with an optional link.
+func (s *Store) append(ctx context.Context, link *chain.Link, writes []eventstore.Write) (eventstore.AppendResult, error) {
 	ctx, span := instrument.Of(s.cfg.Observer).StartAppend(ctx, writes)
-	defer span.End(&err)
+	var failed error
+	defer span.End(&failed)
 	start := time.Now()
 	var result eventstore.AppendResult
 	db := s.db(ctx)
 	p, err := s.plan(ctx, db, writes)
 	if err == nil && len(p.writes) > 0 {
+		p.link = link
 		if err = s.commit(ctx, p); err == nil {
 			result = p.result(s.epoch)
 		} else {
 			result, err = s.resolveDuplicate(ctx, db, p, err)
 		}
 	}
-	s.observe(start, writes, false, err)
+	if !mustDecideAgain(err) {
+		failed = err
+		s.observe(start, writes, false, err)
+	}
 	return result, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -55,21 +56,40 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 		}
 		return err
 	}
-	if p.changesLifecycle() {
-		return direct()
-	}
 	weight := p.weight()
-	if s.group == nil || p.events == 0 || weight > maxMemberWeight || s.pool.held(ctx) != nil || p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs) {
+	fits := s.group != nil && !p.changesLifecycle() && p.events > 0 && weight <= maxMemberWeight && s.pool.held(ctx) == nil &&
+		!(p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs))
+	if !fits && p.link == nil {
 		return direct()
 	}
-	locks := make([]uint64, 0, 4)
+	streams := make([]uint64, 0, 4)
 	for _, w := range p.writes {
-		locks = append(locks, maphash.Comparable(streamSeed, w.Stream))
+		streams = append(streams, maphash.Comparable(streamSeed, w.Stream))
 	}
+	var keys []uint64
 	if p.once != nil {
-		locks = append(locks, uint64(p.once.lock))
+		keys = append(keys, uint64(p.once.lock))
 	}
-	return s.group.Do(ctx, locks, weight, p.detach, direct)
+	link := p.link
+	if link == nil {
+		return s.group.Do(ctx, append(streams, keys...), weight, p.detach, direct)
+	}
+	if fits {
+		overtaken, err := s.group.Follow(ctx, link, streams, keys, weight, p.detach())
+		if err != nil || link.Fate.Committed() {
+			return err
+		}
+		p.rejected.Overtaken = p.rejected.Overtaken || overtaken
+	}
+	link.Fate.Settle(false)
+	switch {
+	case link.Independent:
+		p.link = nil
+		return direct()
+	case ctx.Err() != nil:
+		return fmt.Errorf("postgres: append: %w", ctx.Err())
+	}
+	return &p.rejected
 }
 
 // weight is the share of a group that p takes. One unit is 2 streams, 8 positions, 4 tags or 32 KiB.
@@ -123,6 +143,8 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 		if committed[i] = results[0].Accepted; committed[i] {
 			p.accept(results)
 			last = max(last, p.last)
+		} else {
+			p.reject(results)
 		}
 		results = results[len(p.writes):]
 	}
@@ -141,7 +163,11 @@ func groupOf(plans []*plan) *appendsql.Group {
 	g.Reserve(events)
 	for _, p := range plans {
 		for i, w := range p.writes {
-			g.AddWrite(w, p.at, p.states[i].partition, p.states[i].partitionKey)
+			var last uuid.UUID
+			if p.link != nil {
+				last = p.link.Last[w.Stream]
+			}
+			g.AddWrite(w, last, p.at, p.states[i].partition, p.states[i].partitionKey)
 		}
 		if o := p.once; o != nil {
 			g.AddOutcome(o.claim, o.lock, o.request, o.outcome)
@@ -160,5 +186,15 @@ func (p *plan) accept(results []appendsql.WriteResult) {
 	}
 	if p.once != nil {
 		p.once.stored = &p.recorded
+	}
+}
+
+// reject records why p was not accepted. Its writes are at the start of results.
+func (p *plan) reject(results []appendsql.WriteResult) {
+	p.rejected.Overtaken = results[0].Overtaken
+	for i, w := range p.writes {
+		if results[i].Changed && !p.rejected.Overtaken {
+			p.rejected.Changed = append(p.rejected.Changed, w.Stream)
+		}
 	}
 }

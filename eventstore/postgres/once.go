@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -41,24 +42,34 @@ type keyedCommand struct {
 //
 // After [eventstore.ErrUnconfirmed], retry with the same Claim.Call. The retry returns the call's own outcome,
 // whichever attempt stored it.
-func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
+func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true
 		return outcome, nil
 	}
+	return s.appendOnceObserved(ctx, nil, claim, outcome, writes)
+}
+
+// appendOnceObserved is AppendOnce with an optional link.
+func (s *Store) appendOnceObserved(ctx context.Context, link *chain.Link, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
 	ctx, span := instrument.Of(s.cfg.Observer).StartAppend(ctx, writes)
-	defer span.End(&err)
+	var failed error
+	defer span.End(&failed)
 	start := time.Now()
-	got, err := s.appendOnce(ctx, claim, outcome, writes)
-	s.observe(start, writes, got.Repeated, err)
+	got, err := s.appendOnce(ctx, link, claim, outcome, writes)
+	if !mustDecideAgain(err) {
+		failed = err
+		s.observe(start, writes, got.Repeated, err)
+	}
 	return got, err
 }
 
-func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
+func (s *Store) appendOnce(ctx context.Context, link *chain.Link, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
 	p, err := s.planOnce(ctx, s.db(ctx), claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
+	p.link = link
 	for range maxOutcomeLookups {
 		err = s.commit(ctx, p)
 		known := errors.Is(err, errKnownKey)

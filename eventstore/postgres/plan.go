@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -31,8 +32,10 @@ type plan struct {
 	first    int64        // lowest and highest position written
 	last     int64
 	recorded time.Time
-	once     *keyedCommand  // nil without an idempotency key
-	tags     *tagsql.Append // nil without tags and conditions
+	once     *keyedCommand   // nil without an idempotency key
+	tags     *tagsql.Append  // nil without tags and conditions
+	link     *chain.Link     // nil unless later appends may build on this one
+	rejected chain.Rejection // why a group did not store a linked append
 	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
 	inSavepoint bool
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -74,9 +75,9 @@ type Config struct {
 	// The minimum is one second. Default 24 hours.
 	KeepKeys time.Duration
 	// DisableGroupCommit gives every append its own transaction. By default, when more than four small appends run at
-	// once, they share transactions, and each caller still gets its own result. A pgx tracer does not see the callers'
-	// contexts in a shared transaction. Group commit is also off with Hooks, and if the pool passed to [New] has
-	// PrepareConn or BeforeAcquire.
+	// once, or commands wait for the same stream, they share transactions, and each caller still gets its own result. A
+	// pgx tracer does not see the callers' contexts in a shared transaction. Group commit is also off with Hooks, and if
+	// the pool passed to [New] has PrepareConn or BeforeAcquire.
 	//
 	// Loads of aggregates that wait for a connection share a round trip, also without their callers' contexts. This
 	// setting, PrepareConn and BeforeAcquire turn that off too.
@@ -113,6 +114,7 @@ type Store struct {
 	pool         *ownPool
 	cfg          Config
 	group        *groupQueue         // nil without group commit
+	chains       *chain.Table        // nil without group commit
 	sharing      *streamread.Sharing // nil if loads cannot share round trips
 	sql          statements
 	epoch        uuid.UUID
@@ -163,6 +165,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
 	s.group, s.sharing = s.newGroupQueue(pool), s.newSharing(pool)
+	s.chains = s.newChains()
 	pool, err = pgsql.NewPool(ctx, ownConfig(pool, cfg))
 	if err != nil {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)

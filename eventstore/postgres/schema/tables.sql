@@ -948,6 +948,7 @@ CREATE TABLE {schema}.streams (
   truncated_before bigint NOT NULL DEFAULT 0,
   floor_position   bigint NOT NULL DEFAULT 0,  -- no event of the stream lies at or below: prunes old ranges
   partition_key    text COLLATE "C" NOT NULL DEFAULT ''::text,  -- '' stands for the stream itself
+  last_event       uuid,  -- the last event that a group commit stored; later ones may exist
   PRIMARY KEY (stream_id)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
 CREATE INDEX streams_key ON {schema}.streams (partition_key) WHERE partition_key <> ''::text;

@@ -2,10 +2,12 @@ package appendsql
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -13,8 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Group collects independent appends that are committed in one transaction. Each append is called a member of the
-// group, and is accepted or refused as a whole. No stream and no idempotency key may occur twice in a group.
+// Group collects appends that are committed in one transaction. Each append is called a member of the group, and is
+// accepted or refused as a whole. No idempotency key may occur twice in a group.
+//
+// Members that are connected by their streams form a chain. A write is accepted only if it continues the previous write
+// to its stream, and a refused member takes the rest of its chain with it.
 //
 // To add an append, call AddWrite for each of its writes, AddOutcome if it has an idempotency key, and then EndMember.
 type Group struct {
@@ -25,6 +30,12 @@ type Group struct {
 	members, counts, partitions []int32
 	minVersions, maxVersions    []int64 // the range of stream versions that the write expects
 	times                       []time.Time
+	lastBefore, lastAfter       []pgtype.UUID // the stream's last event: as required of the stored stream, and after the write
+	earlier                     []int32       // the number of events that earlier writes add to the stream
+	next                        []int32       // the next write that adds events to the stream, or 0
+	chains                      []int32       // a write of the same chain; see chainOf
+
+	ends map[string]streamEnd
 
 	// The streams that may not exist yet.
 	newStreams    []string
@@ -46,27 +57,31 @@ type outcomeColumns struct {
 	requests, results                        [][]byte
 }
 
-// WriteResult is the result of one write of a group. It is zero if the write's append was refused.
+// WriteResult is the result of one write of a group. If the write's append was refused, it has only the reasons.
 type WriteResult struct {
 	Accepted   bool
 	Version    eventstore.Version
 	Partition  int32
 	Last       int64 // the highest position of the write's events and mapped messages
 	RecordedAt time.Time
+
+	Overtaken bool // an earlier member of the chain was refused
+	Changed   bool // the stream is locked, or is not as the write expects
 }
 
 // Reserve allocates room for n events. Call it first.
 func (g *Group) Reserve(n int) { g.rows.Reserve(n) }
 
 // AddWrite adds a write to the append that is being added. at must be nil for all writes of the group or for none.
-func (g *Group) AddWrite(w eventstore.Write, at *time.Time, partition int32, partitionKey string) {
+// Unless last is zero, the stream must be open and end with that event, and a group must have stored it.
+func (g *Group) AddWrite(w eventstore.Write, last uuid.UUID, at *time.Time, partition int32, partitionKey string) {
 	stream, lowest, highest := w.Stream.String(), int64(0), int64(math.MaxInt64)
 	if v, exact := w.Expected.Exact(); exact {
 		lowest, highest = int64(v), int64(v)
 	} else if w.Expected == eventstore.StreamExists {
 		lowest = 1
 	}
-	if lowest == 0 {
+	if _, repeated := g.ends[stream]; lowest == 0 && !repeated {
 		g.newStreams, g.newPartitions = append(g.newStreams, stream), append(g.newPartitions, partition)
 	}
 	if at != nil {
@@ -75,6 +90,7 @@ func (g *Group) AddWrite(w eventstore.Write, at *time.Time, partition int32, par
 	g.streams, g.members, g.counts = append(g.streams, stream), append(g.members, int32(g.memberStart+1)), append(g.counts, int32(len(w.Events)))
 	g.minVersions, g.maxVersions = append(g.minVersions, lowest), append(g.maxVersions, highest)
 	g.partitions, g.partitionKeys = append(g.partitions, partition), append(g.partitionKeys, partitionKey)
+	g.link(w, last)
 }
 
 // AddOutcome sets the idempotency key of the append that is being added, and the outcome to store under that key. lock
@@ -119,6 +135,10 @@ func (s *Statements) QueueGroup(b *pgx.Batch, g *Group) {
 
 	v := &s.group.unkeyed
 	args := r.events.appendCompact([]any{g.streams, g.members, g.minVersions, g.maxVersions, g.counts, g.partitions, g.partitionKeys, g.times, g.eventWrites, r.events.offsets})
+	for i := range g.chains {
+		g.chains[i] = g.chainOf(int32(i))
+	}
+	args = append(args, g.lastBefore, g.lastAfter, g.earlier, g.next, g.chains)
 	if len(o.keys) > 0 {
 		v = &s.group.keyed
 		args = append(args, o.members, o.lastWrites, o.scopes, o.keys, o.calls, o.requests, o.kinds, o.codes, o.texts, o.contentTypes, o.results)
@@ -134,18 +154,23 @@ func (s *Statements) QueueGroup(b *pgx.Batch, g *Group) {
 }
 
 func (g *Group) scan(row pgx.Row) error {
-	var accepted []bool
+	var accepted, unchanged []bool
 	var versions, events, mapped []int64
 	var partitions []int32
 	var times []time.Time
-	if err := row.Scan(&accepted, &versions, &partitions, &times, &events, &mapped); err != nil {
+	if err := row.Scan(&accepted, &unchanged, &versions, &partitions, &times, &events, &mapped); err != nil {
 		return err
 	}
 	g.Results = make([]WriteResult, len(g.streams))
+	firstRefused := map[int32]int32{} // the member, by chain
 	for i, ok := range accepted {
 		if ok {
 			g.Results[i] = WriteResult{Accepted: true, Version: eventstore.Version(versions[i]), Partition: partitions[i], RecordedAt: times[i].UTC()}
+			continue
 		}
+		first := cmp.Or(firstRefused[g.chains[i]], g.members[i])
+		firstRefused[g.chains[i]] = first
+		g.Results[i] = WriteResult{Overtaken: first != g.members[i], Changed: !unchanged[i]}
 	}
 	g.assignPositions(g.eventWrites, events)
 	g.assignPositions(g.mappedWrites, mapped)

@@ -36,18 +36,20 @@ SELECT set_config('daybook.group_keys', ARRAY(SELECT pg_try_advisory_xact_lock(k
            FROM unnest($1::text[]) AS u)::text, true) IS NULL`
 
 // groupCheckSQL checks that the stream of each write is locked and has the expected version. $1 to $8 have one element
-// per write. $8 holds the times, and is empty if the database's clock is used.
+// per write, as do $22 to $26; see the fields of [Group]. $8 holds the times, and is empty if the database's clock is used.
 const groupCheckSQL = `
 WITH w AS MATERIALIZED (
-  SELECT u.ord, u.member, u.n, u.head, coalesce(s.version, 0) AS base,
+  SELECT u.ord, u.member, u.n, u.head, u.last_after, u.next, u.chain, coalesce(s.version, 0) + u.earlier AS base,
          CASE WHEN s.version > 0 THEN s.partition ELSE u.partition END AS partition,
          CASE WHEN s.version > 0 THEN s.partition_key ELSE u.partition_key END AS partition_key,
          CASE WHEN s.version > 0 THEN s.floor_position
               ELSE (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)) END AS floor_position,
-         s.stream_id = u.stream_id AND s.version BETWEEN u.lowest AND u.highest AND NOT (s.closed AND u.n > 0) AS ok
-    FROM unnest($1::text[], $2::int[], $3::bigint[], $4::bigint[], $5::int[], $6::int[], $7::text[], current_setting('daybook.group_heads', true)::tid[])
-         WITH ORDINALITY AS u(stream_id, member, lowest, highest, n, partition, partition_key, head, ord)
-    LEFT JOIN LATERAL (SELECT x.stream_id, x.version, x.closed, x.partition, x.partition_key, x.floor_position
+         s.stream_id = u.stream_id AND s.version BETWEEN u.lowest AND u.highest AND NOT (s.closed AND u.n > 0)
+           AND (u.last_before IS NULL OR s.last_event = u.last_before AND NOT s.closed) AS ok
+    FROM unnest($1::text[], $2::int[], $3::bigint[], $4::bigint[], $5::int[], $6::int[], $7::text[], current_setting('daybook.group_heads', true)::tid[],
+                $22::uuid[], $23::uuid[], $24::int[], $25::int[], $26::int[])
+         WITH ORDINALITY AS u(stream_id, member, lowest, highest, n, partition, partition_key, head, last_before, last_after, earlier, next, chain, ord)
+    LEFT JOIN LATERAL (SELECT x.stream_id, x.version, x.closed, x.partition, x.partition_key, x.floor_position, x.last_event
                          FROM {schema}.streams x WHERE x.ctid = u.head LIMIT 1) s ON true),`
 
 // groupFailedSQL lists the members with a write that fails its check, and those that package tagsql has vetoed.
@@ -57,7 +59,7 @@ const groupFailedSQL = `
   SELECT unnest(string_to_array(current_setting('daybook.vetoed', true), ',')::int[])`
 
 const groupRefusedSQL = `
-refused AS (` + groupFailedSQL + `),`
+refused AS MATERIALIZED (` + groupFailedSQL + `),`
 
 const groupRefusedKeyedSQL = `
 k AS MATERIALIZED (
@@ -65,7 +67,7 @@ k AS MATERIALIZED (
          unnest(?::uuid[]) AS call, unnest(?::bytea[]) AS request, unnest(?::int[]) AS kind, unnest(?::text[]) AS code,
          unnest(?::text[]) AS reason, unnest(?::text[]) AS content_type, unnest(?::bytea[]) AS result,
          unnest(current_setting('daybook.group_keys', true)::boolean[]) AS locked),
-refused AS (` + groupFailedSQL + `
+refused AS MATERIALIZED (` + groupFailedSQL + `
    UNION ALL
   SELECT k.member FROM k WHERE k.locked IS NOT TRUE OR (SELECT true FROM {schema}.outcomes o WHERE o.scope = k.scope AND o.key = k.key LIMIT 1)),`
 
@@ -74,19 +76,21 @@ refused AS (` + groupFailedSQL + `
 //
 // The CTE b is a single row of arrays, with one element per write. Its column earlier counts the accepted events before
 // each write. Computing b evaluates all of w, so the floor_position of a new stream is read before any event takes a
-// position.
+// position. Only the last accepted write with events updates the row of its stream.
 const groupInsertSQL = `
 b AS MATERIALIZED (
-  SELECT array_agg(y.ok) AS ok, array_agg(y.base) AS base, array_agg(y.base + y.n) AS version, array_agg(y.partition) AS partition,
+  SELECT array_agg(y.ok) AS ok, array_agg(y.unchanged) AS unchanged, array_agg(y.base) AS base, array_agg(y.base + y.n) AS version, array_agg(y.partition) AS partition,
          array_agg(y.partition_key) AS partition_key, array_agg(y.earlier) AS earlier,
          array_agg(coalesce(($8::timestamptz[])[y.ord], (SELECT clock_timestamp()))) AS at
     FROM (SELECT x.*, (sum(x.n * x.ok::int) OVER (ORDER BY x.ord ROWS UNBOUNDED PRECEDING) - x.n)::int AS earlier
-            FROM (SELECT w.ord, w.n, w.base, w.partition, w.partition_key, w.member <> ALL (ARRAY(SELECT r.member FROM refused r)) AS ok
+            FROM (SELECT w.ord, w.n, w.base, w.partition, w.partition_key, w.ok IS TRUE AS unchanged,
+                         NOT EXISTS (SELECT FROM refused r WHERE r.member <= w.member AND ($26::int[])[r.member] = w.chain) AS ok
                     FROM w OFFSET 0) x
            ORDER BY x.ord) y),
 h AS (
-  UPDATE {schema}.streams s SET version = w.base + w.n, partition = w.partition, partition_key = w.partition_key, floor_position = w.floor_position
-    FROM w WHERE s.ctid = w.head AND w.n > 0 AND (SELECT b.ok FROM b)[w.ord]),
+  UPDATE {schema}.streams s SET version = w.base + w.n, partition = w.partition, partition_key = w.partition_key, floor_position = w.floor_position,
+         last_event = w.last_after
+    FROM w WHERE s.ctid = w.head AND w.n > 0 AND (SELECT b.ok FROM b)[w.ord] AND (SELECT b.ok FROM b)[w.next] IS NOT TRUE),
 ins AS (
   INSERT INTO {schema}.events (version, recorded_at, partition, stream_id, partition_key, id, type, content_type, schema_version, flags,
          tenant, correlation_id, causation_id, actor, headers, data)
@@ -104,7 +108,7 @@ drawn AS MATERIALIZED (SELECT ARRAY(SELECT i.position FROM ins i ORDER BY 1) AS 
 
 // groupParameters is the number of parameters that all group statements share. [newGroupStatements] replaces each ? in
 // the SQL by the next parameter number after these.
-const groupParameters = 21
+const groupParameters = 26
 
 const groupOutcomesSQL = `,
 oc AS (
@@ -146,7 +150,7 @@ type groupStatements struct {
 func newGroupStatements(schema string) groupStatements {
 	build := func(insert string) variants {
 		x := func(outbox, mapped string) string {
-			parts := strings.Split(groupCheckSQL+insert+outbox+"\nSELECT b.ok, b.version, b.partition, b.at, d.p, "+mapped+" FROM b, drawn d", "?")
+			parts := strings.Split(groupCheckSQL+insert+outbox+"\nSELECT b.ok, b.unchanged, b.version, b.partition, b.at, d.p, "+mapped+" FROM b, drawn d", "?")
 			for i := 1; i < len(parts); i++ {
 				parts[i] = strconv.Itoa(groupParameters+i) + parts[i]
 			}

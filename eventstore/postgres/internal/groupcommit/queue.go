@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
 )
 
 const (
@@ -40,6 +41,8 @@ type Queue[T any] struct {
 	active  int            // the number of Do calls in progress
 	locks   map[uint64]int // the number of active calls that need each lock
 	waiting []*call[T]
+	blocked []*call[T]               // calls that build on a running batch
+	linked  map[*chain.Fate]*call[T] // the unfinished calls of Follow
 	workers int
 	pending bool // a worker has started, but has not taken its batch yet
 }
@@ -47,7 +50,10 @@ type Queue[T any] struct {
 type call[T any] struct {
 	item      T
 	weight    int
-	batch     *batch // nil while waiting
+	link      *chain.Link // nil for a call of Do
+	batch     *batch      // nil while waiting
+	blocked   bool
+	overtaken bool
 	done      chan struct{}
 	committed bool
 	err       error
@@ -60,7 +66,7 @@ type batch struct {
 }
 
 // Do commits an item as part of a batch. It calls direct instead if the load is low, or if the batch did not commit the
-// item. It also calls direct if another active call needs one of the same locks, so no lock occurs twice in a batch.
+// item. It also calls direct if another active call needs one of the same locks.
 //
 // weight must be between 1 and [Capacity]. A batch may still use the item after Do has returned an error.
 func (q *Queue[T]) Do(ctx context.Context, locks []uint64, weight int, item func() T, direct func() error) error {
@@ -91,7 +97,7 @@ func (q *Queue[T]) Do(ctx context.Context, locks []uint64, weight int, item func
 func (q *Queue[T]) Waiting() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting)
+	return len(q.waiting) + len(q.blocked)
 }
 
 func (q *Queue[T]) enter(locks []uint64) (join bool) {
@@ -99,6 +105,7 @@ func (q *Queue[T]) enter(locks []uint64) (join bool) {
 	defer q.mu.Unlock()
 	if q.locks == nil {
 		q.locks = map[uint64]int{}
+		q.linked = map[*chain.Fate]*call[T]{}
 	}
 	q.active++
 	join = q.active > q.Threshold
@@ -131,6 +138,9 @@ func (q *Queue[T]) abandon(c *call[T]) (running bool) {
 	}
 	if c.batch == nil {
 		q.waiting = slices.DeleteFunc(q.waiting, func(other *call[T]) bool { return other == c })
+		q.blocked = slices.DeleteFunc(q.blocked, func(other *call[T]) bool { return other == c })
+		q.finish(c, false, nil)
+		q.review()
 		return false
 	}
 	if c.batch.callers--; c.batch.callers == 0 {
@@ -170,10 +180,13 @@ func (q *Queue[T]) work() {
 		}
 		return ctx, items
 	})
+	q.mu.Lock()
 	for i, c := range calls {
-		c.committed, c.err = i < len(committed) && committed[i], err
-		close(c.done)
+		q.finish(c, i < len(committed) && committed[i], err)
 	}
+	q.review()
+	q.startWorker()
+	q.mu.Unlock()
 	if stalled.Stop() {
 		q.endWorker(b)
 	}
@@ -194,6 +207,7 @@ func (q *Queue[T]) take(b *batch) []*call[T] {
 	calls := slices.Clone(q.waiting[:b.callers])
 	q.waiting = slices.Delete(q.waiting, 0, b.callers)
 	q.pending, b.taken = false, true
+	q.review()
 	q.startWorker()
 	return calls
 }

@@ -1,0 +1,95 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
+)
+
+const (
+	// turnWait limits the wait for another process's turn. It is shorter than a command may hold its stream's queue.
+	turnWait = 500 * time.Millisecond
+	// turnIdleLimit ends the turn of a frozen or disconnected process.
+	turnIdleLimit = 2 * time.Second
+)
+
+// Chains returns the means for commands on one stream to share a transaction. It returns nil if appends cannot share
+// one, or if store is not s: a wrapper must see every append. It exists for package aggregate; applications do not need
+// it.
+func (s *Store) Chains(store any) *chain.Table {
+	if store != any(s) {
+		return nil
+	}
+	return s.chains
+}
+
+// newChains returns nil if appends cannot share transactions. Turns use at most a quarter of the connections.
+func (s *Store) newChains() *chain.Table {
+	if s.group == nil {
+		return nil
+	}
+	return &chain.Table{Store: chainStore{s, make(chan struct{}, s.cfg.MaxConns/4)}, Quiet: groupThreshold}
+}
+
+type chainStore struct {
+	store *Store
+	turns chan struct{} // semaphore for LockTurn
+}
+
+func (c chainStore) Linked(link *chain.Link) eventstore.LockedStreams {
+	return linkedAppender{c.store, link}
+}
+
+// LockTurn holds an advisory lock in a transaction that does nothing else, and so delays no reader.
+func (c chainStore) LockTurn(ctx context.Context, stream eventstore.StreamID) (unlock func()) {
+	if c.store.pool.held(ctx) != nil { // the turn's holder may be waiting for this caller's locks
+		return nil
+	}
+	select {
+	case c.turns <- struct{}{}:
+	default:
+		return nil
+	}
+	waiting, cancel := context.WithTimeout(ctx, 2*turnWait)
+	defer cancel()
+	tx, err := c.store.pool.BeginTx(waiting, pgx.TxOptions{BeginQuery: fmt.Sprintf(lockTurnSQL,
+		turnWait.Milliseconds(), turnIdleLimit.Milliseconds(), c.store.keyLock("turn", eventstore.Claim{Key: stream.String()}))})
+	if err != nil {
+		<-c.turns
+		return nil
+	}
+	return func() {
+		rollback(ctx, tx)
+		<-c.turns
+	}
+}
+
+const lockTurnSQL = `
+BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d;
+SELECT pg_advisory_xact_lock(%d)`
+
+// linkedAppender sends one append that follows a link.
+type linkedAppender struct {
+	store *Store
+	link  *chain.Link
+}
+
+func (l linkedAppender) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	return l.store.append(ctx, l.link, writes)
+}
+
+func (l linkedAppender) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	return l.store.appendOnceObserved(ctx, l.link, claim, outcome, writes)
+}
+
+// mustDecideAgain reports whether err only tells a command to decide again. Observers see that command's next append.
+func mustDecideAgain(err error) bool {
+	_, rejected := errors.AsType[*chain.Rejection](err)
+	return rejected
+}

@@ -1,0 +1,91 @@
+package groupcommit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
+)
+
+// Follow is like [Queue.Do] for an item that may build on earlier ones. The item joins a batch whatever the load, and
+// never runs on its own. It comes after the items of link.After in its batch, unless those are committed already. It may
+// share the locks in streams with them, but not those in keys.
+//
+// Follow settles link.Fate, though after a cancellation possibly later than it returns. If the item was not committed,
+// overtaken reports that it did not get into a batch because an earlier item failed.
+func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys []uint64, weight int, item T) (overtaken bool, err error) {
+	locks := slices.Concat(streams, keys)
+	q.enter(locks)
+	defer q.leave(locks)
+	c := &call[T]{item: item, weight: weight, link: link, done: make(chan struct{})}
+	q.mu.Lock()
+	if ctx.Err() != nil || slices.ContainsFunc(keys, func(key uint64) bool { return q.locks[key] > 1 }) {
+		q.finish(c, false, nil)
+	} else {
+		q.linked[link.Fate] = c
+		q.place(c)
+		q.startWorker()
+	}
+	q.mu.Unlock()
+	if link.Fate.Pending() || link.Fate.Committed() {
+		link.Queued()
+	}
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		if q.abandon(c) {
+			return false, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, ctx.Err())
+		}
+	}
+	return c.overtaken, c.err
+}
+
+// place adds c to the calls that the next batch can take, or to those that must wait for a running batch. It finishes c
+// if c builds on a call that has failed or is not queued. The caller must hold mu.
+func (q *Queue[T]) place(c *call[T]) {
+	c.blocked = false
+	if c.link != nil {
+		for _, fate := range c.link.After {
+			switch earlier := q.linked[fate]; {
+			case earlier != nil:
+				c.blocked = c.blocked || earlier.blocked || earlier.batch != nil
+			case !fate.Committed():
+				c.overtaken = true
+				q.finish(c, false, nil)
+				return
+			}
+		}
+	}
+	if c.blocked {
+		q.blocked = append(q.blocked, c)
+	} else {
+		q.waiting = append(q.waiting, c)
+	}
+}
+
+// review places all queued calls again, after others have started or ended. Every call still follows those that it
+// builds on. The caller must hold mu.
+func (q *Queue[T]) review() {
+	if len(q.linked) == 0 {
+		return
+	}
+	calls := slices.Concat(q.waiting, q.blocked)
+	q.waiting = nil
+	q.blocked = nil
+	for _, c := range calls {
+		q.place(c)
+	}
+}
+
+// finish gives c its result. The caller must hold mu.
+func (q *Queue[T]) finish(c *call[T], committed bool, err error) {
+	c.committed = committed
+	c.err = err
+	if c.link != nil {
+		delete(q.linked, c.link.Fate)
+		c.link.Fate.Settle(committed)
+	}
+	close(c.done)
+}
