@@ -11,11 +11,12 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/banktest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // A default App runs through the loss of the leader's machine and a switchover. At the end, the first host of its URL is
-// down and the second is a standby.
+// down and the second is a standby. Two more Apps transfer between hot accounts during both changes.
 func TestPatroniFailoverAndSwitchover(t *testing.T) {
 	t.Parallel()
 	p := startPatroni(t)
@@ -29,11 +30,20 @@ func TestPatroniFailoverAndSwitchover(t *testing.T) {
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 	w := startWriters(t.Context(), t, app, 8)
 	w.advance(200)
+	var journal banktest.Journal
+	tellers := []banktest.Teller{banktest.Start(t, pool).Tell, banktest.Start(t, pool).Tell}
+	stopTransfers := journal.Load(t, 24, tellers...)
+	journal.Advance(t, 50)
 
 	p.kill(first)
+	stopTransfers() // the clients repeat their keyed orders until there is a leader
 	second, third, _ = p.roles(first)
 	t.Logf("gap in service after killing the leader: %v", w.advance(200))
+	stopTransfers = journal.Load(t, 24, tellers...)
+	journal.Advance(t, 50)
 	p.switchOver(second, third)
+	journal.Advance(t, 50)
+	stopTransfers()
 	p.roles(second)
 	t.Logf("gap in service during the switchover: %v", w.advance(200))
 
@@ -42,6 +52,7 @@ func TestPatroniFailoverAndSwitchover(t *testing.T) {
 		t.Error("no writer noticed an outage")
 	}
 	w.wantExact(app, pool, "")
+	auditBank(t, &journal, pool)
 	livetest.Eventually(t, "the App is ready", func() bool { return app.Health(t.Context()).Ready })
 	store, err := app.Open(t.Context())
 	check(t, err)

@@ -62,6 +62,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
 	"internal/checks/release/bank":  {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
+	"internal/testkit/banktest":     {reads: "events"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},

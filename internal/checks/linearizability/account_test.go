@@ -8,9 +8,11 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 func TestMain(m *testing.M) {
+	livetest.RunChild(runBankChild)
 	// The driver's background reader briefly outlives a closed connection.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead"))
 }
