@@ -111,9 +111,7 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
     -- Inboxes, sagas that copy values to untagged fields, and a relay of messages without tags.
     SELECT c.consumer, c.version FROM {schema}.consumers c
      WHERE c.kind = 'inbox' OR `+shapecheck.HasCopiesSQL("c.consumer")+`
-        OR c.kind = 'relay' AND EXISTS (
-           SELECT FROM {schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
-              AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
+        OR c.kind = 'relay' AND `+hasUntaggedMessagesSQL+`
      UNION ALL
     -- Handlers that were not cleaned or write outside their tables, and the callbacks of a window that was rebuilt.
     SELECT v.consumer, v.version FROM `+buildsWithDefinitionSQL+`
@@ -129,6 +127,16 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
  WHERE e.subject = ANY ($1::text[]) AND k.had_key
  UNION ALL`+uncheckedByDeletionSQL, subjects)
 }
+
+// hasUntaggedMessagesSQL is true if the outbox has a message without personal fields that can concern the subjects $1.
+// With tenants it counts, because the planner would scan the whole outbox for an early match.
+var hasUntaggedMessagesSQL = `CASE WHEN ` + tenantsql.HasTenantsSQL + `
+  THEN (SELECT count(*) > 0 FROM ` + untaggedMessagesSQL + `
+           AND o.tenant = ANY (ARRAY(SELECT ` + tenantsql.OwnerSQL("s") + ` FROM unnest($1::text[]) s UNION SELECT '')))
+  ELSE EXISTS (SELECT FROM ` + untaggedMessagesSQL + `) END`
+
+const untaggedMessagesSQL = `{schema}.outbox o WHERE o.data IS NOT NULL AND o.topic <> 'commands' AND o.type <> 'daybook.command.reply'
+  AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea`
 
 // A move or an adoption turns the marks of sagas, inboxes and the relay into entries of erasures.outside, such as
 // "inbox mail", because the target may not have these consumers. The marks of projections stay behind: the target
