@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -77,7 +78,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.register(func(*wiring) (err error) {
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
 		if cfg.Tenants {
-			builtIn = slices.Insert(builtIn, 0, a.requireTenant)
+			builtIn = slices.Insert(builtIn, 0, keydetail.Passive(a.requireTenant))
 		}
 		a.bus = bus.New(busConfig, slices.Concat(a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})

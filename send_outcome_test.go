@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -42,18 +43,36 @@ func (c *appendCutConn) Read(p []byte) (int, error) {
 
 func TestSendWithoutKeyTakesEffectOnceWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
+	for _, tenants := range []bool{false, true} {
+		t.Run(fmt.Sprint("tenants=", tenants), func(t *testing.T) {
+			t.Parallel()
+			testSendWithoutKey(t, tenants)
+		})
+	}
+}
+
+func testSendWithoutKey(t *testing.T, tenants bool) {
 	var cuts atomic.Int32
 	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &appendCutConn{Conn: conn, cuts: &cuts}, nil
 		}
 	}))
-	app := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
-	_, err := app.Send(t.Context(), "1", apptest.Place{Cents: 1}, bus.WithKey("k"))
+	newApp := apptest.New
+	if tenants {
+		newApp = apptest.NewWithTenants
+	}
+	app := newApp(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
+	ctx := t.Context()
+	livetest.Check(t, app.Migrate(ctx))
+	if tenants {
+		ctx = apptest.AddTenant(t, app, "acme")
+	}
+	_, err := app.Send(ctx, "1", apptest.Place{Cents: 1}, bus.WithKey("k"))
 	livetest.Check(t, err)
 
 	cuts.Store(7) // more than a repository resends by itself
-	reply, err := app.Send(t.Context(), "1", apptest.Pay{})
+	reply, err := app.Send(ctx, "1", apptest.Pay{})
 	if err != nil || reply.Version != 2 || reply.Token.IsZero() || cuts.Load() > 0 {
 		t.Fatalf("got %+v, %v with %d cuts left; want version 2 and a token after all cuts", reply, err, cuts.Load())
 	}
