@@ -27,11 +27,20 @@ type source struct {
 	renewing chan struct{} // a lock whose wait can be canceled
 	lifetime context.Context
 	cancel   func()
+	// Writers share the statements that load and create keys.
+	loads, creations *sharedStatement
 }
 
 func newSource(r *rootStore, cacheSize int) *source {
 	s := &source{cache: newCache(cacheSize), roots: r, renewing: make(chan struct{}, 1)}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
+	s.loads = newSharedStatement(s.lifetime, func(ctx context.Context, k keyring.Keys) (keyring.Keys, error) {
+		return r.table.Load(ctx, k.Subjects)
+	})
+	s.creations = newSharedStatement(s.lifetime, func(ctx context.Context, k keyring.Keys) (keyring.Keys, error) {
+		_, err := r.table.Create(ctx, k)
+		return keyring.Keys{}, err
+	})
 	return s
 }
 
@@ -94,7 +103,11 @@ func (s *source) readKey(subject string, cached bool) (personal.Key, error) {
 		if key, ok := s.get([]byte(subject)); ok && cached {
 			return key, nil
 		}
-		loaded, err := s.load(ctx, s.batchOf(subject))
+		rows, err := s.roots.table.Load(ctx, s.batchOf(subject))
+		if err != nil {
+			return nil, err
+		}
+		loaded, err := s.unwrap(ctx, rows)
 		if err != nil {
 			return nil, err
 		}
@@ -129,7 +142,11 @@ func (s *source) loadOrCreate(ctx context.Context, subjects []string, keys map[s
 	defer cancel()
 	for {
 		v, _ := s.state()
-		loaded, err := s.load(ctx, subjects)
+		rows, err := s.loads.call(ctx, keyring.Keys{Subjects: subjects})
+		if err != nil {
+			return err
+		}
+		loaded, err := s.unwrap(ctx, rowsOf(subjects, rows))
 		if err != nil {
 			return err
 		}
@@ -163,7 +180,7 @@ func (s *source) create(ctx context.Context, r *root, subjects []string) error {
 			return err
 		}
 	}
-	_, err := s.roots.table.Create(ctx, rows)
+	_, err := s.creations.call(ctx, rows)
 	return err
 }
 
@@ -174,12 +191,24 @@ type loadedKeys struct {
 	damaged map[string]error
 }
 
-func (s *source) load(ctx context.Context, subjects []string) (loadedKeys, error) {
-	l := loadedKeys{keys: make(map[string]personal.Key, len(subjects)), damaged: map[string]error{}}
-	rows, err := s.roots.table.Load(ctx, subjects)
-	if err != nil {
-		return l, err
+// rowsOf returns the rows of subjects from the result of a shared load.
+func rowsOf(subjects []string, all keyring.Keys) keyring.Keys {
+	wanted := make(map[string]bool, len(subjects))
+	for _, subject := range subjects {
+		wanted[subject] = true
 	}
+	own := keyring.Keys{Root: all.Root}
+	for i, subject := range all.Subjects {
+		if wanted[subject] {
+			own.Subjects = append(own.Subjects, subject)
+			own.Wrapped = append(own.Wrapped, all.Wrapped[i])
+		}
+	}
+	return own
+}
+
+func (s *source) unwrap(ctx context.Context, rows keyring.Keys) (_ loadedKeys, err error) {
+	l := loadedKeys{keys: make(map[string]personal.Key, len(rows.Subjects)), damaged: map[string]error{}}
 	if l.root, err = s.roots.unwrap(ctx, rows.Root); err != nil {
 		return l, err
 	}
