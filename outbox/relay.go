@@ -229,7 +229,7 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 		if err != nil {
 			return err
 		}
-		if !l.uncommitted {
+		if l.uncommitted == 0 {
 			t.SetIdle()
 		}
 	}

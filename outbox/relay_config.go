@@ -21,7 +21,8 @@ const (
 	defaultMaxParked  = 10_000
 
 	// idleCommitFactor multiplies the commit interval of a segment that has published nothing since its last commit.
-	// Such a segment can commit less often, because a crash would not make it publish any message twice.
+	// Such a segment can commit less often, because a crash would not make it publish any message twice. So does a
+	// busy segment, until it has published a page's worth of messages.
 	idleCommitFactor = 5
 
 	// defaultCommitEvery is the interval between checkpoints while the relay is caught up. It limits how many messages
@@ -102,6 +103,7 @@ type Config struct {
 	probe         func(point string)
 	slowCallLimit time.Duration // how long Publish may take before Health reports it
 	commitEvery   time.Duration // minimum interval between checkpoints while the relay is caught up
+	tick          time.Duration // interval between reads while the relay is caught up and busy
 }
 
 // The points at which the relay calls Config.probe, in addition to those of the lease worker.
@@ -142,6 +144,7 @@ func (c Config) withDefaults() Config {
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultCleanEvery)
 	c.commitEvery = cmp.Or(c.commitEvery, defaultCommitEvery)
+	c.tick = cmp.Or(c.tick, defaultTick)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.slowCallLimit = cmp.Or(c.slowCallLimit, defaultSlowCall)
 	if c.Observer == nil {

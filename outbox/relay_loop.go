@@ -31,6 +31,7 @@ type publishLoop struct {
 	chains      *chains
 	heads       *headSchedule
 	queues      *queueSet
+	pace        readPace
 	failureState
 
 	timeline eventstore.Position // the result of timelineStart when the loop began; a change means a failover
@@ -39,7 +40,7 @@ type publishLoop struct {
 	read          eventstore.Position // everything up to here has been read
 	atEnd         bool                // the last page was not full
 	committedAt   time.Time           // when the checkpoint last moved
-	uncommitted   bool                // messages were published since committedAt
+	uncommitted   int                 // the number of messages published since committedAt
 	publishFailed bool                // publishing has failed partway through a page, so the loop must not commit
 	refreshedAt   time.Time           // when the topics were last refreshed
 
@@ -56,7 +57,7 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 	first, last, checkpoint := t.First, t.Last, t.Applied().Floor()
 	l := &publishLoop{
 		segment: s, term: t, epoch: s.rows.Epoch(), chains: newChains(first, last), through: checkpoint, read: checkpoint,
-		first: first, last: last,
+		first: first, last: last, pace: readPace{tick: s.cfg.tick},
 	}
 	l.heads = newHeadSchedule(time.Now(), l.chains, s.cfg, s.rows.Partitions(), checkpoint)
 	if last == s.rows.Partitions()-1 {
@@ -108,7 +109,8 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 			Remedy: "restart the program",
 		})
 	}
-	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
+	l.pace.subscribed = slices.DeleteFunc(topics, l.cfg.isLocal)
+	topics = slices.DeleteFunc(slices.Concat(l.pace.subscribed, l.cfg.HeadTopics), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.setTopics(time.Now(), slices.Compact(topics))
 	l.refreshedAt = time.Now()
@@ -156,7 +158,7 @@ func (l *publishLoop) step(ctx context.Context) error {
 	if len(page.Messages) > 0 {
 		l.cfg.probe(probePublished)
 	}
-	l.uncommitted = l.uncommitted || len(page.Messages) > 0
+	l.uncommitted += len(page.Messages)
 	if l.atEnd && time.Since(l.committedAt) < l.commitInterval() && l.changes == nil {
 		return nil
 	}
@@ -218,8 +220,8 @@ func (l *publishLoop) commit() error {
 	}
 	l.changes, l.failed = nil, nil
 	l.committedAt = time.Now()
-	if l.uncommitted {
-		l.uncommitted = false
+	if l.uncommitted > 0 {
+		l.uncommitted = 0
 		l.cfg.probe(probeCommitted)
 	}
 	return nil

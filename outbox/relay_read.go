@@ -13,8 +13,10 @@ import (
 )
 
 type pageResult struct {
-	page eventstore.OutboxPage
-	err  error
+	page    eventstore.OutboxPage
+	began   time.Time
+	highest eventstore.Position // the result of Rows.Highest when the read began
+	err     error
 }
 
 // nextPage returns the next page to publish. At the end of the outbox it waits for new messages, and returns an empty
@@ -50,6 +52,7 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 	full := pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
 	if l.atEnd { // a shared page includes the messages of other segments
 		l.heads.observe(time.Now(), r.page.Messages)
+		l.pace.observe(r.began, r.page.Messages, !r.page.Through.Before(r.highest))
 		r.page.Messages = l.ownMessages(r.page.Messages)
 	}
 	if r.err == nil && r.page.Cleaned.After(l.read) {
@@ -107,11 +110,12 @@ func (l *publishLoop) readPage(after eventstore.Position) pageResult {
 
 func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageResult {
 	q.PageBytes = pagesize.Bytes
+	began, highest := time.Now(), rows.Highest()
 	page, err := rows.ReadPage(ctx, q)
 	if err == nil && page.Through.Before(q.After) {
 		page.Through = q.After
 	}
-	return pageResult{page, err}
+	return pageResult{page, began, highest, err}
 }
 
 // ownMessages returns a copy of the messages that belong to the segment. It does not modify all, which other segments
@@ -136,8 +140,8 @@ func (l *publishLoop) ownMessages(all []eventstore.OutboxMessage) []eventstore.O
 	return own
 }
 
-// wait blocks until there may be new messages. It reports true if a head message, a retry or a postponed commit becomes
-// due first.
+// wait blocks until a busy relay's pause has ended and there may be new messages. It reports true if a head message,
+// a retry or a postponed commit becomes due first.
 func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 	if l.retrying() && time.Since(l.readAt) >= readWhileRetrying {
 		l.readAt = time.Now()
@@ -150,7 +154,11 @@ func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 		waiting, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
 	}
-	err = l.shared.wait(waiting, l.read)
+	if pause := l.pace.pause(time.Now()); pause > 0 && !backoff.Sleep(waiting, pause) {
+		err = waiting.Err()
+	} else {
+		err = l.shared.wait(waiting, l.read)
+	}
 	switch {
 	case err == nil:
 		return false, nil
@@ -172,7 +180,7 @@ func (l *publishLoop) nextDeadline() (at time.Time) {
 
 // commitInterval returns the minimum interval between checkpoints while the segment is caught up.
 func (l *publishLoop) commitInterval() time.Duration {
-	if l.uncommitted {
+	if l.uncommitted >= l.cfg.BatchSize || l.uncommitted > 0 && !l.pace.busy {
 		return l.cfg.commitEvery
 	}
 	return idleCommitFactor * l.cfg.commitEvery

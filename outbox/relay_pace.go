@@ -1,0 +1,66 @@
+package outbox
+
+import (
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+)
+
+const (
+	// defaultTick is the interval between the reads of a busy relay that is caught up. A read and its checkpoints cost
+	// the database more than an append, so they should serve many appends.
+	defaultTick = 20 * time.Millisecond
+	// busyCommits is the number of commits within one tick that makes a relay busy.
+	busyCommits = 3
+	// calmTicks is how long a relay avoids pauses after one that collected nothing. The writer is then probably waiting
+	// for each of its messages.
+	calmTicks = 25
+)
+
+// readPace decides when a segment that is caught up reads again. It affects only latency. All segments see the same
+// shared pages, so they pause and resume together.
+type readPace struct {
+	tick       time.Duration
+	subscribed []string // topics that are never delayed, because projections and sagas may be waiting for them
+
+	busy      bool      // the next read waits for tickEnd
+	tickEnd   time.Time // the end of the tick of the last read
+	commits   int       // read in that tick
+	calmUntil time.Time
+}
+
+// observe records a read of all partitions that began at the given time. complete reports that no later commit was
+// known then.
+func (p *readPace) observe(began time.Time, messages []eventstore.OutboxMessage, complete bool) {
+	commits := 0
+	for i := range messages {
+		if slices.Contains(p.subscribed, messages[i].Topic) {
+			p.busy = false
+			return
+		}
+		if i == 0 || !messages[i].RecordedAt.Equal(messages[i-1].RecordedAt) { // the messages of a commit share a time
+			commits++
+		}
+	}
+	if commits >= busyCommits {
+		p.calmUntil = time.Time{}
+	} else if p.busy && complete && commits <= 1 {
+		p.calmUntil = began.Add(calmTicks * p.tick)
+	}
+	if !began.Before(p.tickEnd) {
+		p.tickEnd = backoff.NextTick(began, p.tick)
+		p.commits = 0
+	}
+	p.commits += commits
+	p.busy = p.commits >= busyCommits && !began.Before(p.calmUntil)
+}
+
+// pause returns how long the next read must wait.
+func (p *readPace) pause(now time.Time) time.Duration {
+	if !p.busy {
+		return 0
+	}
+	return max(p.tickEnd.Sub(now), 0)
+}
