@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
@@ -31,10 +32,16 @@ func (c *logReadTracer) TraceBatchQuery(_ context.Context, _ *pgx.Conn, d pgx.Tr
 	}
 }
 
-// Neither the view nor the idle dispatcher reads after each commit. The App's clock is frozen, so the pauses must end in
-// real time.
+// Neither the view nor the idle dispatcher reads after each commit, even if commits have messages for the relay. The
+// App's clock is frozen, so the pauses must end in real time.
 func TestStreamOfCommandsIsReadInBatches(t *testing.T) {
 	testscale.Long(t)
+	for _, publish := range []bool{false, true} {
+		t.Run(fmt.Sprint("publish=", publish), func(t *testing.T) { testReadsInBatches(t, publish) })
+	}
+}
+
+func testReadsInBatches(t *testing.T, publish bool) {
 	const callers, commands = 4, 500
 	c, cfg := new(logReadTracer), pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = c
@@ -43,6 +50,11 @@ func TestStreamOfCommandsIsReadInBatches(t *testing.T) {
 	t.Cleanup(app.Close)
 	apptest.RegisterOrders(app)
 	app.Project(view)
+	if publish {
+		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+		t.Cleanup(func() { _ = broker.Close() }) // it never fails
+		app.Publish("orders", broker)
+	}
 	livetest.Check(t, app.Migrate(t.Context()))
 	apptest.Start(t, app)
 	apptest.PlaceOrder(t, app, "first")

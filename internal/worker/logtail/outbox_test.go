@@ -75,6 +75,17 @@ func TestThrottledFollowerWakesOnlyForItsTopic(t *testing.T) {
 	})
 }
 
+func TestFollowsAny(t *testing.T) {
+	l, routes := newOutbox(), []eventstore.Route{{Topic: "external"}, {Topic: "followed"}}
+	if l.FollowsAny(routes) {
+		t.Error("got true before the first follower")
+	}
+	l.subscribe(t, "followed")
+	if !l.FollowsAny(routes) || l.FollowsAny(routes[:1]) {
+		t.Error("want true only for routes that include the followed topic")
+	}
+}
+
 func TestFollowersOfATopicGetTheirOwnCopies(t *testing.T) {
 	l := newOutbox()
 	all := l.subscribe(t, "a", "a")

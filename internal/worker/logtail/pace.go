@@ -3,6 +3,7 @@ package logtail
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -60,8 +61,15 @@ type announcements struct {
 
 type eventKind struct{ category, name string }
 
-// AnnounceEvents records a commit of this process that ends at position last and has no outbox messages. It wakes the
-// idle followers that select one of its events.
+// FollowsAny reports whether a follower has read the topic of one of the routes.
+func (t *Tail) FollowsAny(routes []eventstore.Route) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.buffer != nil && slices.ContainsFunc(routes, func(r eventstore.Route) bool { return slices.Contains(t.buffer.rows.topics, r.Topic) })
+}
+
+// AnnounceEvents records a commit of this process that ends at position last and has no outbox messages for a follower.
+// It wakes the idle followers that select one of its events.
 func (t *Tail) AnnounceEvents(last int64, writes []eventstore.Write) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
