@@ -27,6 +27,7 @@ import (
 
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/ledger"
+	"github.com/daybook-go/daybook/bench/service"
 	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -106,6 +107,10 @@ var groups = []group{
 	{"ledger/hot", ledgerFigures(ledger.Hot)},
 	{"ledger/processes", ledgerFigures(ledger.Processes)},
 	{"ledger/spread", ledgerFigures(ledger.Spread)},
+	{"service/whole", wholeServiceFigures},
+	{"service/signups", serviceFigure(service.SignUps, "sign-up rate with a personal field", 0.55)},
+	{"service/relay", serviceFigure(service.Relay, "command rate with a relay", 0.5)},
+	{"service/relay-lone", serviceFigure(service.LoneRelay, "command rate with a relay, one caller", 0.5)},
 	{"app/append", withApp(false, appAppends(rateTarget{1, 0.5}, rateTarget{32, 1}, rateTarget{128, 1.5}))},
 	{"app/command", withApp(false, appCommands("", rateTarget{1, 0.4}, rateTarget{32, 0.8}, rateTarget{128, 1.2}))},
 	{"app/proxy", withApp(true, appCommands(", through the proxy", rateTarget{1, 0.75}, rateTarget{128, 1.3}))},
