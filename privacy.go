@@ -232,3 +232,11 @@ func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
 	}
 	return s.Erasures(ctx)
 }
+
+func (l lazyStore) ErasuresByTenant(ctx context.Context) (personal.Erasures, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return personal.Erasures{}, err
+	}
+	return s.ErasuresByTenant(ctx)
+}

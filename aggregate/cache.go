@@ -116,6 +116,16 @@ func (c *cache[S]) remove(stream eventstore.StreamID) {
 	c.lru.Remove(stream)
 }
 
+func (c *cache[S]) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, stream := range c.lru.Keys() {
+		if found, _ := c.lru.Peek(stream); stale(stream, found.state.stateInfo) {
+			c.lru.Remove(stream)
+		}
+	}
+}
+
 func (c *cache[S]) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -182,7 +192,7 @@ func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.Strea
 // resume is loadFrom without the fallback. valid is false if the stream no longer has the resume point's last event, if
 // a data subject was erased since, or if the copy cannot be decoded.
 func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (state loaded[S], valid bool, err error) {
-	if erasures, err := r.countErasures(ctx); err != nil || erasures != from.erasures {
+	if erasures, err := r.countErasures(ctx, stream); err != nil || erasures != from.erasures {
 		return state, false, err
 	}
 	restored, err := from.state.restore()

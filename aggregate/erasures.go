@@ -7,12 +7,18 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // erasureCounter is implemented by stores that count erased data subjects.
 type erasureCounter interface {
 	Erasures(ctx context.Context) (uint64, error)
+}
+
+// tenantErasureCounter is implemented by the erasureCounters that also count for each tenant.
+type tenantErasureCounter interface {
+	ErasuresByTenant(ctx context.Context) (personal.Erasures, error)
 }
 
 // loadObserver is implemented by stores that track which callers load personal fields.
@@ -26,12 +32,13 @@ type categoryObserver interface {
 }
 
 // erasureTracker prevents a state that was folded from personal fields from outliving an erasure. Cached states and
-// snapshots carry the store's erasure count from before their load, and are used only while that count is current.
+// snapshots carry their tenant's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {
 	personal bool           // some event has personal fields
 	counter  erasureCounter // nil without personal fields or store support
 	observer loadObserver   // nil without personal fields or store support
-	last     atomic.Uint64  // the most recently read erasure count
+	last     atomic.Uint64  // the most recently read erasure count of the whole store
+	removed  atomic.Uint64  // the most recently read [personal.Erasures.Removed]
 }
 
 func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker {
@@ -46,19 +53,43 @@ func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker
 	return e
 }
 
-// countErasures returns the store's erasure count, and clears the cache if the count has changed.
-func (r *Repository[S, E]) countErasures(ctx context.Context) (uint64, error) {
+func (e *erasureTracker) read(ctx context.Context) (personal.Erasures, error) {
+	if counter, ok := e.counter.(tenantErasureCounter); ok {
+		return counter.ErasuresByTenant(ctx)
+	}
+	total, err := e.counter.Erasures(ctx)
+	return personal.Erasures{Total: total}, err
+}
+
+// countErasures returns the erasure count of a stream's tenant, or that of a store without tenants. stream is a stored
+// ID. After an erasure, it also evicts the cached states that may hold forgotten values, in any tenant.
+func (r *Repository[S, E]) countErasures(ctx context.Context, stream eventstore.StreamID) (uint64, error) {
 	if r.erasures.counter == nil {
 		return 0, nil
 	}
-	n, err := r.erasures.counter.Erasures(ctx)
-	if err == nil && r.erasures.last.Swap(n) != n && r.cache != nil {
-		r.cache.clear()
+	counts, err := r.erasures.read(ctx)
+	if err != nil {
+		return 0, err
 	}
-	return n, err
+	if replace(&r.erasures.removed, counts.Removed) && r.cache != nil {
+		r.cache.clear() // the removed tenant has no count any more
+	}
+	if replace(&r.erasures.last, counts.Total) && r.cache != nil {
+		r.cache.removeIf(func(stream eventstore.StreamID, state stateInfo) bool { return state.erasures != erasuresOf(counts, stream) })
+	}
+	return erasuresOf(counts, stream), nil
 }
 
-// fingerprint identifies the snapshots that are valid at an erasure count. erase_copies in SQL parses the suffix.
+func erasuresOf(counts personal.Erasures, stream eventstore.StreamID) uint64 {
+	tenant, _, _ := tenancy.Split(stream.ID)
+	return counts.Of(tenant)
+}
+
+// replace stores n, and reports whether that changed the value. It does not write an unchanged value, which every load
+// reads.
+func replace(value *atomic.Uint64, n uint64) bool { return value.Load() != n && value.Swap(n) != n }
+
+// fingerprint identifies the snapshots that are valid at an erasure count. erase_all_copies in SQL parses the suffix.
 func (r *Repository[S, E]) fingerprint(erasures uint64) string {
 	if !r.erasures.personal {
 		return r.snapshots.fingerprint

@@ -124,7 +124,7 @@ type stateInfo struct {
 
 	generation    uint64 // the cache generation when the load began
 	snapshotCount uint64 // the snapshot queue's count when the load began
-	erasures      uint64 // the store's erasure count when the load began
+	erasures      uint64 // the tenant's erasure count when the load began
 }
 
 func (s stateInfo) endsWith(e eventstore.RecordedEvent) bool {
@@ -147,7 +147,7 @@ func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID)
 
 // read is load without the span and the observation.
 func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID) (state loaded[S], err error) {
-	erasures, err := r.countErasures(ctx)
+	erasures, err := r.countErasures(ctx, stream)
 	if err != nil {
 		return state, err
 	}

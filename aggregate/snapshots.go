@@ -272,7 +272,7 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 			return fmt.Errorf("delete unusable snapshots: %w", err)
 		}
 	}
-	if erasures, err := r.countErasures(ctx); err != nil || erasures != job.erasures {
+	if erasures, err := r.countErasures(ctx, job.stream); err != nil || erasures != job.erasures {
 		return cmp.Or(err, errors.New("a data subject was forgotten after the state was loaded"))
 	}
 	return s.store.Save(ctx, snapshot.Snapshot{

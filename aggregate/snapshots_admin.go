@@ -82,7 +82,7 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
 			return err
 		}
-		erasures, err := r.countErasures(ctx)
+		erasures, err := r.countErasures(ctx, stream)
 		if err != nil {
 			return err
 		}

@@ -167,7 +167,7 @@ func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (st
 
 func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.StreamID, spent *int) (stale bool, err error) {
 	defer recoverAs(&err, "replay")
-	erasures, err := r.countErasures(ctx)
+	erasures, err := r.countErasures(ctx, stream)
 	if err != nil {
 		return false, err
 	}
@@ -207,7 +207,7 @@ func (r *Repository[S, E]) compareSnapshot(
 	for last, err := range r.store.ReadStream(ctx, stream, eventstore.Range{From: stored.Version, To: stored.Version}) {
 		stale = err == nil && last.Position == stored.Position
 	}
-	erasures, err := r.countErasures(ctx)
+	erasures, err := r.countErasures(ctx, stream)
 	if !stale || err != nil || r.fingerprint(erasures) != fingerprint {
 		return false, difference
 	}

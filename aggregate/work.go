@@ -159,16 +159,17 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 }
 
 func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error {
-	erasures, err := r.countErasures(w.ctx)
+	erasures, err := r.countErasures(w.ctx, streams[0]) // a unit of work has one tenant
 	if err != nil {
 		return err
 	}
+	allErasures := r.erasures.last.Load()
 	generation, reads := r.generations.current.Load(), make([]prefetch.Read, len(streams))
 	for i, stream := range streams {
 		reads[i] = r.predictRead(w, stream, erasures)
 	}
 	// A result must not outlive an erasure, or bring back a snapshot that was dropped meanwhile.
-	ctx := prefetch.Announce(w.ctx, reads, func() bool { return r.generations.isCurrent(generation) && r.erasures.last.Load() == erasures })
+	ctx := prefetch.Announce(w.ctx, reads, func() bool { return r.generations.isCurrent(generation) && r.erasures.last.Load() == allErasures })
 	for _, stream := range streams {
 		state, err := r.loadMember(ctx, w, stream)
 		if err != nil {

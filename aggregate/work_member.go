@@ -94,7 +94,7 @@ func (m Member[S, E]) Create(decide func(S) ([]E, error)) error {
 		return &ExistsError{Stream: tenancy.Short(m.m.work.tenant, m.m.id), Version: v}
 	}
 	if !m.m.hasBase { // on error the count stays 0, and a state with a stale count is never reused
-		m.m.base.erasures, _ = m.m.repository.countErasures(m.m.work.ctx)
+		m.m.base.erasures, _ = m.m.repository.countErasures(m.m.work.ctx, m.m.id)
 	}
 	m.m.hasBase, m.m.creating = true, true
 	return m.m.decide(decide)

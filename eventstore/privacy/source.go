@@ -68,7 +68,7 @@ func (s *source) lease(ctx context.Context) (version, error) {
 			return v, nil
 		}
 		began := time.Now()
-		changes, err := s.roots.table.ChangesSince(ctx, v.erasures, batchSize)
+		changes, err := s.roots.table.ChangesSince(ctx, keyring.Changes{Erasures: v.erasures, Server: v.server}, batchSize)
 		if err != nil {
 			return version{}, err
 		}
@@ -76,7 +76,7 @@ func (s *source) lease(ctx context.Context) (version, error) {
 	}
 }
 
-func (s *source) Erasures(ctx context.Context) (uint64, error) {
+func (s *source) Erasures(ctx context.Context) (personal.Erasures, error) {
 	v, err := s.lease(ctx)
 	return v.erasures, unavailable(ctx, err)
 }
@@ -258,8 +258,12 @@ type cache struct {
 
 // version identifies the state of the cache. It changes whenever cached keys are invalidated.
 type version struct {
-	erasures uint64
+	erasures personal.Erasures
 	server   string
+}
+
+func (v version) equal(other version) bool {
+	return v.erasures.Total == other.erasures.Total && v.server == other.server
 }
 
 func newCache(size int) *cache {
@@ -290,7 +294,7 @@ func (c *cache) get(subject []byte) (personal.Key, bool) {
 func (c *cache) add(v version, keys map[string]personal.Key) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if v != c.version {
+	if !v.equal(c.version) {
 		return false
 	}
 	for subject, key := range keys {
@@ -306,7 +310,7 @@ func (c *cache) renew(began time.Time, changes keyring.Changes) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := version{changes.Erasures, changes.Server}
-	if next != (version{c.version.erasures + uint64(len(changes.Forgotten)), c.version.server}) {
+	if next.erasures.Total != c.version.erasures.Total+uint64(len(changes.Forgotten)) || next.server != c.version.server {
 		c.keys.Purge()
 	}
 	for _, subject := range changes.Forgotten {

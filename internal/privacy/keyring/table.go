@@ -3,6 +3,7 @@ package keyring
 import (
 	"cmp"
 	"context"
+	"maps"
 	"time"
 
 	"github.com/google/uuid"
@@ -127,7 +128,8 @@ func (t Table) Rewrap(ctx context.Context, k Keys) (bool, error) {
 
 // Changes says which cached keys are out of date.
 type Changes struct {
-	Erasures  uint64
+	Erasures personal.Erasures
+	// Forgotten lists the subjects of the new erasures. If it is shorter than their number, any key may be out of date.
 	Forgotten []string
 	// Server changes with a restart, failover or restore, which may have lost keys.
 	Server string
@@ -135,11 +137,40 @@ type Changes struct {
 	Lease time.Duration
 }
 
-// ChangesSince returns up to limit subjects that were forgotten after the given number of erasures.
-func (t Table) ChangesSince(ctx context.Context, erasures uint64, limit int) (c Changes, err error) {
-	err = t.row(ctx, `
-SELECT erasures, ARRAY(SELECT subject FROM {schema}.subject_keys WHERE erasure > $1 ORDER BY erasure LIMIT $2),
-       concat(tableoid, ' ', extract(epoch FROM pg_postmaster_start_time())), `+LeaseSQL+`
-  FROM {schema}.keyring`, int64(erasures), limit).Scan(&c.Erasures, &c.Forgotten, &c.Server, (*int64)(&c.Lease))
-	return c, err
+// changesSQL reads the erasures after the number $1. Only a store with tenants counts them by tenant.
+var changesSQL = `
+SELECT r.erasures, ARRAY(SELECT subject FROM {schema}.subject_keys WHERE erasure > $1 ORDER BY erasure LIMIT $2),
+       concat(r.tableoid, ' ', extract(epoch FROM pg_postmaster_start_time()), ' ', s.tenants), ` + LeaseSQL + `, s.tenants, t.names, t.numbers, t.subjects
+  FROM {schema}.keyring r, (SELECT ` + tenantsql.HasTenantsSQL + ` AS tenants) s, LATERAL (
+       SELECT array_agg(name) AS names, array_agg(number) AS numbers, coalesce(sum(subjects), 0)::bigint AS subjects FROM (
+         SELECT ` + tenantsql.OwnerSQL("subject") + ` AS name, max(erasure) AS number, count(*) AS subjects
+           FROM {schema}.subject_keys WHERE s.tenants AND r.erasures > $1 AND erasure > $1 GROUP BY 1) g) t LIMIT 1`
+
+// ChangesSince returns the changes after an earlier result, or after the zero value. It lists up to limit subjects.
+func (t Table) ChangesSince(ctx context.Context, known Changes, limit int) (c Changes, err error) {
+	var hasTenants bool
+	var tenants []string
+	var numbers []uint64
+	var subjects uint64
+	before := known.Erasures
+	err = t.row(ctx, changesSQL, int64(before.Total), limit).
+		Scan(&c.Erasures.Total, &c.Forgotten, &c.Server, (*int64)(&c.Lease), &hasTenants, &tenants, &numbers, &subjects)
+	if err != nil || !hasTenants {
+		return c, err
+	}
+	continues := c.Server == known.Server && c.Erasures.Total == before.Total+subjects
+	if continues && subjects == 0 {
+		c.Erasures = before
+		return c, nil
+	}
+	if !continues && before.Total > 0 { // a restore or the removal of a tenant may have changed the known erasures
+		return t.ChangesSince(ctx, Changes{}, 0)
+	}
+	c.Erasures.Removed = before.Removed + c.Erasures.Total - before.Total - subjects
+	c.Erasures.Latest = map[string]uint64{}
+	maps.Copy(c.Erasures.Latest, before.Latest)
+	for i, tenant := range tenants {
+		c.Erasures.Latest[tenant] = numbers[i]
+	}
+	return c, nil
 }

@@ -33,8 +33,8 @@ type Source interface {
 	WriteKeys(ctx context.Context, subjects []string) (map[string]Key, error)
 	// Expect announces a call of ReadKey, so that keys can be loaded in batches. It does no I/O.
 	Expect(subject []byte)
-	// Erasures returns the number of forgotten subjects. After it returns, ReadKey returns nil for all of them.
-	Erasures(ctx context.Context) (uint64, error)
+	// Erasures counts the forgotten subjects. After it returns, ReadKey returns nil for all of them.
+	Erasures(ctx context.Context) (Erasures, error)
 }
 
 // Keyring identifies the keys of one store.
@@ -118,8 +118,8 @@ func use[T any](k Keys, f func(Source) (T, error)) (none T, _ error) {
 }
 
 // Erasures counts the forgotten subjects. Afterwards, [Reveal] returns no value of any of them.
-func (k Keys) Erasures(ctx context.Context) (uint64, error) {
-	return use(k, func(s Source) (uint64, error) { return s.Erasures(ctx) })
+func (k Keys) Erasures(ctx context.Context) (Erasures, error) {
+	return use(k, func(s Source) (Erasures, error) { return s.Erasures(ctx) })
 }
 
 // Expect announces that data may be decoded soon. Readers call it for each payload of a page.
