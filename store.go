@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -147,6 +148,18 @@ func (l lazyStore) OpenedStore() *postgres.Store {
 	}
 	return nil
 }
+
+// Chains lets commands on one stream share a transaction; see [postgres.Store.Chains].
+func (l lazyStore) Chains(store any) *chain.Table {
+	s := l.OpenedStore()
+	if s == nil || store != any(l) {
+		return nil
+	}
+	return s.Chains(s)
+}
+
+// CachesByDefault is a marker method. It gives repositories a cache unless they have [aggregate.WithCache].
+func (lazyStore) CachesByDefault() {}
 
 // KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.
 // Otherwise a release would trust the snapshots of an older release, which ignored a newly added event field.

@@ -16,12 +16,13 @@ import (
 )
 
 // WithCache keeps states in memory between calls. maxBytes limits their estimated size, including overhead, and the
-// least recently used states are evicted first. Zero or less disables the cache, which is the default.
+// least recently used states are evicted first. Zero or less disables the cache. The default is 16 MiB on the store of
+// an App, if states of the type can be copied, and otherwise no cache.
 //
-// The cache saves reading and folding events, but every load still queries the store. The load reads the stream from
-// the last event of the cached state, and uses that state only if the event is still there. A command therefore never
-// decides on a state that is stale, was not committed, or was lost in a database restore. The caller owns the returned
-// state, as without a cache.
+// A load reads the stream from the last event of the cached state, and uses that state only if the event is still there.
+// On a busy PostgreSQL store, a command may skip that read, and its append checks the event instead. No result
+// therefore rests on a state that is stale, was not committed, or was lost in a database restore. The caller owns the
+// returned state, as without a cache.
 //
 // A state that contains maps, slices or pointers is copied into the cache and out of it, so that callers cannot modify
 // the cached state. A command therefore takes time in proportion to the size of the state. [NewRepository] panics and
@@ -29,7 +30,36 @@ import (
 // that is not in UTC, is not cached. The first such value is logged to the snapshot policy's logger, or to
 // [slog.Default].
 func WithCache(maxBytes int) Option {
-	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })
+	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = &maxBytes })
+}
+
+// defaultCacheBytes is the size of a repository's cache on a [cachingStore].
+const defaultCacheBytes = 16 << 20
+
+// cachingStore is implemented by stores whose repositories have a cache by default.
+type cachingStore interface{ CachesByDefault() }
+
+// setUpCache creates the cache. uncopyable is the reason why states cannot be copied, or nil. Only a cache that the
+// caller has asked for fails or warns.
+func (r *Repository[S, E]) setUpCache(maxBytes *int, uncopyable error) error {
+	size := 0
+	if maxBytes != nil {
+		size = *maxBytes
+	} else if _, ok := r.store.(cachingStore); ok && uncopyable == nil {
+		size = defaultCacheBytes
+	}
+	if size <= 0 {
+		return nil
+	}
+	if uncopyable != nil {
+		return uncopyable
+	}
+	r.cache = newCache[S](size)
+	r.copier.maxFrozen = size / 4
+	if maxBytes == nil {
+		r.cache.warned.Do(func() {})
+	}
+	return nil
 }
 
 // resumePoint is an immutable copy of a state. A later load can start from it and read only the newer events.
@@ -72,7 +102,11 @@ func newCache[S any](maxBytes int) *cache[S] {
 	return c
 }
 
+// get finds nothing in a nil cache.
 func (c *cache[S]) get(stream eventstore.StreamID) (resumePoint[S], bool) {
+	if c == nil {
+		return resumePoint[S]{}, false
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if found, ok := c.lru.Get(stream); ok {
@@ -94,6 +128,7 @@ func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid f
 		if existing.state.version > point.version {
 			return
 		}
+		point.checkable = point.checkable || existing.state.checkable && existing.state.lastID == point.lastID
 		if existing.state.snapshot > point.snapshot { // a snapshot was stored after point was loaded
 			point.snapshot, point.snapshotAt, point.replayed, point.unusable = existing.state.snapshot, existing.state.snapshotAt, existing.state.replayed, false
 		}
@@ -123,6 +158,20 @@ func (c *cache[S]) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
 		if found, _ := c.lru.Peek(stream); stale(stream, found.state.stateInfo) {
 			c.lru.Remove(stream)
 		}
+	}
+}
+
+// distrust keeps commands from deciding on the stream's cached state without a read. It does nothing for a nil cache.
+func (c *cache[S]) distrust(stream eventstore.StreamID) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if found, ok := c.lru.Peek(stream); ok && found.state.checkable {
+		updated := *found.state
+		updated.checkable = false
+		c.lru.Add(stream, cacheEntry[S]{state: &updated, bytes: found.bytes})
 	}
 }
 
@@ -199,7 +248,7 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 	if err != nil {
 		return state, false, nil
 	}
-	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true}
+	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true, fromCheckable: from.checkable}
 	events, extended := r.recordTail(&from, r.readForFold(ctx, stream, eventstore.Range{From: from.version}))
 	valid, err = r.foldAfter(&state, stream, events, from.endsWith, nil)
 	if !valid {
@@ -228,16 +277,39 @@ func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S])
 	r.cache.put(stream, point, func() bool { return r.generations.isCurrent(l.generation) })
 }
 
-// cacheCommitted caches the state that a command has committed. Without WithCache it does nothing.
-//
-// It skips states with maps, slices or pointers, because the decision may have modified those. For such a state, the
-// cache keeps the state from before the command, and the next load folds the command's events.
-func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
-	if r.cache == nil || !r.copier.plain {
+// copyCommitted returns a copy of the state after the member's events, if that is worth its cost. A state with maps,
+// slices or pointers must be folded again, because the decision may have modified those. That pays only for a small
+// one, and only if it saves the next command a read.
+func (m *typedMember[S, E]) copyCommitted() (stateCopy[S], bool) {
+	copier := m.repository.copier
+	if !copier.plain && (!m.work.grouped || m.base.version > 0 && m.resumePoint.state.size() >= minTailStateBytes) {
+		return stateCopy[S]{}, false
+	}
+	state, err := m.committedState()
+	if err != nil {
+		return stateCopy[S]{}, false
+	}
+	copied, err := copier.copy(state)
+	return copied, err == nil
+}
+
+// cacheCommitted caches the state that a command has committed. Otherwise the cache keeps the state from before the
+// command, and the next load folds the command's events.
+func (m *typedMember[S, E]) cacheCommitted() {
+	r := m.repository
+	if r.cache == nil {
 		return
 	}
-	copied, _ := r.copier.copy(state) // copying a plain state cannot fail
+	copied, ok := m.copyCommitted()
+	if !ok {
+		r.cache.distrust(m.id)
+		return
+	}
+	stream := m.id
+	base := m.base
+	pending := m.pending
 	after := base.stateInfo
+	after.checkable = m.work.grouped
 	after.version += eventstore.Version(len(pending))
 	after.lastID = pending[len(pending)-1].ID
 	if r.snapshots != nil {

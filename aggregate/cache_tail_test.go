@@ -66,7 +66,7 @@ func TestLargeCachedStateIsCopiedRarelyAndStaysExact(t *testing.T) {
 		refolded[folds.Load()-int64(l.Events)] = true
 		want := must[aggregate.Loaded[files]](t)(other.Load(t.Context(), "a"))
 		fromSnapshot := must[aggregate.Loaded[files]](t)(aggregate.NewRepository(store, typ, withSnapshots).Load(t.Context(), "a"))
-		if l.Cached == (result.Merged > 0) || !reflect.DeepEqual(got, want) || !reflect.DeepEqual(fromSnapshot, want) {
+		if !l.Cached || !reflect.DeepEqual(got, want) || !reflect.DeepEqual(fromSnapshot, want) {
 			t.Fatalf("after command %d: the cached state or the snapshot differs from the events; load %+v", i, l)
 		}
 	}

@@ -189,8 +189,8 @@ func TestUncommittedStatesAreNotUsed(t *testing.T) {
 		if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a")); loaded.State.N != 1 || loaded.Version != 1 {
 			t.Errorf("%s: got %+v, want count 1 at version 1", name, loaded)
 		}
-		if l := w.load(t); l.Cached {
-			t.Errorf("%s: the state came from the cache: %+v", name, l)
+		if l := w.load(t); l.Cached != (name == "commit fails") {
+			t.Errorf("%s: got %+v, want the cached state only if it is that before the command", name, l)
 		}
 		if _, err := shelves.Handle(t.Context(), "a", reserve("pen")); err != nil {
 			t.Errorf("%s: reserving the only pen: got %v, want success", name, err)
@@ -201,7 +201,8 @@ func TestUncommittedStatesAreNotUsed(t *testing.T) {
 	}
 }
 
-func TestErrorEvictsCachedState(t *testing.T) {
+// A refusal or a panic keeps the cached state, so that a long stream is not replayed for each. A failed read evicts it.
+func TestOnlyAFailedReadEvictsCachedState(t *testing.T) {
 	t.Parallel()
 	store, w := newStub(), &spyObserver{}
 	shelves := newShelves(store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
@@ -214,7 +215,10 @@ func TestErrorEvictsCachedState(t *testing.T) {
 		},
 		"panic": func() {
 			panicOf(func() {
-				_, _ = shelves.Handle(t.Context(), "a", func(shelf) ([]event, error) { panic("a decision") })
+				_, _ = shelves.Handle(t.Context(), "a", func(s shelf) ([]event, error) {
+					s.Stock["pen"] = 99
+					panic("a decision")
+				})
 			})
 		},
 		"read": func() {
@@ -231,9 +235,9 @@ func TestErrorEvictsCachedState(t *testing.T) {
 			t.Fatalf("%s: load before the error: got %+v, want a cached load", name, l)
 		}
 		fail()
-		must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
-		if l := w.load(t); l.Cached || l.Events != 1 {
-			t.Errorf("%s: load after the error: got %+v, want an uncached load of 1 event", name, l)
+		loaded := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
+		if l := w.load(t); l.Cached == (name == "read") || loaded.State.Stock["pen"] != 1 {
+			t.Errorf("%s: load after the error: got %+v with %+v, want one pen, from the cache unless a read failed", name, l, loaded.State)
 		}
 	}
 }

@@ -39,6 +39,9 @@ type command struct {
 	queues        []queueKey                  // the per-stream queues that the next attempt must enter
 	heldQueues    []queueKey                  // the queues that the command has entered
 	releaseQueues func()
+	lookedUp      bool // the latest attempt began by looking up the key
+
+	sharing
 
 	attempts, merged int
 }
@@ -80,8 +83,8 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 // resolveDuplicate handles an error that is not stored as an outcome. It returns the outcome of an earlier call with
 // the same key if there is one, and err otherwise.
 func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, error) {
-	if c.key.likelyDuplicate || c.attempts > 1 {
-		return Receipt{}, err // attempt has already looked up the key
+	if c.lookedUp {
+		return Receipt{}, err
 	}
 	switch outcome, known, lookupErr := c.key.lookUp(ctx); {
 	case known:

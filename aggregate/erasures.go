@@ -75,7 +75,9 @@ func (r *Repository[S, E]) countErasures(ctx context.Context, stream eventstore.
 		r.cache.clear() // the removed tenant has no count any more
 	}
 	if replace(&r.erasures.last, counts.Total) && r.cache != nil {
-		r.cache.removeIf(func(stream eventstore.StreamID, state stateInfo) bool { return state.erasures != erasuresOf(counts, stream) })
+		r.cache.removeIf(func(stream eventstore.StreamID, state stateInfo) bool {
+			return state.erasures != erasuresOf(counts, stream)
+		})
 	}
 	return erasuresOf(counts, stream), nil
 }

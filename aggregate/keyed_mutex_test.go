@@ -191,17 +191,17 @@ func TestLockQueuesTakesAllOrNone(t *testing.T) {
 	t.Parallel()
 	queues := newKeyedMutex[queueKey](time.Hour)
 	a, b := queueKey{"s", eventstore.NewStreamID("shelf", "a")}, queueKey{"s", eventstore.NewStreamID("shelf", "b")}
-	unlockB, err := lockQueues(t.Context(), queues, []queueKey{b})
+	unlockB, _, err := lockQueues(t.Context(), queues, []queueKey{b})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := lockQueues(ctx, queues, []queueKey{a, b}); !errors.Is(err, context.Canceled) || queues.size() != 1 {
+	if _, _, err := lockQueues(ctx, queues, []queueKey{a, b}); !errors.Is(err, context.Canceled) || queues.size() != 1 {
 		t.Errorf("got %v with %d queues held, want context.Canceled and 1", err, queues.size())
 	}
 	unlockB()
-	unlockBoth, err := lockQueues(t.Context(), queues, []queueKey{a, b})
+	unlockBoth, _, err := lockQueues(t.Context(), queues, []queueKey{a, b})
 	if err != nil || queues.size() != 2 {
 		t.Fatalf("got %v with %d queues held, want 2", err, queues.size())
 	}

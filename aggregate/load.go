@@ -103,18 +103,22 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 type loaded[S any] struct {
 	state S
 	stateInfo
+	origin
 	// resumePoint is a copy of state, if the load already has one. See newResumePoint.
-	resumePoint *resumePoint[S]
-	extended    *stateCopy[S] // a copy of state that is not cached yet, or nil; see recordTail
-	folded      int           // the number of events that this load folded
-	closed      bool          // the last event closes the aggregate
-	cached      bool          // the load started from a resume point
+	resumePoint   *resumePoint[S]
+	extended      *stateCopy[S] // a copy of state that is not cached yet, or nil; see recordTail
+	folded        int           // the number of events that this load folded
+	closed        bool          // the last event closes the aggregate
+	cached        bool          // the load started from a resume point
+	fromCheckable bool          // that resume point was checkable
 }
 
 // stateInfo describes how a state was loaded. The cache and the snapshot policy use it.
 type stateInfo struct {
 	version eventstore.Version
 	lastID  uuid.UUID // the ID of the event at version
+	// checkable is set if a group commit has stored that event. An append can then check that it is still the last one.
+	checkable bool
 
 	snapshot   eventstore.Version // the version of the latest snapshot that is known to be usable, or 0
 	snapshotAt time.Time          // when that snapshot was taken, or else when the first event was recorded
@@ -350,6 +354,7 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 		}
 	}
 	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)
+	state.checkable = false
 	state.folded++
 	if r.snapshots != nil && state.snapshotAt.IsZero() {
 		state.snapshotAt = recorded.RecordedAt

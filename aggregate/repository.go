@@ -14,8 +14,8 @@ import (
 
 // Repository loads aggregates of one type and executes commands on them. It is safe for concurrent use.
 //
-// By default, every command reads the aggregate's whole stream. Use [WithSnapshots] for streams of more than a few
-// hundred events, and [WithCache] for aggregates that receive many commands.
+// A command reads the aggregate's whole stream, unless its state is cached; see [WithCache]. Use [WithSnapshots] for
+// streams of more than a few hundred events.
 type Repository[S, E any] struct {
 	store       Store
 	typ         *Type[S, E]
@@ -24,7 +24,8 @@ type Repository[S, E any] struct {
 	snapshots   *snapshots[S]   // nil without WithSnapshots
 	periods     *periods        // nil without StartsOverAt
 	copier      *stateCopier[S] // nil if states of this type cannot be copied; retries then reload them
-	cache       *cache[S]       // nil without WithCache
+	cache       *cache[S]       // nil without a cache
+	misses      missRate
 	generations cacheGenerations
 	erasures    *erasureTracker
 	useQueues   bool
@@ -39,7 +40,7 @@ type repositoryConfig struct {
 	policy        snapshot.Policy
 	observer      eventstore.Observer
 	noQueues      bool
-	cacheBytes    int
+	cacheBytes    *int // nil without WithCache
 }
 
 type optionFunc func(*repositoryConfig)
@@ -89,18 +90,15 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		r.observer = eventstore.NopObserver{}
 	}
 	r.useQueues, r.erasures = !config.noQueues, newErasureTracker(store, typ.catalog)
-	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes > 0 || config.snapshotStore != nil) {
+	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes != nil && *config.cacheBytes > 0 || config.snapshotStore != nil) {
 		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
 			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
 	}
 	r.periods = newPeriods(store, typ, config.policy)
 	var err error
 	r.copier, err = newStateCopier[S]() // only a cache requires a copier
-	if config.cacheBytes > 0 {
-		if err != nil {
-			panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
-		}
-		r.cache, r.copier.maxFrozen = newCache[S](config.cacheBytes), config.cacheBytes/4
+	if err := r.setUpCache(config.cacheBytes, err); err != nil {
+		panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
 	}
 	if config.snapshotStore != nil {
 		if r.snapshots, err = newSnapshots[S](config.snapshotStore, config.policy, typ.catalog, typ.evolve, r.storeSnapshot); err != nil {
@@ -168,8 +166,8 @@ func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption
 // Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
 // is written in either case. For other errors, see [Transact].
 //
-// Within a process, commands on one aggregate run in arrival order; see [WithoutLanes]. Event metadata comes from ctx;
-// see [eventstore.WithMetadata].
+// Within a process, commands on one aggregate are decided in arrival order, and those that wait share a transaction; see
+// [Transact]. Event metadata comes from ctx; see [eventstore.WithMetadata].
 func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S) ([]E, error), opts ...HandleOption) (Result[S], error) {
 	tenant, err := tenancy.Check(ctx, r.store)
 	if err != nil {
@@ -215,7 +213,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	case receipt.Repeated:
 	case err == nil:
 		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
-	case m != nil && m.work.failed == nil && len(m.pending) == 0:
+	case m != nil && m.work.failed == nil && len(m.pending) == 0 && !m.base.recalled:
 		// The command failed after loading, so report the state that it saw.
 		result.State, result.Version = m.state, m.base.version
 	}

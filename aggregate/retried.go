@@ -27,7 +27,6 @@ func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attem
 	attempt.Write(ctx, series, c.name, func(key string) keydetail.Verdict {
 		*c = unused
 		if ahead != nil {
-			defer c.discardAhead()
 			c.ahead = ahead
 			ahead = nil
 		}
@@ -69,19 +68,11 @@ func (c *command) decideAhead(ctx context.Context) (d *decision) {
 		d.work = c.work
 		if !d.returned {
 			_ = recover()
-			d.work.evict()
 		}
 	}()
 	d.err = c.decide(ctx)
 	d.returned = true
 	return d
-}
-
-// discardAhead drops the states of a decision that no attempt has used.
-func (c *command) discardAhead() {
-	if c.ahead != nil {
-		c.ahead.work.evict()
-	}
 }
 
 // repeats reports whether the command is the one that returned earlier. A function cannot be compared, so repeats runs

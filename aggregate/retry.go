@@ -118,6 +118,11 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 		defer func() { unlock(receipt.Repeated) }()
 	}
 	defer c.leaveQueues()
+	c.chains = chainsOf(ctx, c.store)
+	if c.chains != nil {
+		c.chains.Enter()
+		defer c.chains.Leave()
+	}
 	inTx := joined.Active(ctx) // a retry then locks at once, because every wait prolongs the caller's transaction
 	retry, skippedWait := c.config.retry.WithDefaults(), false
 	for n := 1; ; n++ {
@@ -125,13 +130,15 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 		receipt.Attempts, receipt.Merged = c.attempts, c.merged
 		cause, retryable := errors.AsType[*retryableError](err)
 		switch {
+		case err == errDecideAgain:
+			n--
 		case !retryable:
 			return receipt, err
 		case joined.NeedsNewTx(ctx, cause.err):
 			return receipt, fmt.Errorf("aggregate: %s: %w: retry the whole transaction", c.operation, cause.err)
 		case n > retry.Retries:
 			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, n, cause.err)
-		case inTx:
+		case inTx, c.contested && c.conflicting != nil: // a turn already keeps the processes apart
 		case !skippedWait && c.conflicting != nil && c.conflicting.mergeable():
 			skippedWait = true // the first merge needs no backoff
 		default:
@@ -145,8 +152,8 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 // attempt decides and appends once. It first looks up the idempotency key if a duplicate is likely. After a conflict,
 // it reuses the previous decision if [Unaffected] allows that. The last attempt locks its streams.
 func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err error) {
-	lookUp := c.key != nil && (c.key.likelyDuplicate || c.attempts > 0)
-	if lookUp {
+	c.lookedUp = c.key != nil && (c.key.likelyDuplicate || c.attempts > 0)
+	if c.lookedUp {
 		outcome, known, err := c.key.lookUp(ctx)
 		if err != nil {
 			return Receipt{}, wrapStoreError(c.operation, err)
@@ -155,12 +162,10 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 			return c.duplicateReceipt(outcome)
 		}
 	}
-	committed := false
 	defer func() {
-		if !committed && c.work != nil {
-			c.work.evict()
-		}
-		if c.key == nil || lookUp {
+		c.unlink(err)
+		c.leaveTurns()
+		if c.key == nil || c.lookedUp {
 			return
 		}
 		// A duplicate decides on a later state than the original did, and may panic on it.
@@ -176,23 +181,25 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	var outcome eventstore.Outcome
 	var refusal error
 	c.sent = false
-	locker := c.locker(last)
-	if locker == nil && c.conflicting != nil && c.conflicting.merge(ctx) {
+	locker := c.locker(last || c.contested && c.rejections >= maxRejections)
+	switch {
+	case locker == nil && c.merge(ctx):
 		c.merged++
 		outcome, err = c.append(ctx, c.store)
-	} else if err = c.enterQueues(ctx); err != nil {
+	case locker == nil && c.shares():
+		outcome, refusal, err = c.decideShared(ctx)
+	default:
+		outcome, refusal, err = c.decideAlone(ctx, locker)
+	}
+	if _, waiting := errors.AsType[*queueError](err); waiting || err == errDecideAgain {
 		return Receipt{}, err
-	} else if locker != nil {
-		outcome, refusal, err = c.decideLocked(ctx, locker)
-	} else if refusal = c.decide(ctx); refusal == nil {
-		outcome, err = c.append(ctx, c.store)
 	}
 	if c.sent && errors.Is(err, eventstore.ErrUnconfirmed) {
 		limit := maxResend
 		if c.key != nil {
 			limit = c.key.resends
 		}
-		outcome, err = resend(ctx, c.config.retry, limit, err, func() (eventstore.Outcome, error) { return c.append(ctx, c.store) })
+		outcome, err = resend(ctx, c.config.retry, limit, err, func() (eventstore.Outcome, error) { return c.sendAgain(ctx) })
 	}
 	switch {
 	case refusal != nil:
@@ -201,9 +208,30 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 		return c.handleAppendError(ctx, err)
 	case !outcome.Repeated:
 		c.work.committed(ctx)
-		committed = true
 	}
 	return c.receipt(outcome)
+}
+
+// merge prepares the previous decision to be appended after a conflict, if [Unaffected] allows that. Among other
+// commands it is cheaper to decide again, because a merged append would void all that share one.
+func (c *command) merge(ctx context.Context) bool {
+	return c.conflicting != nil && !c.crowded && !c.work.recalled() && c.conflicting.merge(ctx)
+}
+
+// decideAlone decides on states that it reads, and appends on its own. locker may be nil.
+func (c *command) decideAlone(ctx context.Context, locker eventstore.StreamLocker) (outcome eventstore.Outcome, refusal, err error) {
+	if _, err := c.awaitTurn(ctx); err != nil {
+		return outcome, nil, err
+	}
+	c.awaitPending(ctx)
+	if locker != nil {
+		return c.decideLocked(ctx, locker)
+	}
+	refusal = c.decide(ctx)
+	if refusal == nil {
+		outcome, err = c.append(ctx, c.store)
+	}
+	return outcome, refusal, err
 }
 
 // decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
@@ -214,7 +242,7 @@ func (c *command) decide(ctx context.Context) error {
 		c.work = ahead.work
 		return ahead.err
 	}
-	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous}
+	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

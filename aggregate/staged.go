@@ -48,13 +48,13 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	return receipt, err
 }
 
-// stagedState returns a copy of the state after m's events, which are staged and not stored yet.
+// stagedState returns a copy of the state after m's events, which are not stored yet.
 func (m *typedMember[S, E]) stagedState() (loaded[S], error) {
-	if m.repository.copier == nil || !m.canMerge {
+	if m.repository.copier == nil || !m.canMerge && m.base.version > 0 {
 		return loaded[S]{}, stage.ErrDeferred
 	}
 	state, err := m.committedState()
-	next := loaded[S]{state: state, stateInfo: m.base.stateInfo}
+	next := loaded[S]{state: state, stateInfo: m.base.stateInfo, closed: m.base.closed || m.closes}
 	next.version = m.version()
 	for _, e := range m.pending {
 		next.lastID, next.types = e.ID, withType(next.types, e.Type)

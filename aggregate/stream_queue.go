@@ -14,9 +14,10 @@ import (
 // WithoutLanes turns off the per-stream queue for a repository. Its commands on one aggregate then run concurrently, as
 // those of different processes do. Conflicts are still detected and retried.
 //
-// By default, a process runs the commands on one aggregate in arrival order, across all repositories on the same store
-// value. The queue only avoids conflicts, and correctness does not depend on it. A command that runs for longer than a
-// second stops blocking the next one, so a nested command on the same aggregate is delayed by that second.
+// By default, a process decides the commands on one aggregate in arrival order, across all repositories on the same
+// store value, and those that wait share one transaction. The queue only saves work, and correctness does not depend on
+// it. A command that runs for longer than a second stops blocking the next one, so a nested command on the same
+// aggregate is delayed by that second.
 func WithoutLanes() Option {
 	return optionFunc(func(c *repositoryConfig) { c.noQueues = true })
 }
@@ -29,8 +30,9 @@ type queueKey struct {
 // streamQueues serializes the commands of this process per stream, across all repositories.
 var streamQueues = newKeyedMutex[queueKey](holdTimeout)
 
-// lockQueues locks all keys in the given order. After an error it holds none of them.
-func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKey) (unlock func(), err error) {
+// lockQueues locks all keys in the given order. After an error it holds none of them. waited has the keys that were not
+// free.
+func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKey) (unlock func(), waited []queueKey, err error) {
 	held := make([]*ticket, 0, len(keys))
 	unlock = func() {
 		for i, own := range held {
@@ -41,27 +43,42 @@ func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKe
 		own, err := mutex.lock(ctx, key)
 		if err != nil {
 			unlock()
-			return nil, err
+			return nil, nil, err
 		}
 		held = append(held, own)
+		if own.granted != nil {
+			waited = append(waited, key)
+		}
 	}
-	return unlock, nil
+	return unlock, waited, nil
 }
 
-// enterQueues enters the queues that the command is known to need, unless it already holds them. A command in the
-// caller's transaction enters none: the commands ahead of it could be waiting for that transaction's locks.
-func (c *command) enterQueues(ctx context.Context) error {
-	if slices.Equal(c.queues, c.heldQueues) || joined.Active(ctx) {
-		return nil
+// enterQueues enters the queues that the command is known to need, and returns those in which it waited. A command in
+// the caller's transaction enters none: the commands ahead of it could be waiting for that transaction's locks.
+func (c *command) enterQueues(ctx context.Context) ([]queueKey, error) {
+	if joined.Active(ctx) {
+		return nil, nil
 	}
 	c.leaveQueues()
-	unlock, err := lockQueues(ctx, streamQueues, c.queues)
+	unlock, waited, err := lockQueues(ctx, streamQueues, c.queues)
 	if err != nil {
-		return fmt.Errorf("aggregate: %s: wait for earlier commands: %w", c.operation, err)
+		return nil, &queueError{c.operation, err}
 	}
 	c.releaseQueues, c.heldQueues = unlock, c.queues
-	return nil
+	return waited, nil
 }
+
+// queueError is the error of a context that ended while its command waited for others.
+type queueError struct {
+	operation string
+	err       error
+}
+
+func (e *queueError) Error() string {
+	return fmt.Sprintf("aggregate: %s: wait for earlier commands: %v", e.operation, e.err)
+}
+
+func (e *queueError) Unwrap() error { return e.err }
 
 func (c *command) leaveQueues() {
 	if c.releaseQueues != nil {
@@ -118,6 +135,13 @@ func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
 			timer.Reset(m.preempt(key))
 		}
 	}
+}
+
+func (m *keyedMutex[K]) hasWaiters(key K) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	return q != nil && len(q.waiting) > 0
 }
 
 // tryLock locks the key if it is free, and returns nil otherwise.

@@ -82,6 +82,10 @@ type Receipt struct {
 // except through the Work. If run returns an error, Transact returns it unchanged. If run panics, the panic propagates.
 // Nothing is written in either case.
 //
+// On PostgreSQL, the commands of a process that wait for the same aggregate share a transaction. Each is decided on the
+// state that the previous one leaves, before that is committed. If it is not, run is called again, which does not count
+// as a retry. Only a state that was read from the store can lead to an error, a panic or a result without events.
+//
 // Besides the errors of [Repository.Load] and those of this package, Transact and Handle return:
 //
 //   - [*eventstore.ConflictError] or [eventstore.ErrBusy] if the retries are exhausted. Try again later.
@@ -92,7 +96,7 @@ type Receipt struct {
 //     again with the same event IDs, so it is never stored twice. If this error remains, retry with the same
 //     idempotency key, or read the stream before retrying.
 //
-// See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for contended streams. In a
+// See [WithIdempotencyKey] for commands that may be sent more than once. In a
 // function that Daybook retries, such as a saga's call or a scheduled job, a command without a key gets one. To
 // recognize it in a later attempt, Transact and Handle also decide on the states that the earlier attempt saw.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -26,6 +27,8 @@ type Work struct {
 	// resumePoints has a resumePoint[S] for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]any
 	previous     any                 // a member whose staged events precede this unit of work, or nil
+	memory       *memory             // nil if every state must be read
+	grouped      bool                // a group commit has stored the events
 	conditions   []tagging.Condition // one for each read of a [Boundary]
 	firstUsed    string              // the first ID or tag value that the function asked for
 	// pinned is nil unless the unit of work repeats an earlier command. It has the versions that the command loaded.
@@ -46,8 +49,15 @@ type member interface {
 	mergeable() bool
 	merge(ctx context.Context) bool
 	committed(ctx context.Context)
-	evict()
 	pendingAreStored(began time.Time) (bool, error)
+
+	// These methods serve shared appends; see shared.go.
+	isTouched() bool
+	source() stateSource
+	chainable() bool
+	markOutdated(waited bool) bool
+	tip(*pendingAppend) (*chain.Tip, chain.Base)
+	distrust()
 }
 
 // SetResult sets [Receipt.Result] to a copy of data. The last call in the successful attempt counts. With an
@@ -107,13 +117,6 @@ func (w *Work) committed(ctx context.Context) {
 	}
 }
 
-// evict removes the members from their repositories' caches, so that no cached state survives a failed attempt.
-func (w *Work) evict() {
-	for _, m := range w.order {
-		m.evict()
-	}
-}
-
 // preloadBatchSize is the number of streams that share a round trip. Each may buffer a page of events and a snapshot.
 const preloadBatchSize = 16
 
@@ -146,6 +149,10 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 		stream := r.typ.Stream(id).InTenant(w.tenant)
 		_, listed := w.preloaded[preloadKey{r, stream}]
 		if m, ok := w.members[stream].(*typedMember[S, E]); listed || ok && m.hasBase || stream.Validate() != nil {
+			continue
+		}
+		if state, ok := r.recall(w, stream); ok {
+			w.preloaded[preloadKey{r, stream}] = state
 			continue
 		}
 		streams, w.preloaded[preloadKey{r, stream}] = append(streams, stream), nil

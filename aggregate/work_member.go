@@ -134,6 +134,7 @@ type typedMember[S, E any] struct {
 	periodStart   int            // see [eventstore.Write.PeriodStart]
 	resumePoint   resumePoint[S] // an immutable copy of base; valid if canMerge
 	canMerge      bool
+	outdated      bool // base is known to be behind the stream
 }
 
 // load loads the aggregate on first use. On a retry it reads only the events that the previous attempt did not see.
@@ -162,21 +163,26 @@ func (r *Repository[S, E]) loadMember(ctx context.Context, w *Work, stream event
 	if state, ok := w.preloaded[preloadKey{r, stream}].(loaded[S]); ok {
 		return state, nil
 	}
+	if state, ok := r.recall(w, stream); ok {
+		return state, nil
+	}
 	if point, ok := w.resumePoints[stream].(resumePoint[S]); ok {
 		return r.loadFrom(ctx, stream, point)
 	}
-	return r.load(ctx, stream)
+	state, err := r.load(ctx, stream)
+	r.noteRead(w.memory, stream, state)
+	return state, err
 }
 
 // setBase makes base the member's state. It copies the state first, before a decision can modify it.
 func (m *typedMember[S, E]) setBase(base loaded[S]) {
 	m.resumePoint, m.canMerge = m.repository.newResumePoint(base)
-	if m.canMerge {
+	if m.canMerge && !base.recalled {
 		m.work.resumePoints[m.id] = m.resumePoint
 	} else {
 		delete(m.work.resumePoints, m.id)
-		m.canMerge = base.version == 0 // an empty stream has the zero state, which needs no copy
 	}
+	m.canMerge = m.canMerge || base.version == 0 // an empty stream has the zero state, which needs no copy
 	m.base, m.state, m.hasBase = base, base.state, true
 }
 
@@ -219,7 +225,7 @@ func (m *typedMember[S, E]) queueKey() (queueKey, bool) {
 
 func (m *typedMember[S, E]) refusals() []Refusal { return m.repository.typ.refusals }
 
-func (m *typedMember[S, E]) evict() { m.repository.evict(m.id) }
+func (m *typedMember[S, E]) isTouched() bool { return m.hasBase }
 
 func (m *typedMember[S, E]) write() (eventstore.Write, bool) {
 	write := eventstore.To(m.id, eventstore.Exactly(m.base.version), m.pending...)
@@ -231,9 +237,12 @@ func (m *typedMember[S, E]) write() (eventstore.Write, bool) {
 }
 
 func (m *typedMember[S, E]) committed(ctx context.Context) {
+	if m.base.recalled && m.base.after == nil {
+		m.repository.misses.add(false)
+	}
 	if len(m.pending) > 0 {
 		// Cache first: the background save records the snapshot in the cached entry.
-		m.repository.cacheCommitted(m.id, m.base, m.pending, m.state)
+		m.cacheCommitted()
 		m.repository.takeSnapshot(ctx, m.id, m.base, m.pending, m.committedState)
 	}
 }

@@ -1,0 +1,214 @@
+package aggregate
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+)
+
+// Commands that wait for the same stream decide in turn, each on the state that the previous one leaves, and the store
+// commits their appends together. This file has the course of such an attempt. shared_memory.go provides the states, and
+// shared_append.go sends the append. docs/adr/hot-streams.md has the reasons.
+
+const (
+	// maxDecisions limits the decisions of one shared attempt. The command then continues on its own, so that the
+	// failures of other commands cannot starve it.
+	maxDecisions = 6
+	// maxRejections is the number of rejected appends after which a command continues on its own.
+	maxRejections = 2
+)
+
+// errDecideAgain ends a shared attempt that has stored nothing, and does not count as a retry.
+var errDecideAgain = errors.New("decide again")
+
+// chainingStore is implemented by stores whose appends can build on uncommitted ones. It returns nil for a wrapper.
+type chainingStore interface {
+	Chains(store any) *chain.Table
+}
+
+// sharing is the part of a command that concerns the other commands on its streams.
+type sharing struct {
+	chains     *chain.Table // nil if the command cannot share an append
+	memory     *memory      // for the next decision, or nil
+	linked     *linkedAppend
+	turns      []func() // each leaves a turn; see [chain.Table.JoinTurn]
+	rejections int
+	crowded    bool // the command has met another one on its streams
+	contested  bool // another process keeps writing one of its streams
+}
+
+func chainsOf(ctx context.Context, store Store) *chain.Table {
+	if s, ok := store.(chainingStore); ok && !joined.Active(ctx) {
+		return s.Chains(store)
+	}
+	return nil
+}
+
+// shares reports whether the next attempt may build on other commands. A caller who has turned off retries expects the
+// decision to run once.
+func (c *command) shares() bool {
+	return c.chains != nil && c.rejections < maxRejections && c.config.retry.Retries >= 0 && !c.config.exclusive &&
+		(c.work == nil || len(c.work.conditions) == 0)
+}
+
+// decideShared decides and appends like a plain attempt, but may take states from memory. Only the append can verify
+// such a state. A decision that leads to no append is therefore made again, on states that were read from the store.
+func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome, refusal, err error) {
+	from := memory{chains: c.chains}
+	for range maxDecisions {
+		if !from.confirming {
+			if _, err := c.awaitTurn(ctx); err != nil {
+				return outcome, nil, err
+			}
+		}
+		from.queued = c.heldQueues
+		refusal = c.decideFrom(ctx, from)
+		w := c.work
+		_, _, events := w.writes()
+		final := refusal != nil || events == 0
+		queued := from.queued
+		from = memory{chains: c.chains, earlier: w.members, confirming: final}
+		if final {
+			c.leaveStreams()
+		}
+		switch {
+		case final && w.recalled():
+			c.recordStreams()
+			c.chains.Drain(ctx, c.streams) // the read must find the events of the commands that came first
+			if ctx.Err() != nil {
+				return outcome, nil, &queueError{c.operation, ctx.Err()}
+			}
+			continue
+		case refusal != nil:
+			return outcome, refusal, nil
+		case final || !w.chainable() && !w.recalled():
+			outcome, err = c.append(ctx, c.store)
+			return outcome, nil, err
+		case !w.chainable():
+			return outcome, nil, c.stopSharing()
+		}
+
+		c.recordStreams() // Transact learns its streams only now
+		waited, err := c.awaitTurn(ctx)
+		if err != nil {
+			return outcome, nil, err
+		}
+		if c.isAlone(waited) {
+			outcome, err = c.append(ctx, c.store)
+			return outcome, nil, err
+		}
+		if w.markOutdated(waited) || !c.link() {
+			if slices.Equal(queued, c.heldQueues) { // deciding in turn has not helped
+				c.awaitPending(ctx)
+			}
+			continue
+		}
+		outcome, err = c.appendLinked(ctx)
+		rejection, rejected := errors.AsType[*chain.Rejection](err)
+		if !rejected {
+			return outcome, nil, err
+		}
+		if !rejection.Overtaken {
+			return outcome, nil, c.handleRejection(rejection.Changed)
+		}
+		c.unlink(nil)
+		c.leaveStreams()
+	}
+	return outcome, nil, c.stopSharing()
+}
+
+// decideFrom is decide with states from memory. A panic on such a state is no result: that state may never exist.
+func (c *command) decideFrom(ctx context.Context, from memory) (refusal error) {
+	c.memory = &from
+	defer func() {
+		c.memory = nil
+		c.work.memory = nil
+		if c.work.recalled() && recover() != nil {
+			refusal = errDecideAgain
+		}
+	}()
+	return c.decide(ctx)
+}
+
+func (c *command) stopSharing() error {
+	c.rejections = maxRejections
+	return errDecideAgain
+}
+
+// isAlone reports whether the command has nobody to share with, and needs no check that only a group commit makes.
+// waited has the queues in which it has just waited.
+func (c *command) isAlone(waited []queueKey) bool {
+	c.crowded = c.crowded || len(waited) > 0 || slices.ContainsFunc(c.heldQueues, streamQueues.hasWaiters) ||
+		slices.ContainsFunc(c.streams, func(stream eventstore.StreamID) bool { return c.chains.Last(stream) != nil })
+	return !c.crowded && !c.chains.Busy() && !c.work.recalled()
+}
+
+// handleRejection prepares the next attempt after the store has rejected the command's own append. If no stream has
+// changed, the cause may be a known key or a unique value, which only an append on its own can report.
+func (c *command) handleRejection(changed []eventstore.StreamID) error {
+	if len(changed) == 0 {
+		return c.stopSharing()
+	}
+	for _, stream := range changed {
+		c.work.members[stream].distrust()
+		c.noteOtherWriter(stream)
+	}
+	c.rejections++
+	return errDecideAgain
+}
+
+// noteOtherWriter makes this process take turns with others on a stream, if several of its own commands use it.
+func (c *command) noteOtherWriter(stream eventstore.StreamID) {
+	i := slices.IndexFunc(c.linked.tips, func(tip *chain.Tip) bool { return tip.Stream == stream })
+	if i >= 0 && (c.linked.tips[i].Followed() || c.work.members[stream].source().after != nil) {
+		c.chains.Contest(stream)
+		c.contested = true
+	}
+}
+
+// awaitTurn enters the command's queues, and then joins the turns on those streams that other processes write too. It
+// returns the queues in which it had to wait.
+func (c *command) awaitTurn(ctx context.Context) (waited []queueKey, err error) {
+	if !slices.Equal(c.queues, c.heldQueues) {
+		c.leaveTurns()
+		waited, err = c.enterQueues(ctx)
+	}
+	if err != nil || c.chains == nil || len(c.turns) > 0 {
+		return waited, err
+	}
+	c.crowded = c.crowded || len(waited) > 0
+	for _, key := range c.heldQueues {
+		if leave := c.chains.JoinTurn(ctx, key.stream); leave != nil {
+			c.turns = append(c.turns, leave)
+			c.contested = true
+		}
+	}
+	return waited, nil
+}
+
+func (c *command) leaveTurns() {
+	for _, leave := range c.turns {
+		leave()
+	}
+	c.turns = nil
+}
+
+func (c *command) leaveStreams() {
+	c.leaveTurns()
+	c.leaveQueues()
+}
+
+// awaitPending waits for the uncommitted appends to the command's streams, so that a read then finds their events. Like
+// the queues, it only avoids conflicts, and gives up after the same time.
+func (c *command) awaitPending(ctx context.Context) {
+	if c.chains == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	defer cancel()
+	c.chains.Drain(ctx, c.streams)
+}
