@@ -20,6 +20,7 @@ type Boundary[S any] struct {
 	types   []string // the current types that evolve receives
 	stored  []string // types, and the types that they replace
 	evolve  func(S, any) S
+	cache   *boundaryCache[S]
 }
 
 // NewBoundary returns a boundary over the events in catalog that are [eventstore.Tagged] with the name tag. If types
@@ -55,6 +56,7 @@ func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.
 		}
 	}
 	b.stored = catalog.StoredTypes(b.types...)
+	b.cache = newBoundaryCache[S]()
 	return b
 }
 
@@ -67,9 +69,12 @@ type taggedReader interface {
 // returns the zero state if there are none. If another such event is stored before w commits, [Transact] runs the unit
 // of work again.
 //
-// Every call reads all matching events, so choose tags that few events share. A unit of work may call Read 32 times.
-// While the tag is being added to an existing log, Read returns [eventstore.ErrTagsNotReady]. After an error, w cannot
-// succeed.
+// On PostgreSQL, b caches up to 16 MiB of states of values with many events. Every call still queries the store, and
+// returns what a fold of all events would. The caller owns the state. A state that [WithCache] cannot copy is folded
+// from all events each time.
+//
+// A unit of work may call Read 32 times. While the tag is being added to an existing log, Read returns
+// [eventstore.ErrTagsNotReady]. After an error, w cannot succeed.
 func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
 	var none S
 	store, ok := w.store.(taggedReader)
@@ -102,15 +107,7 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 	if w.firstUsed == "" {
 		w.firstUsed = q.Value
 	}
-	condition := tagging.Condition{Query: q}
-	err := store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
-		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
-			return nil
-		}
-		condition.Seen.Add(e.Position.Ordinal())
-		state, err = b.fold(state, q.Key, e)
-		return err
-	})
+	state, condition, err := b.readStored(w, store, q)
 	w.conditions = append(w.conditions, condition)
 	writes, _, _ := w.writes()
 	for _, write := range writes {
@@ -121,6 +118,21 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 		}
 	}
 	return state, err
+}
+
+// readAll folds all stored events that q selects.
+func (b *Boundary[S]) readAll(w *Work, store taggedReader, q tagging.Query) (state S, condition tagging.Condition, err error) {
+	condition.Query = q
+	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
+		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
+			return nil
+		}
+		condition.Seen.Add(e.Position.Ordinal())
+		b.notePersonal(e)
+		state, err = b.fold(state, q.Key, e)
+		return err
+	})
+	return state, condition, err
 }
 
 // fold applies an event that has the tag key. Of a split event, it applies only the parts that have the tag.

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // WithCache keeps states in memory between calls. maxBytes limits their estimated size, including overhead, and the
@@ -66,6 +67,7 @@ func (r *Repository[S, E]) setUpCache(maxBytes *int, uncopyable error) error {
 type resumePoint[S any] struct {
 	state stateCopy[S]
 	stateInfo
+	prefix tagging.Prefix // the events that the state of a boundary covers
 }
 
 // entryOverhead estimates the bytes that a cache entry needs in addition to its state, key and event types. It covers

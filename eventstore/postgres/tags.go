@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -42,11 +43,22 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 		return err
 	}
 	tags := s.sql.tags.Of(tenant)
-	err = tags.Read(ctx, s.db(ctx), q, each)
+	err = tags.Read(ctx, s.db(ctx), joined.Active(ctx), q, each)
 	if s.canRereadStale(ctx, err) { // such an error precedes the first row
-		err = tags.Read(ctx, s.db(ctx), q, each)
+		err = tags.Read(ctx, s.db(ctx), joined.Active(ctx), q, each)
 	}
 	return s.appends.RecordRead(err)
+}
+
+// TaggedHead returns the position up to which the events of a tag can be cached. It exists for aggregate.Boundary;
+// applications do not need it.
+func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error) {
+	tenant, err := s.Tenant(ctx)
+	if err != nil {
+		return tagging.Head{}, err
+	}
+	head, err := s.sql.tags.Of(tenant).Head(ctx, s.db(ctx), joined.Active(ctx), tag)
+	return head, s.appends.RecordRead(err)
 }
 
 // ReadTagged is [Store.ReadTagged] in the transaction.
@@ -55,7 +67,7 @@ func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eve
 	if err = cmp.Or(t.abortCause(), err); err != nil {
 		return err
 	}
-	return t.store.appends.RecordRead(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, q, each))
+	return t.store.appends.RecordRead(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
 }
 
 // KeyHolders returns the streams that hold a value. It exists for [eventstore.UniqueKey.Owner]; applications do not

@@ -2,6 +2,7 @@ package tagging
 
 import (
 	"context"
+	"errors"
 	"slices"
 )
 
@@ -9,7 +10,28 @@ import (
 type Query struct {
 	Key
 	Types []string
+	// Known, unless it is zero, has the first events, which the reader has folded before. The store then starts at the
+	// last of them, or returns [ErrOutdated]. Only a store that returns a [Head] gets such a query.
+	Known Prefix
 }
+
+// Head is a position at or below which no more events with a tag appear, as long as the tag keeps its stamp.
+type Head struct {
+	Position int64
+	// Stamp changes with anything that can remove, add or replace earlier events, such as an erasure, a backfill or a
+	// failover. It is 0 if the store cannot tell.
+	Stamp int64
+}
+
+// Prefix identifies the events of a query up to one at or below a [Head].
+type Prefix struct {
+	Through int64 // the position of the last event, or 0 if there is none
+	Stamp   int64
+	Seen    Seen
+}
+
+// ErrOutdated reports that the events of a [Prefix] may have changed.
+var ErrOutdated = errors.New("the cached events of a boundary may have changed")
 
 // Matches reports whether the query selects an event with these tags. s may be nil.
 func (q Query) Matches(s *Set) bool {
@@ -25,7 +47,7 @@ func (s *Seen) Add(position int64) { s.Count, s.PositionSum = s.Count+1, s.Posit
 // Condition holds while a query selects the events that a decision has read.
 type Condition struct {
 	Query
-	Seen Seen
+	Seen Seen // includes the events of Known
 }
 
 // Claimed is a value that an append leaves with a stream.

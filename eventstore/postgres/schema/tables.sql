@@ -146,6 +146,8 @@ CREATE TABLE {schema}.event_tags (
 CREATE INDEX event_tags_contested ON {schema}.event_tags (name, key) WHERE contested;
 CREATE INDEX event_tags_position ON {schema}.event_tags ("position");
 CREATE INDEX event_tags_subject ON {schema}.event_tags (subject) WHERE subject <> ''::text;
+CREATE TRIGGER note_tag_removal AFTER DELETE ON {schema}.event_tags REFERENCING OLD TABLE AS removed
+  FOR EACH STATEMENT EXECUTE FUNCTION {schema}.note_tag_removal();
 
 CREATE TABLE {schema}.events (
   position       bigint NOT NULL DEFAULT nextval('{schema}.log_position'::regclass),
@@ -991,6 +993,14 @@ CREATE TABLE {schema}.suspects (
   noted_at timestamptz NOT NULL DEFAULT clock_timestamp(),
   PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
+
+-- The latest removals of rows from event_tags. Each removal adds a row and deletes the earlier rows of its scope. It skips
+-- those that are locked, so that erasures and deletions never wait for each other here.
+CREATE TABLE {schema}.tag_removals (
+  scope bigint NOT NULL,  -- tag_scope of a tag's name and a tenant
+  id    uuid NOT NULL DEFAULT gen_random_uuid(),
+  PRIMARY KEY (scope, id)
+);
 
 -- One row for each stored event type that has a tag or a unique key of this name.
 CREATE TABLE {schema}.tagged_types (

@@ -35,6 +35,8 @@ type (
 	Blocked struct{ Rooms []string }
 	// Cleaned has the room's tag, but is outside its boundary.
 	Cleaned struct{ Room string }
+	// Noted is like Cleaned, with a text of any length.
+	Noted struct{ Room, Text string }
 
 	Named   struct{ Name string }
 	Unnamed struct{ Name string }
@@ -48,7 +50,8 @@ var (
 		eventstore.Tagged("room", func(e Booked) string { return e.Room }),
 		eventstore.Tagged("guest", func(e Booked) string { return e.Guest }))
 	blocked = eventstore.TypeOf[Blocked]("blocked", eventstore.Tagged("room", func(e Blocked) []string { return e.Rooms }))
-	events  = eventstore.NewCatalog(booked, blocked,
+	noted   = eventstore.TypeOf[Noted]("noted", eventstore.Tagged("room", func(e Noted) string { return e.Room }))
+	events  = eventstore.NewCatalog(booked, blocked, noted,
 		eventstore.TypeOf[Cleaned]("cleaned", eventstore.Tagged("room", func(e Cleaned) string { return e.Room })),
 		eventstore.TypeOf[Named]("named", eventstore.Claims(names, func(e Named) string { return e.Name })),
 		eventstore.TypeOf[Unnamed]("unnamed", eventstore.Releases(names, func(e Unnamed) string { return e.Name })),

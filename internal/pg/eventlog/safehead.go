@@ -31,6 +31,13 @@ SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
        set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
   FROM s WHERE CASE WHEN s.drawn <= s.h THEN true ELSE {schema}.require_history(coalesce(s.h, $1::bigint - 1)) END`
 
+	// DrawnHeadSQL reads a position at or below which every append has ended, so that a later statement sees their
+	// events. Unlike the safe head, it need not be a committed position, and it reads neither log. As in SafeHeadSQL,
+	// the position must be read before the locks.
+	DrawnHeadSQL = `
+WITH h AS MATERIALIZED (SELECT (` + LastDrawnSQL + `) AS h)
+SELECT least(h.h, x.x) FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x`
+
 	// unrecorded is used as the start of a timeline that ensure_timeline has not recorded yet.
 	unrecorded = `9223372036854775807`
 

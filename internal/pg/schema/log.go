@@ -73,6 +73,10 @@ var logTables = []Table{
 		},
 	},
 	{
+		Name: "tag_removals", Owner: "internal/pg/tagsql", Since: 42, Worker: read,
+		Shared: "a row holds only a hash of the names of a tag and a tenant, and a random ID",
+	},
+	{
 		Name: "tagged_types", Owner: "internal/ops/tagadmin", Worker: "SELECT, UPDATE",
 		Shared:  aboutCode,
 		Columns: Columns{Label: "name type"},

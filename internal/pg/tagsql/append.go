@@ -195,7 +195,8 @@ func (t *Tags) queueChecks(b *pgx.Batch, members []Member, reject func(error)) {
 	var ord int
 	var ready bool
 	if len(c.all) > 0 {
-		b.Queue(t.conditions, c.members, c.keys, c.names, c.types, c.counts, c.sums).Query(func(rows pgx.Rows) error {
+		b.Queue(t.conditions, c.members, c.keys, c.names, c.types, c.counts, c.sums,
+			c.tenants, c.stamps, c.throughs, c.knownCounts, c.knownSums).Query(func(rows pgx.Rows) error {
 			_, err := pgx.ForEachRow(rows, []any{&ord, &ready, nil, nil}, func() error {
 				if failed := c.all[ord-1]; ready {
 					reject(verdict.Changed(failed))
@@ -230,6 +231,10 @@ type conditionColumns struct {
 	keys         [][]byte
 	names, types []string
 	counts, sums []int64
+
+	// The columns of each condition's [tagging.Prefix].
+	tenants                                  []string
+	stamps, throughs, knownCounts, knownSums []int64
 }
 
 func (c *conditionColumns) add(member int32, a *Append) {
@@ -237,6 +242,11 @@ func (c *conditionColumns) add(member int32, a *Append) {
 		c.all, c.members, c.keys = append(c.all, one), append(c.members, member), append(c.keys, a.hashes[one.Key])
 		c.names, c.types = append(c.names, one.Name), append(c.types, strings.Join(one.Types, ","))
 		c.counts, c.sums = append(c.counts, one.Seen.Count), append(c.sums, one.Seen.PositionSum)
+		c.tenants = append(c.tenants, a.of.tenant)
+		c.stamps = append(c.stamps, one.Known.Stamp)
+		c.throughs = append(c.throughs, one.Known.Through)
+		c.knownCounts = append(c.knownCounts, one.Known.Seen.Count)
+		c.knownSums = append(c.knownSums, one.Known.Seen.PositionSum)
 	}
 }
 

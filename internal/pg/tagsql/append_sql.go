@@ -26,16 +26,21 @@ const (
        set_config('daybook.vetoed', concat_ws(',', nullif(current_setting('daybook.vetoed', true), ''), f.member), true)`
 )
 
-// conditionsSQL vetoes and returns the conditions that fail.
+// conditionsSQL vetoes and returns the conditions that fail. If a condition's prefix still has its stamp, only the
+// later events are counted.
 const conditionsSQL = `
 SELECT f.ord, f.ready,` + vetoColumns + `
-  FROM (SELECT c.ord, c.member, c.n = seen.n AND c.total = seen.total AS holds,
+  FROM (SELECT c.ord, c.member,
+               (c.n, c.total) = (seen.n + CASE WHEN c.known THEN c.known_n ELSE 0 END, seen.total + CASE WHEN c.known THEN c.known_total ELSE 0 END) AS holds,
                (SELECT count(*) FROM {schema}.tagged_types y WHERE y.type = ANY (c.types) AND y.name = c.name AND y.ready) = cardinality(c.types) AS ready
-          FROM (SELECT u.ord, u.member, u.key, u.name, string_to_array(u.types, ',') AS types, u.n, u.total
-                  FROM unnest($1::int[], $2::bytea[], $3::text[], $4::text[], $5::bigint[], $6::bigint[]) WITH ORDINALITY
-                       AS u(member, key, name, types, n, total, ord)) c,
+          FROM (SELECT u.ord, u.member, u.key, u.name, string_to_array(u.types, ',') AS types, u.n, u.total, u.through, u.known_n, u.known_total,
+                       CASE WHEN u.through > 0 THEN {schema}.tag_stamp(u.name, u.tenant) = u.stamp END AS known
+                  FROM unnest($1::int[], $2::bytea[], $3::text[], $4::text[], $5::bigint[], $6::bigint[],
+                              $7::text[], $8::bigint[], $9::bigint[], $10::bigint[], $11::bigint[]) WITH ORDINALITY
+                       AS u(member, key, name, types, n, total, tenant, stamp, through, known_n, known_total, ord) OFFSET 0) c,
                LATERAL (SELECT count(*) AS n, coalesce(sum(t.position), 0) AS total
-                          FROM {schema}.event_tags t WHERE t.key = c.key AND t.types && c.types) seen
+                          FROM {schema}.event_tags t
+                         WHERE t.key = c.key AND t.position > CASE WHEN c.known THEN c.through ELSE 0 END AND t.types && c.types) seen
         OFFSET 0) f
  WHERE NOT (f.ready AND f.holds)`
 

@@ -18,8 +18,9 @@ import (
 const chunkEvents, chunkBytes = 256, 1 << 20
 
 // Read calls each with the events that q selects, in position order and from one snapshot. The events have only the
-// fields that a fold needs. Read returns the error of each unchanged. each must not use db.
-func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
+// fields that a fold needs. Read returns the error of each unchanged. each must not use db. inTx says that db is
+// a caller's transaction.
+func (t *Tags) Read(ctx context.Context, db pgsql.DB, inTx bool, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	var chunk []eventstore.RecordedEvent
 	var failed error
 	flush := func() {
@@ -28,7 +29,13 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 		}
 		chunk = chunk[:0]
 	}
-	rows, err := db.Query(ctx, t.read, t.Hash(q.Key), q.Types, q.Name)
+	sql := t.read
+	args := []any{t.Hash(q.Key), q.Types, q.Name}
+	if q.Known.Stamp != 0 {
+		sql = t.resume
+		args = append(args, t.tenant, inTx, q.Known.Stamp, q.Known.Through)
+	}
+	rows, err := db.Query(ctx, sql, args...)
 	if err != nil {
 		return readError(q.Name, err)
 	}
@@ -38,6 +45,8 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 		switch state := rows.RawValues()[colState]; {
 		case string(state) == "not ready":
 			return notReady(q.Name)
+		case string(state) == "outdated":
+			return tagging.ErrOutdated
 		case state != nil:
 			return &eventstore.HistoryError{Reason: fmt.Sprintf("the tagged event at position %s is missing", state), Remedy: "attach its table partition again"}
 		}
@@ -76,12 +85,23 @@ func decode(d *eventlog.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, err
 const (
 	colStream  = eventlog.FoldColumnCount + iota
 	colHeaders // only for a type that the reader does not know, whose error depends on them
-	colState   // "not ready", the position of a missing event, or NULL
+	colState   // "not ready", "outdated", the position of a missing event, or NULL
 )
 
 // readSQL returns an extra row if the tag is not ready. Both parts thus use one snapshot, and the events need no sort.
 // The range and its order keep a plan that was made on a small table from using an optional index.
-const readSQL = `
+const readSQL = readFromSQL + ` ORDER BY t.position)`
+
+// resumeSQL is readSQL from position $7, with an extra first row unless the tag has the stamp $6.
+const resumeSQL = `
+SELECT NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::uuid, NULL::int, NULL, NULL, NULL::bytea, NULL, NULL::bytea, 'outdated'
+ WHERE ({schema}.tag_stamp($3, $4) = $6 AND (NOT $5 OR ` + readCommitted + `)) IS NOT TRUE
+UNION ALL (` + readFromSQL + ` AND t.position >= $7 ORDER BY t.position))`
+
+// readCommitted is true if each statement has a new snapshot. An older one could lack events below the head.
+const readCommitted = `current_setting('transaction_isolation') = 'read committed'`
+
+const readFromSQL = `
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
 UNION ALL
@@ -89,7 +109,22 @@ UNION ALL
         CASE WHEN e.position IS NULL THEN t.position::text END
    FROM {schema}.event_tags t
    LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true
-  WHERE t.key = $1 AND t.types && $2 ORDER BY t.position)`
+  WHERE t.key = $1 AND t.types && $2`
+
+// Head returns the head of a tag. Only a later statement is sure to see all events up to it. inTx is as for [Tags.Read].
+// The head stays below the events that the caller's transaction has appended.
+func (t *Tags) Head(ctx context.Context, db pgsql.DB, inTx bool, name string) (head tagging.Head, _ error) {
+	if err := db.QueryRow(ctx, t.head, name, t.tenant, inTx).Scan(&head.Position, &head.Stamp); err != nil {
+		return tagging.Head{}, readError(name, err)
+	}
+	return head, nil
+}
+
+// headSQL has no stamp for a role that may not read the sequence. Such a role can still read all events of a tag.
+const headSQL = `
+SELECT CASE WHEN s.stamp IS NULL THEN 0 ELSE (` + eventlog.DrawnHeadSQL + `) END, coalesce(s.stamp, 0)
+  FROM (SELECT CASE WHEN (NOT $3 OR ` + readCommitted + `) AND has_sequence_privilege('{schema}.log_position'::regclass, 'SELECT, USAGE')
+                    THEN {schema}.tag_stamp($1, $2) END AS stamp OFFSET 0) s`
 
 // Holders returns the short IDs of up to two streams that hold a value of a unique key, in the order of their claims.
 func (t *Tags) Holders(ctx context.Context, db pgsql.DB, key tagging.Key) (streams []string, _ error) {

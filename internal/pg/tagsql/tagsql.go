@@ -12,6 +12,9 @@
 //
 // Step 3 compares the number of events and the sum of their positions. A check for events above the last position
 // that was read would miss an event that took a lower position and committed after the read.
+//
+// A decision that starts from a cached state has a [tagging.Prefix]. While the tag keeps the stamp of that prefix, its
+// read and step 3 visit only the later events. After a change of the stamp, step 3 counts all events.
 package tagsql
 
 import (
@@ -29,7 +32,7 @@ type Tags struct {
 	tenant    string
 	storeLock int64
 
-	lock, tryLock, conditions, claims, insert, read, holders string
+	lock, tryLock, conditions, claims, insert, read, resume, head, holders string
 }
 
 // New returns the tags of the store in schema. secret is the store's key for hashing.
@@ -38,6 +41,7 @@ func New(schema string, secret []byte) *Tags {
 	return &Tags{
 		secret: secret, storeLock: StoreLock(schema), lock: x(lockSQL), tryLock: x(tryLockSQL),
 		conditions: x(conditionsSQL), claims: x(claimsSQL), insert: x(insertSQL), read: x(readSQL), holders: x(holdersSQL),
+		resume: x(resumeSQL), head: x(headSQL),
 	}
 }
 

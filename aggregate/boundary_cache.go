@@ -1,0 +1,245 @@
+package aggregate
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"log/slog"
+	"reflect"
+	"strconv"
+	"sync"
+	"sync/atomic"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/tagging"
+)
+
+const (
+	// boundaryCacheBytes limits the estimated size of the cached states of one boundary.
+	boundaryCacheBytes = 16 << 20
+	// cacheAfterEvents is the number of events that a read must fold before the next one caches its state. Caching
+	// costs a round trip and a copy, which shorter reads would not repay.
+	cacheAfterEvents = 32
+)
+
+// taggedHeadReader is a store whose boundaries can be cached.
+type taggedHeadReader interface {
+	TaggedHead(ctx context.Context, tag string) (tagging.Head, error)
+}
+
+// boundaryCache holds the states of a boundary's long tag values. The version of an entry is the position of its last
+// event, and replayed is the number of later events that a read has folded. An entry of version 0 has no state yet.
+type boundaryCache[S any] struct {
+	*cache[S]
+	copier   func() (*stateCopier[S], error)
+	seed     maphash.Seed
+	personal atomic.Bool // a read has met an event with personal fields
+	swept    sync.Map    // the latest erasureMark of each store, by the category of its keys
+}
+
+// erasureMark is the part of [personal.Erasures] that changes with every erasure.
+type erasureMark struct{ total, removed uint64 }
+
+func newBoundaryCache[S any]() *boundaryCache[S] {
+	copier := sync.OnceValues(func() (*stateCopier[S], error) {
+		c, err := newStateCopier[S]()
+		if err == nil {
+			c.maxFrozen = boundaryCacheBytes / 4
+		}
+		return c, err
+	})
+	return &boundaryCache[S]{cache: newCache[S](boundaryCacheBytes), copier: copier, seed: maphash.MakeSeed()}
+}
+
+// key identifies a tag value of w's store and tenant. It has only a hash of the store, so that the cache keeps no closed
+// App in memory. A state of another store would fail the comparison of stamps.
+func (c *boundaryCache[S]) key(w *Work, value string) eventstore.StreamID {
+	return eventstore.StreamID{Category: strconv.FormatUint(maphash.Comparable(c.seed, w.store), 36), ID: w.tenant + "/" + value}
+}
+
+// sweep evicts the states of a store that may hold forgotten values. store is the category of their keys.
+func (c *boundaryCache[S]) sweep(store string, counts personal.Erasures) {
+	latest := erasureMark{counts.Total, counts.Removed}
+	value, _ := c.swept.Load(store)
+	earlier, _ := value.(erasureMark)
+	if earlier == latest {
+		return
+	}
+	c.swept.Store(store, latest)
+	c.removeIf(func(key eventstore.StreamID, state stateInfo) bool {
+		return key.Category == store && state.version > 0 && (earlier.removed != latest.removed || state.erasures != erasuresOf(counts, key))
+	})
+}
+
+// readStored folds the stored events that q selects, starting from a cached state if there is a valid one.
+func (b *Boundary[S]) readStored(w *Work, store taggedReader, q tagging.Query) (S, tagging.Condition, error) {
+	heads, ok := store.(taggedHeadReader)
+	if !ok || w.pinned != nil || !reflect.ValueOf(w.store).Comparable() {
+		return b.readAll(w, store, q)
+	}
+	r := cachedRead[S]{boundary: b, work: w, store: store, heads: heads, query: q, key: b.cache.key(w, q.Value)}
+	if cached, ok := b.cache.get(r.key); ok {
+		state, condition, err := r.resume(cached)
+		if errors.Is(err, tagging.ErrOutdated) && cached.version > 0 {
+			r.outdated = true
+			state, condition, err = r.resume(emptyPoint(cached.state.copier))
+		}
+		if !errors.Is(err, tagging.ErrOutdated) {
+			return state, condition, err
+		}
+	}
+	state, condition, err := b.readAll(w, store, q)
+	if err == nil && condition.Seen.Count >= cacheAfterEvents {
+		if copier, err := b.cache.copier(); err != nil {
+			b.warnUncached(err)
+		} else {
+			r.put(emptyPoint(copier))
+		}
+	}
+	return state, condition, err
+}
+
+// emptyPoint returns an entry that makes the next read cache its state.
+func emptyPoint[S any](copier *stateCopier[S]) resumePoint[S] {
+	return resumePoint[S]{state: stateCopy[S]{copier: copier}, stateInfo: stateInfo{replayed: cacheAfterEvents}}
+}
+
+func (b *Boundary[S]) warnUncached(err error) {
+	b.cache.warned.Do(func() { slog.Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error()) })
+}
+
+// cachedRead is one read of a tag value that may have an entry in the cache.
+type cachedRead[S any] struct {
+	boundary *Boundary[S]
+	work     *Work
+	store    taggedReader
+	heads    taggedHeadReader
+	query    tagging.Query
+	key      eventstore.StreamID
+	outdated bool // the entry has failed a check
+}
+
+func (r *cachedRead[S]) put(point resumePoint[S]) {
+	r.boundary.cache.put(r.key, point, func() bool { return true })
+}
+
+// resume folds the events after a cached state. If those were many the last time, it caches the state at the safe head.
+// It returns [tagging.ErrOutdated] if from cannot be used.
+func (r *cachedRead[S]) resume(from resumePoint[S]) (state S, _ tagging.Condition, _ error) {
+	b := r.boundary
+	counted := b.cache.personal.Load()
+	erasures, err := r.countErasures(counted)
+	if err != nil {
+		return state, tagging.Condition{}, err
+	}
+	head, err := r.head(from)
+	if err != nil {
+		return state, tagging.Condition{}, err
+	}
+	if from.version == 0 {
+		from.prefix.Stamp = head.Stamp
+		from.erasures = erasures
+	} else if state, err = from.state.restore(); err != nil {
+		return state, tagging.Condition{}, tagging.ErrOutdated
+	}
+	if from.prefix.Stamp == 0 || from.erasures != erasures {
+		return state, tagging.Condition{}, tagging.ErrOutdated
+	}
+	if head.Stamp != from.prefix.Stamp { // no head was read, or it belongs to another history
+		head.Position = 0
+	}
+
+	condition := tagging.Condition{Query: r.query, Seen: from.prefix.Seen}
+	condition.Known = from.prefix
+	next := from
+	var copyErr error
+	settled := false // state has new events, and all of them are at or below the head
+	copySettled := func() {
+		if settled {
+			next.state, copyErr = from.state.copier.copy(state)
+			settled = false
+		}
+	}
+	anchored := from.version == 0
+	err = r.store.ReadTagged(r.work.ctx, condition.Query, func(e eventstore.RecordedEvent) (err error) {
+		position := e.Position.Ordinal()
+		if !anchored {
+			if position != from.prefix.Through || e.ID != from.lastID {
+				return tagging.ErrOutdated
+			}
+			anchored = true
+			return nil
+		}
+		condition.Seen.Add(position)
+		if position <= head.Position {
+			settled = true
+			next.prefix.Through = position
+			next.prefix.Seen = condition.Seen
+			next.version = eventstore.Version(position)
+			next.lastID = e.ID
+		} else {
+			copySettled()
+		}
+		b.notePersonal(e)
+		state, err = b.fold(state, r.query.Key, e)
+		return err
+	})
+	if err == nil && !anchored {
+		err = tagging.ErrOutdated
+	}
+	if err != nil {
+		return state, condition, err
+	}
+	copySettled()
+
+	next.replayed = int(condition.Seen.Count - next.prefix.Seen.Count)
+	switch {
+	case copyErr != nil:
+		b.warnUncached(copyErr)
+		b.cache.remove(r.key)
+	case !counted && b.cache.personal.Load(): // an erasure during this read would go unnoticed
+	case next.version > from.version || next.replayed >= cacheAfterEvents:
+		r.put(next)
+	case from.version == 0: // the boundary has become short
+		b.cache.remove(r.key)
+	}
+	return state, condition, nil
+}
+
+// head returns the safe head if the state is due to be cached again, and otherwise the zero value.
+func (r *cachedRead[S]) head(from resumePoint[S]) (tagging.Head, error) {
+	if from.replayed < cacheAfterEvents {
+		return tagging.Head{}, nil
+	}
+	head, err := r.heads.TaggedHead(r.work.ctx, r.query.Name)
+	// Without a stamp, only this caller cannot use the cache. The entry may still be valid for others.
+	if r.outdated && head.Stamp != 0 {
+		r.boundary.cache.remove(r.key)
+	}
+	return head, err
+}
+
+// countErasures returns the tenant's erasure count, or 0 if the boundary has no personal fields.
+func (r *cachedRead[S]) countErasures(hasPersonal bool) (uint64, error) {
+	if !hasPersonal {
+		return 0, nil
+	}
+	counter, ok := r.store.(erasureCounter)
+	if !ok {
+		return 0, tagging.ErrOutdated
+	}
+	counts, err := (&erasureTracker{counter: counter}).read(r.work.ctx)
+	if err != nil {
+		return 0, err
+	}
+	r.boundary.cache.sweep(r.key.Category, counts)
+	return erasuresOf(counts, r.key), nil
+}
+
+// notePersonal goes by the stored event, because an upcaster can pass a personal value to a type without such fields.
+func (b *Boundary[S]) notePersonal(e eventstore.RecordedEvent) {
+	if personal.IsEnvelope(e.Data) && !b.cache.personal.Load() {
+		b.cache.personal.Store(true)
+	}
+}
