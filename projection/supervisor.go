@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -145,6 +146,21 @@ func (s *supervisor) update(ctx context.Context, builds []versions.Build) {
 		g.stop()
 	}
 	s.forget(ctx, builds)
+	s.rebuildScopes(ctx, builds)
+}
+
+// rebuildScopes starts a task that runs the requested rebuilds of streams and tenants, one at a time.
+func (s *supervisor) rebuildScopes(ctx context.Context, builds []versions.Build) {
+	builds = slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool { return !b.HasCheck || s.definitionOf(b) == nil })
+	if len(builds) == 0 {
+		return
+	}
+	s.tasks.Go(ctx, "projection: rebuilding a scope", func() (err error) {
+		for _, b := range builds {
+			err = errors.Join(err, s.definitionOf(b).runCheck(ctx, s.conns, s.source, b, viewcheck.Worker.ServeRebuild))
+		}
+		return err
+	})
 }
 
 // maintain starts the background tasks that b needs: a merge of segments, a build step or a verification.
@@ -165,7 +181,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 		})
 	}
 	if b.HasCheck && !s.bounded {
-		s.tasks.Go(ctx, "projection: verifying", func() error { return d.runCheck(ctx, s.conns, s.source, b) })
+		s.tasks.Go(ctx, "projection: verifying", func() error { return d.runCheck(ctx, s.conns, s.source, b, viewcheck.Worker.Serve) })
 	}
 }
 

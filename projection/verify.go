@@ -19,11 +19,11 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// verifyMemory limits the bytes of rows that a verification holds in memory.
+// verifyMemory limits the bytes of rows that a verification or a rebuild with a scope holds in memory.
 const verifyMemory = 64 << 20
 
-// runCheck runs one requested verification or repair.
-func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build) error {
+// runCheck runs one requested verification, repair or rebuild with a scope. serve chooses among them.
+func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build, serve func(viewcheck.Worker, context.Context) error) error {
 	view, ok := d.applier.(interface {
 		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
 	})
@@ -33,12 +33,13 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 	if !ok || lacksFold && !backoff.Sleep(ctx, 2*idlePoll) {
 		return nil
 	}
-	return view.checker(pool, src, b).Serve(ctx)
+	return serve(view.checker(pool, src, b), ctx)
 }
 
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
-	t := viewcheck.Table{Name: c.table.Quoted, Upsert: c.table.UpsertSQL}
+	c.table.SkipEqualRows()
+	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant()}
 	for _, p := range c.table.Keys {
 		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
 	}
@@ -47,8 +48,9 @@ func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Buil
 	}
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
-		Pool: pool, Source: src, Build: b, Types: c.names, Table: t, Memory: verifyMemory,
+		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Memory: verifyMemory,
 		NewRows: func() viewcheck.Rows { return &replayedRows[K, S]{c: c, seed: seed, rows: map[mapping.Key[K]]S{}} },
+		NewPart: func(from, to uint64, memory int) viewcheck.Part { return c.newPart(seed, from, to, memory) },
 	}
 }
 
@@ -58,7 +60,6 @@ type replayedRows[K comparable, S any] struct {
 	seed     maphash.Seed
 	selected func(mapping.Key[K]) bool
 	rows     map[mapping.Key[K]]S
-	keySeen  bool
 }
 
 func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
@@ -67,19 +68,6 @@ func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
 		return from <= hash && hash < to
 	}
 	maps.DeleteFunc(r.rows, func(k mapping.Key[K], _ S) bool { return !r.selected(k) })
-}
-
-func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
-	cells, targets := r.c.table.Keys.Cells()
-	if err := row.Scan(targets...); err != nil {
-		return nil, err
-	}
-	key, err := r.c.restoreKey(cells)
-	r.selected = func(k mapping.Key[K]) bool {
-		r.keySeen = r.keySeen || k == key
-		return k == key
-	}
-	return (&viewPlan[K, S]{c: r.c, keys: []mapping.Key[K]{key}}).lockKeys(), err
 }
 
 func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err error) {
@@ -93,8 +81,6 @@ func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err 
 func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
 	return r.c.replay(events, r.rows, func(k mapping.Key[K], _ *eventstore.RecordedEvent) bool { return r.selected(k) })
 }
-
-func (r *replayedRows[K, S]) KeySeen() bool { return r.keySeen }
 
 func (r *replayedRows[K, S]) Len() int { return len(r.rows) }
 
@@ -151,7 +137,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled[K, S]) subject() viewcheck.Subject {
-	s := viewcheck.Subject{Table: c.table.Quoted, Keys: viewcheck.Keys{}}
+	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds()}
 	s.NewSample = func() viewcheck.Sample {
 		sample := &viewcheck.ViewSample[mapping.Key[K], S]{Replay: c.replay, Same: c.table.Values.Same}
 		sample.Text = func(k mapping.Key[K]) string { return s.Keys.Stored(k.Tenant, k.Key) }
@@ -164,15 +150,20 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 		}
 		return sample
 	}
+	return s
+}
+
+func (c *compiled[K, S]) keyKinds() viewcheck.Keys {
+	keys := viewcheck.Keys{}
 	for _, f := range c.view.Folds {
 		kind := f.key
 		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOf) {
 			kind = viewcheck.OtherKey
 		}
 		name, _ := c.catalog.TypeName(f.event)
-		s.Keys.Add(kind, c.catalog.StoredTypes(name)...)
+		keys.Add(kind, c.catalog.StoredTypes(name)...)
 	}
-	return s
+	return keys
 }
 
 // sampleKeys selects the rows to compare with a replay: those of the first events, and those with the lowest and

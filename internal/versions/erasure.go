@@ -193,6 +193,7 @@ type Unerased struct {
 
 	failure string
 	sources []string
+	queued  bool                                       // a rebuild in place has been requested, and has not ended
 	tenants bool                                       // the store has tenants
 	start   func(context.Context, pgx.Tx, Build) error // begins the next step; nil if the build can only wait
 }
@@ -201,12 +202,15 @@ type Unerased struct {
 func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...string) ([]Unerased, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources),
-       `+tenantsql.HasTenantsSQL+`
+       `+tenantsql.HasTenantsSQL+`,
+       -- An older schema lacks the column scope.
+       EXISTS (SELECT FROM {schema}.projection_checks k
+                WHERE k.consumer = e.consumer AND k.version = e.version AND k.ended_at IS NULL AND to_jsonb(k) ->> 'scope' = '`+ErasureScope+`')
   FROM {schema}.projection_erasures e
   JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = `+registry.NumberSQL("e.version")+`
  WHERE e.subject = ANY ($1::text[]) GROUP BY 1, 2 ORDER BY 1, 2`, store), subjects)
 	marked, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (u Unerased, err error) {
-		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources, &u.tenants)
+		err = row.Scan(&u.Name, &u.Version, &u.failure, &u.Callback, &u.sources, &u.tenants, &u.queued)
 		return u, err
 	})
 	if err != nil || len(marked) == 0 {
@@ -264,15 +268,16 @@ func (u *Unerased) planNextStep(builds []Build) {
 		needOperator(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, cause)
 	case rebuilding && shadow.Blocked() != "":
 		needOperator("cannot finish its rebuild: %s: see `%s`", cause, safetext.Command("daybook projection show %s", b.Name))
-	case rebuilding || switching:
+	case rebuilding || switching || u.queued:
 		u.Waits = "is rebuilding"
 	default:
 		u.Waits, u.start = "will be rebuilt", addShadowWithDiscards
 	}
 }
 
-// StartErasure rebuilds or empties the builds that are marked for any of the subjects.
-func StartErasure(ctx context.Context, pool *pgxpool.Pool, store string, subjects []string) error {
+// StartErasure rebuilds or empties the builds that are marked for any of the subjects. An active view gets a shadow only if
+// inPlace declines it.
+func StartErasure(ctx context.Context, pool *pgxpool.Pool, store string, subjects []string, inPlace InPlace) error {
 	marked, err := ListUnerased(ctx, pool, store, subjects...)
 	for _, u := range marked {
 		if u.start == nil {
@@ -282,6 +287,9 @@ func StartErasure(ctx context.Context, pool *pgxpool.Pool, store string, subject
 			locked, err := ListUnerased(ctx, tx, store, subjects...)
 			i := slices.IndexFunc(locked, func(l Unerased) bool { return l.Ref == u.Ref && l.start != nil })
 			if err != nil || i < 0 {
+				return err
+			}
+			if requested, err := inPlace(ctx, tx, locked[i].Build); requested || err != nil {
 				return err
 			}
 			return locked[i].start(ctx, tx, locked[i].Build)

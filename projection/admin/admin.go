@@ -18,8 +18,10 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -85,12 +87,27 @@ func (p *Projections) Rollback(ctx context.Context, name string) error {
 	})
 }
 
-// Cancel ends the pending rebuild, switch or rollback. A new version keeps its progress for [Projections.Switch].
+// Cancel ends the pending rebuild, switch or rollback. A new version keeps its progress for [Projections.Switch]. If
+// rebuilds of [Projections.RebuildScope] are pending, Cancel ends only those.
 func (p *Projections) Cancel(ctx context.Context, name string) error {
 	return p.withBuilds(ctx, "cancel the rebuild of", name, func([]versions.Build) error {
-		return versions.Cancel(ctx, p.recording("cancel", name, 0), p.schema, name)
+		record := p.recording("cancel", name, 0)
+		err := pgsql.Transact(ctx, record, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
+			found, err := viewcheck.CancelRebuilds(ctx, tx, p.schema, name)
+			if err == nil && !found {
+				return errNoScopes
+			}
+			return err
+		})
+		if errors.Is(err, errNoScopes) {
+			return versions.Cancel(ctx, record, p.schema, name)
+		}
+		return err
 	})
 }
+
+// errNoScopes rolls back the record of a cancellation that has found no rebuild with a scope.
+var errNoScopes = errors.New("no rebuild of a stream or tenant is pending")
 
 // Throttle limits the speed of the current or next rebuild, until the switch. It never slows the active version. A rate
 // of 0 removes the limit.

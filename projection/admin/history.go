@@ -35,8 +35,9 @@ type Action struct {
 	Actor   string `json:"actor"`
 	Reason  string `json:"reason"`
 
-	// State is "waiting", "running", "done" or "failed" for the latest [Projections.StartVerify], and otherwise empty.
-	// Done and Total are its progress. Report or Error is its result, which is stored for at least 30 days.
+	// State is "waiting", "running", "done" or "failed" for the latest [Projections.StartVerify] and for rebuilds with a
+	// [Scope], and otherwise empty. Done and Total are the progress of the verification. Report or Error is its result, which
+	// is stored for at least 30 days.
 	// An erasure deletes the result earlier, and the state is then "erased".
 	State  string  `json:"state,omitempty"`
 	Done   int64   `json:"done,omitempty"`
@@ -44,7 +45,11 @@ type Action struct {
 	Report *Report `json:"report,omitempty"`
 	Error  string  `json:"error,omitempty"`
 
-	check uuid.UUID // zero unless a verification is stored
+	// Scope is "stream", "tenant" or "everything": the scope that a worker has used for a rebuild with a [Scope]. For
+	// "everything", the worker has only started the rebuild.
+	Scope string `json:"scope,omitempty"`
+
+	check uuid.UUID // zero unless a verification or a rebuild with a scope is stored
 }
 
 // History returns the latest 100 actions on a projection, newest first. An empty name selects all projections.
@@ -55,8 +60,13 @@ SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FR
 	all, err := bulk.Collect(rows, func(a *Action) []any {
 		return []any{&a.At, &a.Name, &a.Action, &a.Version, &a.Actor, &a.Reason, &a.check}
 	})
-	if i := slices.IndexFunc(all, func(a Action) bool { return a.check != uuid.Nil }); i >= 0 {
+	if i := slices.IndexFunc(all, func(a Action) bool { return a.check != uuid.Nil && a.Action == "verify" }); i >= 0 {
 		err = p.readVerification(ctx, &all[i])
+	}
+	for i := 0; i < len(all) && err == nil; i++ {
+		if all[i].check != uuid.Nil && all[i].Action == "rebuild" {
+			err = p.readRebuild(ctx, &all[i])
+		}
 	}
 	if err != nil && !pgsql.IsMissing(err) {
 		return nil, fmt.Errorf("projection: history of %q: %w", name, err)
@@ -79,6 +89,23 @@ func (p *Projections) readVerification(ctx context.Context, a *Action) error {
 		a.State, a.Report = "done", new(reportOf(s.Report))
 	case s.Attended:
 		a.State = "running"
+	}
+	return err
+}
+
+func (p *Projections) readRebuild(ctx context.Context, a *Action) error {
+	s, err := viewcheck.Stored(p.schema, a.check).RebuildState(ctx, p.pool)
+	a.Scope = s.Rebuilt
+	a.Error = s.Error
+	switch {
+	case s.Rebuilt != "":
+		a.State = "done"
+	case s.Error != "":
+		a.State = "failed"
+	case s.Attended:
+		a.State = "running"
+	default:
+		a.State = "waiting"
 	}
 	return err
 }

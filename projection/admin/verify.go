@@ -95,7 +95,8 @@ func checkableBuild(builds []versions.Build, key *string) (versions.Build, error
 }
 
 // Repair asks a worker to recompute one key of a view, and to store or delete its row. The key is written as in
-// [Difference]. The worker reads the whole log while the view keeps running. Repair waits like [Projections.Verify].
+// [Difference]. The view keeps running. The worker reads the events of the key's stream or tenant if
+// [Projections.RebuildScope] can use that scope, and otherwise the whole log. Repair waits like [Projections.Verify].
 func (p *Projections) Repair(ctx context.Context, name, key string) error {
 	_, err := p.check(ctx, "repair", name, &key, nil)
 	return err

@@ -543,6 +543,8 @@ CREATE TABLE {schema}.projection_checks (
   report     jsonb,
   error      text,
   ended_at   timestamptz,
+  scope      text NOT NULL DEFAULT ''::text,  -- a rebuild of the 'stream' or 'tenant' in repair_key, or for 'erasures'
+  rebuilt    text NOT NULL DEFAULT ''::text,  -- the scope that was used: 'stream', 'tenant' or 'everything'
   PRIMARY KEY (id),
   CONSTRAINT projection_checks_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 );

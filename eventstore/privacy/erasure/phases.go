@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -245,11 +246,11 @@ SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'pr
 	if err != nil || len(subjects) == 0 {
 		return err
 	}
-	switch err := versions.StartErasure(ctx, e.pool, e.schema, subjects); {
+	switch err := versions.StartErasure(ctx, e.pool, e.schema, subjects, viewcheck.SubmitErasure); {
 	case err == nil || awaited == "":
 		return err
 	case subjects[0] == awaited:
-		return versions.StartErasure(ctx, e.pool, e.schema, subjects[:1])
+		return versions.StartErasure(ctx, e.pool, e.schema, subjects[:1], viewcheck.SubmitErasure)
 	}
 	return nil
 }

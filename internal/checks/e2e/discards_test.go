@@ -227,6 +227,9 @@ func TestDiscardWhileAnErasureRebuilds(t *testing.T) {
 
 	// This failure is new, so it keeps the rebuilds from ending. It is no business of the tenant that erases.
 	f.rejected.Store("once")
+	// The view needs a shadow, like the handlers, after a rebuild in place has failed.
+	livetest.Exec(t, f.pools["s1"], `
+INSERT INTO daybook.projection_checks (id, consumer, version, scope, ended_at) VALUES (gen_random_uuid(), 'threads', 1, 'erasures', now())`)
 	livetest.Check(t, app.Erasures().Start(f.globex, erasure.Request{Tenant: "globex", Subject: "bob", Actor: "ops", Reason: "request"}))
 	livetest.Until(t, f.pools["s1"], "both rebuilds are blocked", "SELECT count(*) = 2 FROM daybook.projection_versions WHERE version = -1 AND problem <> ''")
 	_, err := app.Forget(f.globex, "bob", "ops", "request")

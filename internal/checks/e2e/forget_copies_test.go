@@ -298,6 +298,7 @@ CREATE TABLE steps (step text, tx xid8 DEFAULT pg_current_xact_id());
 CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.steps VALUES (TG_ARGV[0]); RETURN NULL; END $$;
 CREATE TRIGGER scan AFTER UPDATE OF events ON daybook.erasures FOR EACH ROW EXECUTE FUNCTION count_step('scan');
 CREATE TRIGGER rebuild AFTER INSERT ON daybook.projection_versions FOR EACH ROW EXECUTE FUNCTION count_step('rebuild');
+CREATE TRIGGER rebuild AFTER INSERT ON daybook.projection_checks FOR EACH ROW EXECUTE FUNCTION count_step('rebuild');
 CREATE TRIGGER copies AFTER UPDATE ON daybook.schedule_firings EXECUTE FUNCTION count_step('copies')`)
 	for _, person := range people {
 		livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: person, Actor: "support", Reason: "test"}))

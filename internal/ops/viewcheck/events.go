@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
@@ -83,35 +84,58 @@ func (a applied) continues(earlier applied) bool {
 	return a.settled >= earlier.settled && maps.Equal(parked, wasParked) && slices.Equal(discarded, wasDiscarded)
 }
 
-// fold folds the applied events after one position and up to another. It calls afterPage with each position reached.
-func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, after, end int64, afterPage func(position int64)) error {
-	for after = max(after, a.start); after < end; {
-		var page eventstore.Page
-		var err error
-		if w.Build.IsInline() {
-			page, err = w.readInline(ctx, db, after, end)
-		} else {
-			page, err = w.readSource(ctx, after)
+// eachPage calls f with the applied events after one position and up to another. If streams is not nil, it reads only
+// their events.
+func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, a applied, after, end int64, f func(eventstore.Page) error) error {
+	for page, err := range w.pages(ctx, db, streams, max(after, a.start), end) {
+		if err != nil {
+			return err
+		}
+		if !w.Build.IsInline() {
 			// A source may share its pages between readers.
 			page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e eventstore.RecordedEvent) bool {
 				return e.Position.Ordinal() > end || !a.contains(&e)
 			})
-		}
-		if err != nil {
-			return err
 		}
 		for _, e := range page.Events {
 			if !slices.Contains(w.Types, e.Type) && slices.Contains(w.Build.Types, e.Type) {
 				return fmt.Errorf("the worker has no fold for %q at position %s: deploy the code that has it, or raise Version", e.Type, e.Position)
 			}
 		}
-		if err := rows.Fold(page.Events); err != nil {
-			return foldError{err}
+		if err := f(page); err != nil {
+			return err
 		}
-		after = min(page.Through.Ordinal(), end)
-		afterPage(after)
 	}
 	return nil
+}
+
+// pages yields the events of the view's types after one position, at least up to another. For an inline view, these are
+// the committed events that are not queued. Unlike a source, it then reads beyond the safe head.
+func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, after, end int64) iter.Seq2[eventstore.Page, error] {
+	log := eventlog.Reader{DB: db, Schema: w.Build.Store}
+	q := eventlog.Query{After: after, Through: end, Types: w.readTypes(), Limit: pageEvents}
+	if w.Build.IsInline() {
+		q.Where = `NOT ` + versions.IsQueuedSQL
+		q.Args = []any{w.Build.Name, w.Build.Version}
+	}
+	if streams != nil {
+		return log.ScanSelected(ctx, *streams, q)
+	}
+	return func(yield func(eventstore.Page, error) bool) {
+		for q.After < end {
+			var page eventstore.Page
+			var err error
+			if w.Build.IsInline() {
+				page, err = log.Scan(ctx, q)
+			} else {
+				page, err = w.readSource(ctx, q.After)
+			}
+			if !yield(page, err) || err != nil {
+				return
+			}
+			q.After = page.Through.Ordinal()
+		}
+	}
 }
 
 // readTypes returns the event types to read, including those that only other deployments of this version fold.
@@ -131,13 +155,4 @@ func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page
 			return page, err
 		}
 	}
-}
-
-// readInline reads committed events that are not queued for the view. Unlike a source, it reads beyond the safe head.
-func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
-	return eventlog.Reader{DB: db, Schema: w.Build.Store}.Scan(ctx, eventlog.Query{
-		After: after, Through: end, Types: w.readTypes(), Limit: pageEvents,
-		Where: `NOT ` + versions.IsQueuedSQL,
-		Args:  []any{w.Build.Name, w.Build.Version},
-	})
 }

@@ -1,7 +1,8 @@
-// Package viewcheck verifies, repairs and audits views. It is the only writer of the table projection_checks.
+// Package viewcheck verifies, repairs and audits views, and rebuilds the rows of a stream or tenant. It is the only writer
+// of the table projection_checks.
 //
 // Only the application has a view's folds, so an operator stores a request and a worker leases it. The worker folds the
-// events that the view has applied, and compares the result with the view's rows.
+// events that the view has applied, and compares the result with the view's rows or replaces them.
 package viewcheck
 
 import (
@@ -18,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -59,11 +61,12 @@ type State struct {
 	Attended bool
 }
 
+const attendedSQL = `EXISTS (SELECT FROM {schema}.projection_checks WHERE ended_at IS NULL AND expires_at > clock_timestamp())`
+
 // State reads the progress of r.
 func (r Request) State(ctx context.Context, db pgsql.DB) (s State, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT done, total, report, coalesce(error, ''),
-       EXISTS (SELECT FROM {schema}.projection_checks WHERE ended_at IS NULL AND expires_at > clock_timestamp())
+SELECT done, total, report, coalesce(error, ''), `+attendedSQL+`
   FROM {schema}.projection_checks WHERE id = $1`, r.store), r.id.String()).Scan(&s.Done, &s.Total, &s.Report, &s.Error, &s.Attended)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return State{Error: "the version was dropped meanwhile: try again"}, nil
@@ -82,21 +85,33 @@ func (r Request) Withdraw(ctx context.Context, db pgsql.DB) {
 // check is one attempt at a request.
 type check struct {
 	Worker
-	id          string
-	attempt     int // the fencing token
-	key         *string
+	request     Request
+	attempt     int     // the fencing token
+	key         *string // for a rebuild, the name of the stream or tenant
+	width       string  // the requested scope of a rebuild, or ""
+	rebuilt     string  // the scope that was used
 	done, total atomic.Int64
 }
 
-// Serve runs one waiting check of the view, if there is one. A failure of the check itself goes to its requester.
-// After a shutdown or an outage, the check starts again when its lease has expired.
-func (w Worker) Serve(ctx context.Context) error {
-	c := &check{Worker: w}
+// Serve runs one waiting verification or repair of the view, if there is one. A failure of the check itself goes to its
+// requester. After a shutdown or an outage, the check starts again when its lease has expired.
+func (w Worker) Serve(ctx context.Context) error { return w.serve(ctx, "scope = ''") }
+
+// ServeRebuild is [Worker.Serve] for the rebuilds with a scope, so that an erasure need not wait for a verification. Those
+// of one view run in turn, because an erasure would make the others start again.
+func (w Worker) ServeRebuild(ctx context.Context) error {
+	return w.serve(ctx, `scope <> '' AND NOT EXISTS (
+SELECT FROM {schema}.projection_checks WHERE consumer = $1 AND version = $2 AND scope <> '' AND ended_at IS NULL AND expires_at > clock_timestamp())`)
+}
+
+func (w Worker) serve(ctx context.Context, condition string) error {
+	c := &check{Worker: w, request: Request{store: w.Build.Store}}
 	err := pgsql.ReadCommitted(w.Pool.Background).QueryRow(ctx, w.sql(`
 UPDATE {schema}.projection_checks SET attempt = attempt + 1, done = 0, expires_at = `+leaseEnd+`
  WHERE id = (SELECT id FROM {schema}.projection_checks
-              WHERE consumer = $1 AND version = $2 AND ended_at IS NULL AND expires_at < clock_timestamp() LIMIT 1 FOR UPDATE SKIP LOCKED)
-RETURNING id::text, attempt, repair_key`), w.Build.Name, w.Build.Version).Scan(&c.id, &c.attempt, &c.key)
+              WHERE consumer = $1 AND version = $2 AND ended_at IS NULL AND expires_at < clock_timestamp() AND `+condition+`
+              LIMIT 1 FOR UPDATE SKIP LOCKED)
+RETURNING id::text, attempt, repair_key, scope`), w.Build.Name, w.Build.Version).Scan(&c.request.id, &c.attempt, &c.key, &c.width)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	} else if err != nil {
@@ -108,6 +123,11 @@ RETURNING id::text, attempt, repair_key`), w.Build.Name, w.Build.Version).Scan(&
 	switch {
 	case leased.Err() != nil:
 		return nil
+	case err == nil && c.width == versions.ErasureScope:
+		c.request.Withdraw(ctx, c.Pool.Leases)
+		return nil
+	case err == nil && c.width != "":
+		return c.update(ctx, "ended_at = clock_timestamp(), rebuilt = $3", c.rebuilt)
 	case err == nil:
 		return c.update(ctx, "ended_at = clock_timestamp(), done = $3, total = $3, report = $4::text::jsonb", c.total.Load(), report.json())
 	case isOutage(err) && c.attempt < maxAttempts:
@@ -135,6 +155,10 @@ func (c *check) run(ctx context.Context) (report Report, err error) {
 	switch {
 	case c.attempt > maxAttempts:
 		return report, fmt.Errorf("the check was interrupted %d times: see the workers' logs, then try again", maxAttempts)
+	case c.width == versions.ErasureScope:
+		return report, c.erase(ctx)
+	case c.width != "":
+		return report, c.rebuild(ctx)
 	case c.key != nil:
 		return report, c.repair(ctx)
 	}
@@ -160,7 +184,7 @@ var errLeaseLost = errors.New("the check was withdrawn or taken over")
 
 func (c *check) update(ctx context.Context, assignments string, args ...any) error {
 	sql := "UPDATE {schema}.projection_checks SET " + assignments + " WHERE id = $1 AND attempt = $2 AND ended_at IS NULL"
-	tag, err := pgsql.ReadCommitted(c.Pool.Leases).Exec(ctx, c.sql(sql), append([]any{c.id, c.attempt}, args...)...)
+	tag, err := pgsql.ReadCommitted(c.Pool.Leases).Exec(ctx, pgsql.Expand(sql, c.request.store), append([]any{c.request.id.String(), c.attempt}, args...)...)
 	if err == nil && tag.RowsAffected() == 0 {
 		return errLeaseLost
 	}

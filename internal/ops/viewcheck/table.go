@@ -12,8 +12,7 @@ import (
 type Table struct {
 	Name         string // quoted
 	Keys, Values []Column
-	// Upsert stores rows that are passed as one array per column.
-	Upsert string
+	PerTenant    bool // the first key column is the tenant
 }
 
 // Column describes one column of a [Table].
@@ -34,6 +33,12 @@ func join(columns []Column, f func(i int, c Column) string) string {
 }
 
 func stored(_ int, c Column) string { return "x." + pgsql.Quote(c.Name) }
+
+func received(i int, c Column) string { return stored(i, c) + "::" + c.Wire }
+
+func array(i int, c Column) string { return fmt.Sprintf("$%d::%s[]", i+1, c.Wire) }
+
+func alias(i int, _ Column) string { return fmt.Sprintf("c%d", i) }
 
 func sent(i int, c Column) string { return c.Cast(fmt.Sprintf("u.c%d", i)) }
 
@@ -57,6 +62,24 @@ func (t Table) parseSQL() string {
 	return "SELECT " + join(t.Keys, func(i int, c Column) string { return t.parsed(i, c) + "::" + c.Wire })
 }
 
+// outerKeysSQL selects the first and the last column of the key whose text is $1, as text. A missing column is empty.
+func (t Table) outerKeysSQL() string {
+	last := len(t.Keys) - 1
+	return "SELECT coalesce((" + t.parsed(0, t.Keys[0]) + ")::text, ''), coalesce((" + t.parsed(last, t.Keys[last]) + ")::text, '')"
+}
+
+// tenantKeysSQL selects the keys of the tenants $1. OFFSET 0 keeps the plan on the primary key.
+func (t Table) tenantKeysSQL() string {
+	return "SELECT " + join(t.Keys, received) + " FROM unnest($1::text[]) v, LATERAL (SELECT " + join(t.Keys, stored) +
+		" FROM " + t.Name + " x WHERE x.tenant = v OFFSET 0) x"
+}
+
+// lockSQL locks and counts the rows of the sent keys, in the order in which a batch writes them.
+func (t Table) lockSQL() string {
+	return fmt.Sprintf("SELECT count(*) FROM (SELECT * FROM unnest(%s) AS u(%[2]s) ORDER BY %[2]s OFFSET 0) u, LATERAL (SELECT%s FOR UPDATE) x",
+		join(t.Keys, array), join(t.Keys, alias), t.fromKey(sent))
+}
+
 // fromKey is FROM and WHERE for the row with the given key.
 func (t Table) fromKey(column func(int, Column) string) string {
 	return " FROM " + t.Name + " x WHERE (" + join(t.Keys, stored) + ") = (" + join(t.Keys, column) + ")"
@@ -68,7 +91,7 @@ func (t Table) sizeSQL() string {
 }
 
 func (t Table) keysSQL() string {
-	return "SELECT " + join(t.Keys, func(i int, c Column) string { return stored(i, c) + "::" + c.Wire }) + ", " + t.keyText(stored) + " FROM " + t.Name + " x"
+	return "SELECT " + join(t.Keys, received) + ", " + t.keyText(stored) + " FROM " + t.Name + " x"
 }
 
 // compareSQL selects the sent rows that are missing or stored with other values.
@@ -79,8 +102,8 @@ SELECT %s, d.changed IS NULL, d.changed FROM unnest(%s) AS u(%s)
   LEFT JOIN LATERAL (SELECT ARRAY[%s]::boolean[] AS changed %s LIMIT 1) d ON true
  WHERE d.changed IS NULL OR true = ANY (d.changed)`,
 		t.keyText(sent),
-		join(all, func(i int, c Column) string { return fmt.Sprintf("$%d::%s[]", i+1, c.Wire) }),
-		join(all, func(i int, _ Column) string { return fmt.Sprintf("c%d", i) }),
+		join(all, array),
+		join(all, alias),
 		join(t.Values, func(i int, c Column) string { return stored(i, c) + " IS DISTINCT FROM " + sent(len(t.Keys)+i, c) }),
 		t.fromKey(sent))
 }

@@ -22,9 +22,12 @@ type Worker struct {
 	Source consumer.Source
 	Build  versions.Build
 	Types  []string
+	Keys   Keys
 	Table  Table
 	// NewRows returns an empty set of rows. All sets use the same hash function.
 	NewRows func() Rows
+	// NewPart returns a Part without keys for the hashes that are at least from and less than to.
+	NewPart func(from, to uint64, memory int) Part
 	// Memory is the approximate limit in bytes for folded rows.
 	Memory int
 }
@@ -33,12 +36,8 @@ type Worker struct {
 type Rows interface {
 	// SelectHashes selects the keys whose hash is at least from and less than to, and forgets other rows.
 	SelectHashes(from, to uint64)
-	// SelectKey selects the one key whose columns are in row, and returns the advisory locks that appends take for it.
-	SelectKey(row pgx.Row) (locks []int64, err error)
 	Fold(events []eventstore.RecordedEvent) error
 	Len() int
-	// KeySeen reports whether a folded event had the key of SelectKey.
-	KeySeen() bool
 	// Encode passes at most size rows at a time to f, as one array per column.
 	Encode(size int, f func(columns []any) error) error
 	// Extra reads stored keys, each followed by its text. It reports those that are selected and have no row.
@@ -106,13 +105,17 @@ func (c *check) verify(ctx context.Context) (report Report, err error) {
 			rows := c.NewRows()
 			width = min(width, Hashes-from)
 			rows.SelectHashes(from, from+width)
-			err := c.fold(ctx, tx, rows, a, 0, a.end, func(position int64) {
+			err := c.eachPage(ctx, tx, nil, a, 0, a.end, func(page eventstore.Page) error {
+				if err := rows.Fold(page.Events); err != nil {
+					return foldError{err}
+				}
 				for rows.Len() > maxRows+maxRows/8 && width > 1 { // the table may lack rows
 					width /= 2
 					rows.SelectHashes(from, from+width)
 				}
-				done := (float64(from)*float64(a.end) + float64(width)*float64(position)) / float64(Hashes)
+				done := (float64(from)*float64(a.end) + float64(width)*float64(min(page.Through.Ordinal(), a.end))) / float64(Hashes)
 				c.done.Store(max(c.done.Load(), int64(done)))
+				return nil
 			})
 			if err == nil {
 				err = c.compare(ctx, tx, rows, rowBytes, &report)

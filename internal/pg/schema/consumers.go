@@ -75,7 +75,7 @@ var consumerTables = []Table{
 	{
 		Name: "projection_checks", Owner: "internal/ops/viewcheck", Worker: readWrite,
 		Shared:      "a check covers a whole view",
-		Columns:     Columns{Payload: "report", ErrorText: "error", Identifier: "repair_key", Label: "consumer"},
+		Columns:     Columns{Payload: "report", ErrorText: "error", Identifier: "repair_key", Label: "consumer scope rebuilt"},
 		NotSearched: "Forget removes all reports",
 		Treatments:  Treatments{Forget: checkReports, DeleteStream: checkReports, DeleteTenant: checkReports},
 	},

@@ -25,6 +25,9 @@ const (
 	RecordSources Right = `has_table_privilege(to_regclass('{schema}.projection_versions'), 'UPDATE')`
 	// MoveErasureMarks lets a switch pass the erasure marks of a shadow to the active version.
 	MoveErasureMarks Right = `has_table_privilege(to_regclass('{schema}.projection_erasures'), 'DELETE')`
+	// RequestRebuilds lets an erasure or an operator request the rebuild of a stream or tenant, instead of everything.
+	RequestRebuilds Right = `(SELECT has_table_privilege(attrelid, 'INSERT') AND has_table_privilege(attrelid, 'UPDATE') AND has_table_privilege(attrelid, 'DELETE')
+  FROM pg_attribute WHERE attrelid = to_regclass('{schema}.projection_checks') AND attname = 'scope')`
 	// ReadDiscards lets a rebuild leave out the events whose dead letters were discarded.
 	ReadDiscards Right = `has_table_privilege(to_regclass('{schema}.discards'), 'SELECT')`
 

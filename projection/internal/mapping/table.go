@@ -166,6 +166,18 @@ func (t *Table) build() {
 	t.CopySQL = "COPY " + t.Quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 }
 
+// SkipEqualRows changes UpsertSQL, so that it does not rewrite a row that already has the same values.
+func (t *Table) SkipEqualRows() {
+	var stored, sent []string
+	for i := range t.Values {
+		stored = append(stored, pgsql.Quote(t.Name)+"."+t.Values[i].quoted())
+		sent = append(sent, "excluded."+t.Values[i].quoted())
+	}
+	if len(stored) > 0 {
+		t.UpsertSQL += " WHERE ROW(" + strings.Join(stored, ", ") + ")::record *<> ROW(" + strings.Join(sent, ", ") + ")::record"
+	}
+}
+
 // Fields lists the JSON fields inside the table's jsonb columns, which the fingerprint does not cover. It returns nil
 // if t is nil, as it is for a handler projection.
 func (t *Table) Fields() (fields []string) {

@@ -1,0 +1,130 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// Scope limits a rebuild to the rows of one stream or one tenant. The zero Scope is everything.
+type Scope struct {
+	// Stream is the name of a stream, such as "order-812". In a store with tenants, set Tenant too, or use the stored name
+	// "order-acme/812".
+	Stream string `json:"stream,omitempty"`
+	Tenant string `json:"tenant,omitempty"`
+}
+
+// RebuildScope asks a worker to recompute the rows of one stream or tenant in the active version, and waits like
+// [Projections.Verify]. The view keeps running, and other rows are not touched. Events that are blocked or discarded stay
+// left out. Cancelling ctx does not cancel the rebuild; [Projections.Cancel] does.
+//
+// It returns the scope that was used, which is wider if the rows of the projection do not follow the requested one. A
+// stream needs a view whose folds all use projection.ByStream, or all use projection.ByStreamName. A tenant needs a view
+// that is not Global. Both need a view that reads the log. For the zero Scope, RebuildScope has called
+// [Projections.Rebuild], so continue with [Projections.Wait].
+func (p *Projections) RebuildScope(ctx context.Context, name string, scope Scope) (used Scope, err error) {
+	err = p.withBuilds(ctx, "rebuild", name, func(builds []versions.Build) error {
+		request, stored, err := p.requestRebuild(ctx, name, scope)
+		if err != nil || stored == (Scope{}) {
+			return err
+		}
+		active, _ := versions.ActiveOf(builds)
+		return poll(ctx, active, func() (done, hasWorker bool, err error) {
+			state, err := request.RebuildState(ctx, p.pool)
+			switch {
+			case state.Error != "":
+				err = errors.New(state.Error)
+			case state.Rebuilt == viewcheck.OneStream:
+				used = scope
+			case state.Rebuilt == viewcheck.OneTenant:
+				used = Scope{Tenant: stored.Tenant}
+			}
+			return state.Rebuilt != "", state.Attended, err
+		})
+	})
+	return used, err
+}
+
+// StartRebuildScope requests a rebuild like [Projections.RebuildScope], and returns at once. [Projections.History]
+// reports its state and the scope that was used.
+func (p *Projections) StartRebuildScope(ctx context.Context, name string, scope Scope) error {
+	return p.withBuilds(ctx, "rebuild", name, func([]versions.Build) error {
+		_, _, err := p.requestRebuild(ctx, name, scope)
+		return err
+	})
+}
+
+// requestRebuild stores the request, and returns its scope with stored names. If no worker could keep to the scope, it
+// starts a rebuild of everything instead, and returns the zero Scope.
+func (p *Projections) requestRebuild(ctx context.Context, name string, scope Scope) (request viewcheck.Request, stored Scope, err error) {
+	if stored, err = p.resolve(ctx, scope); err != nil {
+		return request, stored, err
+	}
+	width, target := viewcheck.OneStream, stored.Stream
+	if target == "" {
+		width = viewcheck.OneTenant
+		target = stored.Tenant
+	}
+	record := p.recording("rebuild", name, 0)
+	err = versions.Transact(ctx, p.pool, p.schema, name, func(tx pgx.Tx, builds []versions.Build) error {
+		request = viewcheck.Request{}
+		active, _ := versions.ActiveOf(builds)
+		can, err := viewcheck.CanRebuild(ctx, tx, active)
+		if !can || target == "" {
+			return err
+		}
+		if request, err = viewcheck.SubmitRebuild(ctx, tx, active, width, target); err != nil {
+			return err
+		}
+		return record.insert(ctx, tx, request.ID())
+	})
+	if err != nil || request.ID() != uuid.Nil {
+		return request, stored, err
+	}
+	return request, Scope{}, versions.Rebuild(ctx, record, p.schema, name)
+}
+
+// resolve returns the stored name of the scope's stream, and its tenant. It refuses names that the store lacks.
+func (p *Projections) resolve(ctx context.Context, scope Scope) (Scope, error) {
+	if scope.Tenant != "" {
+		if err := tenancy.CheckName(scope.Tenant); err != nil {
+			return scope, fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+	}
+	if scope.Stream != "" {
+		stream, err := eventstore.ParseStreamID(scope.Stream)
+		if err != nil {
+			return scope, fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		if tenancy.OfKey(scope.Stream) != scope.Tenant {
+			scope.Stream = stream.InTenant(scope.Tenant).String()
+		}
+	}
+	var hasTenants, hasTenant, hasStream bool
+	err := p.pool.QueryRow(ctx, pgsql.Expand(`
+SELECT `+tenantsql.HasTenantsSQL+`, `+tenantsql.StateSQL("$1")+` <> '', EXISTS `+eventlog.StreamSQL("$2"), p.schema),
+		scope.Tenant, scope.Stream).Scan(&hasTenants, &hasTenant, &hasStream)
+	switch {
+	case err != nil:
+	case scope.Tenant != "" && !hasTenants:
+		err = fmt.Errorf("%w: tenant %q: the store has no tenants: name only a stream, or rebuild everything", ErrRefused, scope.Tenant)
+	case scope.Tenant != "" && !hasTenant:
+		err = fmt.Errorf("%w: no tenant %q: see `daybook tenant list`", ErrRefused, scope.Tenant)
+	case scope.Stream != "" && !hasStream:
+		err = fmt.Errorf("%w: no stream %q: see `daybook stream list`", ErrRefused, scope.Stream)
+	case scope.Stream != "" && hasTenants:
+		scope.Tenant = tenancy.OfKey(scope.Stream)
+	}
+	return scope, err
+}
