@@ -72,8 +72,11 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 }
 
 func projectionActivity(a projections.Action) activity {
-	if startsBuild(a) { // the history does not record how a build ends
+	if startsBuild(a) && (a.State == "" || a.Scope == "everything") { // the history does not record how a build ends
 		a.State = "requested"
+	}
+	if a.Scope != "" {
+		a.Action += " (" + a.Scope + ")"
 	}
 	if a.Version != 0 {
 		a.Action += fmt.Sprint(" v", a.Version)

@@ -101,12 +101,12 @@ func projectionPage(ctx context.Context, r *request) (page, error) {
 	}
 	v := projectionView{Active: activeVersion(versions)}
 	pending := slices.ContainsFunc(versions, func(s admin.Status) bool { return slices.Contains(s.Allowed, "cancel") })
-	if len(history) > 0 && !pending && startsBuild(history[0]) && !superseded(history[0], versions) {
+	if len(history) > 0 && !pending && startsBuild(history[0]) && (history[0].State == "" || history[0].State == "done") && !superseded(history[0], versions) {
 		v.Ended = &history[0]
 	}
 	for _, a := range history {
 		r.hideErrors(ctx, &a.Error)
-		if v.History = append(v.History, projectionActivity(a)); a.State != "" {
+		if v.History = append(v.History, projectionActivity(a)); a.State != "" && a.Action == "verify" {
 			v.Verification, v.Outdated = &a, v.Outdated || a.Version != v.Active
 		} else if v.Verification == nil && (startsBuild(a) || a.Action == "repair") {
 			v.Outdated = true
@@ -142,6 +142,13 @@ var projectionVerbs = map[string]struct {
 	"cancel": {label: "Cancel build", title: "Cancel the build of", result: "Build cancelled.", run: byName((*admin.Projections).Cancel),
 		text: "Readers keep the rows that they use now. A rebuild loses its progress. Another version keeps it for a later switch."},
 }
+
+var (
+	rebuildTenant = input{Name: "only-tenant", Label: "Only this tenant",
+		Hint: "Optional. Replaces the tenant's rows in place. A global view, a window or a handler projection is rebuilt as a whole."}
+	rebuildStream = input{Name: "only-stream", Label: "Only this stream",
+		Hint: "Optional, such as order-812. Unless the view is keyed by stream, this rebuilds the stream's tenant, or everything."}
+)
 
 func byName(f func(*admin.Projections, context.Context, string) error) projectionFunc {
 	return func(p *admin.Projections, ctx context.Context, name string, _ int) error { return f(p, ctx, name) }
@@ -185,14 +192,21 @@ func projectionAction(verb string) actionFunc {
 		if len(history) > 0 {
 			a.State += history[0].At.String()
 		}
-		if verb == "rebuild" || verb == "verify" {
+		if verb == "rebuild" {
+			a.Inputs = []input{rebuildTenant, rebuildStream}
+			a.Facts = append(a.Facts, fact{"Reads", "the whole log, up to position " + number(s.Head) + ", unless you name a tenant or stream"})
+		} else if verb == "verify" {
 			a.Facts = append(a.Facts, fact{"Reads", "the whole log, up to position " + number(s.Head)})
 		}
 		if !s.Deployed && v.result == "" {
 			a.Text += " " + waitsForWorker
 		}
 		a.Run = func(ctx context.Context, reason string) (string, error) {
-			err := v.run(admin.New(r.pool, r.schema).As(r.user.Name, reason), ctx, s.Name, s.Version)
+			ops := admin.New(r.pool, r.schema).As(r.user.Name, reason)
+			if scope := (admin.Scope{Tenant: r.input(rebuildTenant), Stream: r.input(rebuildStream)}); verb == "rebuild" && scope != (admin.Scope{}) {
+				return "Rebuild requested. The history shows the scope that is used.", ops.StartRebuildScope(ctx, s.Name, scope)
+			}
+			err := v.run(ops, ctx, s.Name, s.Version)
 			return cmp.Or(v.result, v.title+" "+target+" requested."), err
 		}
 		return a, nil

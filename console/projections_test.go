@@ -53,6 +53,12 @@ func TestVerifyFindsADamagedRowAndRebuildCorrectsIt(t *testing.T) {
 	d.send(http.MethodPost, rebuild, stale).want(409, "state has changed")
 	d.act("projection-verify?name=parcels", "confirm").want(200)
 	d.await(parcelsPage, "no differences in 2 rows").lacks("Verify again")
+
+	d.submit(rebuild, "only-stream", "parcel-unknown").want(409, `no stream "parcel-unknown"`)
+	livetest.Exec(t, d.pool, "UPDATE readmodels.parcels_v1 SET value = 9 WHERE key = '2'")
+	d.submit(rebuild, "only-stream", livetest.QueryValue[string](t, d.pool, "SELECT stream_id FROM daybook.streams WHERE stream_id LIKE '%-2'")).want(200)
+	d.await(parcelsPage, "ada rebuild (stream) checked by phone done")
+	d.wantParcels(2)
 }
 
 func TestAProjectionIsSwitchedAndRolledBack(t *testing.T) {

@@ -88,6 +88,8 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 		}
 		if c.tenant != "" {
 			c.require(browse.TenantNames, c.tenant)
+		}
+		if c.tenant != "" && verb == "verify" {
 			c.require(browse.TenantViewNames, c.name)
 		}
 		if len(args) > 1 {
@@ -125,7 +127,16 @@ func (c *projectionCLI) waitingCommand(use, short string, start projectionStep) 
 func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	var rate int
 	var cancel bool
+	var scope admin.Scope
 	cmd = c.waitingCommand("rebuild NAME", "Rebuild a projection from the log", func(ctx context.Context) error {
+		for _, flag := range []string{"stream", "tenant"} { // an unset shell variable must not rebuild everything
+			if f := cmd.Flag(flag); f.Changed && f.Value.String() == "" {
+				return fmt.Errorf("--%s is empty: name a %[1]s, or leave the flag out to rebuild everything", flag)
+			}
+		}
+		if scope != (admin.Scope{}) {
+			return c.rebuildScope(ctx, scope)
+		}
 		if cancel {
 			c.noWait = true
 			return c.ops.Cancel(ctx, c.name)
@@ -139,8 +150,40 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	})
 	cmd.Flags().IntVar(&rate, "rate", 0, "limit the rebuild, also a running one, to this many events per second; 0 removes the limit")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the pending rebuild, switch or rollback")
-	cmd.MarkFlagsMutuallyExclusive("rate", "cancel")
+	cmd.Flags().StringVar(&scope.Stream, "stream", "", "rebuild only the row of the stream with this `ID`")
+	cmd.Flags().StringVar(&scope.Tenant, "tenant", "", "rebuild only the rows of the tenant with this `NAME`")
+	cmd.MarkFlagsMutuallyExclusive("rate", "cancel", "stream")
+	cmd.MarkFlagsMutuallyExclusive("rate", "cancel", "tenant")
 	return cmd
+}
+
+// rebuildScope rebuilds the rows of a stream or tenant, and says which scope was used.
+func (c *projectionCLI) rebuildScope(ctx context.Context, scope admin.Scope) error {
+	history := c.hint(safetext.Command("daybook projection history %s -o json", c.name))
+	if !c.waits() {
+		if err := c.ops.StartRebuildScope(ctx, c.name, scope); err != nil {
+			return err
+		}
+		return printf(c.errOut, "the rebuild is requested, and uses a wider scope if it has to: see its result with `%s`\n", history)
+	}
+	used, err := c.ops.RebuildScope(ctx, c.name, scope)
+	switch {
+	case errors.Is(err, admin.ErrRefused):
+		return err
+	case err != nil:
+		return fmt.Errorf("%w\na pending request stays stored: see `%s`", err, history)
+	case used == admin.Scope{}:
+		return printf(c.errOut, "%s cannot be rebuilt in that scope, so all of it is being rebuilt; `%s` stops that\n",
+			c.name, c.hint(safetext.Command("daybook projection rebuild %s --cancel", c.name)))
+	}
+	c.noWait = true // a pending build of another version is not part of this request
+	switch {
+	case used.Stream != "":
+		return printf(c.errOut, "rebuilt the row of stream %q\n", used.Stream)
+	case scope.Stream != "":
+		return printf(c.errOut, "%s is not keyed by ByStream or ByStreamName, so all rows of tenant %q were rebuilt\n", c.name, used.Tenant)
+	}
+	return printf(c.errOut, "rebuilt the rows of tenant %q\n", used.Tenant)
 }
 
 func (c *projectionCLI) verifyCommand() *cobra.Command {
@@ -294,8 +337,14 @@ define that version.`,
 	},
 	"rebuild": {
 		`Replay the log beside the live rows, and replace them when the replay has caught
-up. If a build is already pending, resume it. Ctrl-C leaves the rebuild running.`,
-		examples(`projection rebuild balances --rate 5000`, `projection rebuild balances --cancel`),
+up. If a build is already pending, resume it. Ctrl-C leaves the rebuild running.
+
+--stream and --tenant read only those events, and replace their rows in place.
+--stream needs a view that is keyed by ByStream or ByStreamName, and --tenant a
+view that is not Global. Otherwise the command uses the next wider scope, the
+stream's tenant or everything, and says so.`,
+		examples(`projection rebuild balances --rate 5000`, `projection rebuild balances --stream account-7`,
+			`projection rebuild balances --tenant acme`, `projection rebuild balances --cancel`),
 	},
 	"verify": {
 		`Recompute a view from its events and list the keys whose rows differ. The exit

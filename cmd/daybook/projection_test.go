@@ -172,6 +172,40 @@ func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	w.run("projection verify tills", 0, "0 differences in 1 row")
 }
 
+func TestProjectionRebuildOfOneStream(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := newTillFixture(t)
+	w.install(1)
+	for flags, want := range map[string]string{
+		"--stream till-b": `no stream "till-b"`, "--stream a": "no dash", "--tenant acme": "tenant",
+	} {
+		w.run("projection rebuild tills "+flags, exitRefused, want)
+	}
+	w.run("projection rebuild tills --stream=", 1, "--stream is empty")
+	w.run("projection rebuild tills --stream till-a --no-wait", 0, "")
+	w.run("projection history tills -o json", 0, `"waiting"`)
+	w.run("projection rebuild tills --cancel", 0, "")
+	w.run("projection rebuild tills --cancel", exitRefused, "no rebuild")
+
+	total := projection.View[string, int64]{Name: "total", Version: 1, Events: creditEvents, Folds: []projection.Fold[string, int64]{
+		projection.On(func(projection.Event[credited]) string { return "all" }, func(n int64, _ projection.Event[credited]) int64 { return n + 1 }),
+	}}
+	livetest.Check(t, projection.Install(t.Context(), w.pool, total))
+	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, w.install(1), total)
+	livetest.Check(t, err)
+	livetest.Start(t, runner.Run)
+	for view, scope := range map[string]string{"tills": `"stream"`, "total": `"everything"`} {
+		livetest.Check(t, admin.New(w.pool, "").Wait(t.Context(), view, nil))
+		livetest.Exec(t, w.pool, "UPDATE readmodels."+view+"_v1 SET value = 99")
+		w.run("projection rebuild --stream till-a "+view, 0, "")
+		w.run("projection history -o json "+view, 0, scope)
+		if got := livetest.QueryValue[int](t, w.pool, "SELECT value FROM readmodels."+view); got != 20 {
+			t.Errorf("%s: got %d, want 20", view, got)
+		}
+	}
+}
+
 func TestProjectionRebuildNamesAnUndecodableEvent(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
