@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
@@ -66,7 +67,9 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 			}
 		}
 		from.queued = c.heldQueues
+		began := time.Now()
 		refusal = c.decideFrom(ctx, from)
+		slow := time.Since(began) >= holdTimeout
 		w := c.work
 		_, _, events := w.writes()
 		final := refusal != nil || events == 0
@@ -102,6 +105,9 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 			return outcome, nil, err
 		}
 		if w.markOutdated(waited) || !c.link() {
+			if slow { // it would lose its place in the queues again, so only a lock can help
+				break
+			}
 			if slices.Equal(queued, c.heldQueues) { // deciding in turn has not helped
 				c.awaitPending(ctx)
 			}
