@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -95,7 +96,9 @@ func untag(t *testing.T, pool *pgxpool.Pool, id string) {
 func TestCachedBoundaryFoldsOnlyNewEvents(t *testing.T) {
 	t.Parallel()
 	pool, s := newPostgres(t)
-	_, other := newPostgres(t)
+	_, other := newPostgres(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
+		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol // as behind some poolers
+	}))
 	l := newGuestList()
 	fill(t, s, "first", "a", 300)
 	fill(t, other, "other", "a", 300) // the same value at the same positions
@@ -113,6 +116,10 @@ func TestCachedBoundaryFoldsOnlyNewEvents(t *testing.T) {
 	}
 	if l.wantCurrent(t, s, "a") < 300 || l.wantCurrent(t, other, "a") < 300 {
 		t.Error("the stores evict each other's states")
+	}
+	for range 4 {
+		_, err := book(t.Context(), other, "a", "ann", nil, once)
+		livetest.Check(t, err)
 	}
 }
 
