@@ -74,13 +74,13 @@ func (b blocks) without(idle blocks, seconds float64) blocks {
 	return rest
 }
 
-// printGrowth prints the totals, and the five statements that grew most, if they grew by a tenth of the smaller total.
+// printGrowth prints the totals, and the five statements that grew most, if they grew by 1% of the smaller total.
 func printGrowth(title string, small, large blocks) {
 	fmt.Printf("  %s: %.0f → %.0f blocks\n", title, small.sum(), large.sum())
 	growth := func(statement string) float64 { return large[statement] - small[statement] }
 	statements := slices.SortedFunc(maps.Keys(large), func(a, b string) int { return cmp.Compare(growth(b), growth(a)) })
 	for _, statement := range statements[:min(5, len(statements))] {
-		if growth(statement) >= small.sum()/10 {
+		if growth(statement) >= small.sum()/100 {
 			fmt.Printf("    %.0f → %.0f: %.400s\n", small[statement], large[statement], statement)
 		}
 	}
