@@ -31,7 +31,7 @@ type batchStore struct {
 func newBatchStore(t *testing.T) *batchStore {
 	t.Helper()
 	s := &batchStore{Store: memory.New(memory.Config{})}
-	s.book = book.New(s, s.Snapshots(), nil, book.Cached(cacheBytes))
+	s.book = book.New(s, s.Snapshots(), nil, book.Cached(1<<20))
 	if _, err := s.book.Open(t.Context(), "cash", account.Open{NeverBelowZero: true}); err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,7 @@ By default, events are published and the read models consume the messages. With
 			}
 			lag := newLagMeter(p.now)
 			p.observer = lag.wrap(p.observer)
-			return p.withLedger(cmd.Context(), mode{reports: from, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
+			return p.withLedger(cmd.Context(), mode{reports: from}, func(ctx context.Context, l *ledger) error {
 				l.waitForWorkers(ctx)
 				i := &importer{ledger: l, source: from, progress: newProgress(p.stderr, file), start: p.now(), asIs: asIs}
 				i.batcher = batcher{book: l.book, lag: lag, limit: batch}

@@ -12,8 +12,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/internal/database"
+	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
+	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox"
@@ -42,7 +44,6 @@ type ledger struct {
 type mode struct {
 	reports  source // keep the read models up to date from this source
 	dispatch bool   // execute asynchronous commands
-	cache    int    // size of the account cache, in bytes
 }
 
 func (m mode) roles() []daybook.Role {
@@ -87,10 +88,7 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 	if l.store, err = l.app.Open(ctx); err != nil {
 		return err
 	}
-	return l.app.Run(ctx, func(ctx context.Context) error {
-		defer l.drainSnapshots(ctx)
-		return do(ctx, l)
-	})
+	return l.app.Run(ctx, func(ctx context.Context) error { return do(ctx, l) })
 }
 
 func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger {
@@ -106,7 +104,10 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 		config.Idempotency = []bus.IdempotentOption{bus.TellIfRunning()}
 	}
 	l.app = daybook.New(pool, config)
-	l.book = book.New(l.app.Store(), l.app.Store(), l.logger, book.Cached(m.cache))
+	l.book = book.Of(l.app.Store(),
+		daybook.Aggregate(l.app, account.Type, l.app.Snapshots(book.SnapshotPolicy())),
+		daybook.Aggregate(l.app, entry.Type),
+		daybook.Aggregate(l.app, book.Type))
 	commands.Register(l.app, l.book)
 	l.app.Project(reports.All()...)
 	l.app.Publish(topic, channel.Publisher)
@@ -114,15 +115,6 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 		l.app.Subscribe(channel.Subscriber, outbox.SubscriptionConfig{Topic: topic, Group: "ledger", Silence: silenceTimeout})
 	}
 	return l
-}
-
-// drainTimeout limits the wait for pending snapshots at exit. Snapshots are only an optimization.
-const drainTimeout = 500 * time.Millisecond
-
-func (l *ledger) drainSnapshots(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
-	defer cancel()
-	_ = l.book.Drain(ctx) // a later command writes any snapshot that is dropped here
 }
 
 // waitForReports waits until the read models include the writes that token covers.

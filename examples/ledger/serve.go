@@ -56,17 +56,15 @@ that can reach the address can post.`,
 				return fmt.Errorf("--listen %q: %w: give an address and a free port, such as 127.0.0.1:8080", listen, err)
 			}
 			defer listener.Close() // needed only if the server never starts
-			return p.withLedger(cmd.Context(), mode{cache: cacheBytes}, func(ctx context.Context, l *ledger) error { return p.serve(ctx, l, listener) })
+			return p.withLedger(cmd.Context(), mode{}, func(ctx context.Context, l *ledger) error { return p.serve(ctx, l, listener) })
 		},
 	}
 	command.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "the `ADDRESS` to listen on")
 	return command
 }
 
-const (
-	queueLength = 64       // requests that may wait for admission
-	cacheBytes  = 32 << 20 // size of the account cache
-)
+// queueLength is the number of requests that may wait for admission.
+const queueLength = 64
 
 // newAPI returns the HTTP handler, with an admission gate in front of the command bus.
 func (p *program) newAPI(l *ledger, observer eventstore.Observer) (*api.API, error) {

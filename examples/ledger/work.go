@@ -29,7 +29,7 @@ logs their later state changes.`,
 			if err := from.check(); err != nil {
 				return err
 			}
-			return p.withLedger(cmd.Context(), mode{reports: from, dispatch: true, cache: cacheBytes}, func(ctx context.Context, l *ledger) error {
+			return p.withLedger(cmd.Context(), mode{reports: from, dispatch: true}, func(ctx context.Context, l *ledger) error {
 				p.reportStartup(ctx, l)
 				<-ctx.Done()
 				return nil

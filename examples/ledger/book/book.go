@@ -24,15 +24,32 @@ const (
 	snapshotMinInterval = time.Hour
 )
 
+// SnapshotPolicy returns the policy for the snapshots of accounts.
+func SnapshotPolicy() snapshot.Policy {
+	policy := snapshot.Or(snapshot.Every(snapshotEvery), snapshot.And(snapshot.WhenReplayed(snapshotMinReplay), snapshot.After(snapshotMinInterval)))
+	policy.Revision = 1 // snapshots of revision 0 count trailing zeros in the turnover
+	return policy
+}
+
 // Book is a ledger in an event store. It is safe for concurrent use.
 type Book struct {
 	store    aggregate.Store
 	accounts *aggregate.Repository[account.Account, account.Event]
 	entries  *aggregate.Repository[entry.Entry, entry.Event]
-	books    *aggregate.Repository[int, booksClosed]
+	books    *aggregate.Repository[int, Closed]
 }
 
-// Option configures a [Book].
+// Of returns a Book on repositories that belong to store, such as those of an App.
+func Of(
+	store aggregate.Store,
+	accounts *aggregate.Repository[account.Account, account.Event],
+	entries *aggregate.Repository[entry.Entry, entry.Event],
+	books *aggregate.Repository[int, Closed],
+) *Book {
+	return &Book{store: store, accounts: accounts, entries: entries, books: books}
+}
+
+// Option configures [New].
 type Option func(*options)
 
 type options struct{ cacheBytes int }
@@ -41,29 +58,23 @@ type options struct{ cacheBytes int }
 // accounts repeatedly.
 func Cached(bytes int) Option { return func(o *options) { o.cacheBytes = bytes } }
 
-// New returns a Book on store. snapshots must belong to the same store. Snapshot failures do not fail commands; logger
-// receives one line when they begin and one when they end. A nil logger means [slog.Default].
+// New returns a Book on store, for use without an App. snapshots must belong to the same store. Snapshot failures do not
+// fail commands; logger receives one line when they begin and one when they end. A nil logger means [slog.Default].
 func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, opts ...Option) *Book {
 	var o options
 	for _, opt := range opts {
 		opt(&o)
 	}
-	policy := snapshot.Or(snapshot.Every(snapshotEvery), snapshot.And(snapshot.WhenReplayed(snapshotMinReplay), snapshot.After(snapshotMinInterval)))
+	policy := SnapshotPolicy()
 	policy.Logger = logger
-	policy.Revision = 1 // snapshots of revision 0 count trailing zeros in the turnover
-	accounts := []aggregate.Option{aggregate.WithSnapshots(snapshots, policy)}
-	if o.cacheBytes > 0 {
-		accounts = append(accounts, aggregate.WithCache(o.cacheBytes))
-	}
-	return &Book{
-		store:    store,
-		accounts: aggregate.NewRepository(store, account.Type, accounts...),
-		entries:  aggregate.NewRepository(store, entry.Type),
-		books:    aggregate.NewRepository(store, booksType),
-	}
+	return Of(store,
+		aggregate.NewRepository(store, account.Type, aggregate.WithSnapshots(snapshots, policy), aggregate.WithCache(o.cacheBytes)),
+		aggregate.NewRepository(store, entry.Type),
+		aggregate.NewRepository(store, Type))
 }
 
-// Drain waits until the pending snapshots are written or ctx ends. Call it before closing the store.
+// Drain waits until the pending snapshots are written or ctx ends. Call it before closing the store. An App
+// does that itself.
 func (b *Book) Drain(ctx context.Context) error { return b.accounts.Snapshots().Drain(ctx) }
 
 // Posted is the result of posting an entry.

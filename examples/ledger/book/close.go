@@ -8,23 +8,23 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/account"
 )
 
-// booksClosed records that the books are closed up to the end of Year.
-type booksClosed struct{ Year int }
+// Closed records that the books are closed up to the end of Year.
+type Closed struct{ Year int }
 
-// booksType has one aggregate, whose state is the last closed year. It binds the accounts that are opened later.
-var booksType = aggregate.Define("books", func(_ int, e booksClosed) int { return e.Year },
-	eventstore.NewCatalog(eventstore.TypeOf[booksClosed]("books.closed")))
+// Type has one aggregate, whose state is the last closed year. It binds the accounts that are opened later.
+var Type = aggregate.Define("books", func(_ int, e Closed) int { return e.Year },
+	eventstore.NewCatalog(eventstore.TypeOf[Closed]("books.closed")))
 
 const booksID = "main"
 
 // CloseYear closes a year for the accounts that have no postings yet. Afterwards, call [Book.CarryForward] for every
 // existing account. Both calls can be repeated.
 func (b *Book) CloseYear(ctx context.Context, year int) error {
-	_, err := b.books.Handle(ctx, booksID, func(closed int) ([]booksClosed, error) {
+	_, err := b.books.Handle(ctx, booksID, func(closed int) ([]Closed, error) {
 		if year <= closed {
 			return nil, nil
 		}
-		return []booksClosed{{year}}, nil
+		return []Closed{{year}}, nil
 	})
 	return err
 }

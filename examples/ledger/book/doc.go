@@ -4,8 +4,8 @@
 //	ledger := book.New(store, store.Snapshots(), logger)
 //	posted, err := ledger.Post(ctx, key, entry, book.OpeningAccounts())
 //
-// Commands decide on committed events. The read models are updated later, so wait for the result's token before reading
-// them.
+// Every answer rests on committed events. The read models are updated later, so wait for the result's token before
+// reading them.
 //
 // # Guarantees
 //
