@@ -3,13 +3,11 @@ package failover
 import (
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/testkit/banktest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 func auditBank(t *testing.T, journal *banktest.Journal, pool *pgxpool.Pool) banktest.Summary {
@@ -54,11 +52,9 @@ func TestBusyAppAppendsNothingToLostStates(t *testing.T) {
 	t.Cleanup(stale.App.Close)
 	t.Cleanup(fresh.App.Close)
 	var journal banktest.Journal
-	orders := 0
-	send := func(bank *banktest.Bank, keyed bool, want banktest.Verdict, moves ...banktest.Move) {
+	send := func(bank *banktest.Bank, id string, keyed bool, want banktest.Verdict, moves ...banktest.Move) {
 		t.Helper()
-		orders++
-		o := banktest.Order{ID: fmt.Sprint("order", orders), Keyed: keyed, Moves: moves}
+		o := banktest.Order{ID: id, Keyed: keyed, Moves: moves}
 		if got := journal.Call(t.Context(), bank.Tell, o, 0); got.Verdict != want {
 			t.Errorf("%+v: got %+v, want %s", o, got, want)
 		}
@@ -92,46 +88,38 @@ func TestBusyAppAppendsNothingToLostStates(t *testing.T) {
 		}
 	}
 
+	stale.KeepBusy(t)
 	standby := c.standby(nil)
 	journal.Losing(func() {
 		c.disconnect(standby)
 		each(func(account string, _ bool, s lostState) {
-			send(stale, false, banktest.Done, banktest.Credit(account, s.lost))
+			send(stale, "lost "+account, false, banktest.Done, banktest.Credit(account, s.lost))
 		})
 		c.promote(standby)
 	})
 	each(func(account string, _ bool, s lostState) {
-		send(fresh, false, banktest.Done, banktest.Credit(account, s.now))
+		send(fresh, "new "+account, false, banktest.Done, banktest.Credit(account, s.now))
 	})
-	release := keepBusy(t, stale)
-	each(func(account string, keyed bool, s lostState) { send(stale, keyed, s.want, s.moves(account)...) })
-	release()
-	auditBank(t, &journal, c.pool)
-}
 
-// keepBusy keeps eight commands of a bank in their decisions until release is called.
-func keepBusy(t *testing.T, bank *banktest.Bank) (release func()) {
-	t.Helper()
-	const commands = 8
-	var deciding atomic.Int64
-	var running sync.WaitGroup
-	released := make(chan struct{})
-	release = sync.OnceFunc(func() {
-		close(released)
-		running.Wait()
+	// An App stops trusting its cache after a few wrong states, so all orders load their accounts before any appends.
+	var loaded, running sync.WaitGroup
+	arrive := map[string]func(){}
+	each(func(account string, _ bool, _ lostState) {
+		loaded.Add(1)
+		arrive[account] = sync.OnceFunc(loaded.Done)
 	})
-	t.Cleanup(release)
-	bank.Deciding = func(o banktest.Order, _ banktest.Move) {
-		if o.ID == "slow" {
-			deciding.Add(1)
-			<-released
+	stale.Deciding = func(o banktest.Order, m banktest.Move) {
+		if m.Account == o.ID {
+			arrive[o.ID]()
+			loaded.Wait()
 		}
 	}
-	for i := range commands {
+	each(func(account string, keyed bool, s lostState) {
 		running.Go(func() {
-			bank.Tell(t.Context(), banktest.Order{ID: "slow", Moves: []banktest.Move{{Account: fmt.Sprint("slow", i)}}}, 0)
+			defer arrive[account]() // a failed order may never decide
+			send(stale, account, keyed, s.want, s.moves(account)...)
 		})
-	}
-	livetest.Eventually(t, "the slow commands decide", func() bool { return deciding.Load() >= commands })
-	return release
+	})
+	running.Wait()
+	auditBank(t, &journal, c.pool)
 }

@@ -51,8 +51,8 @@ func TestHotAccounts(t *testing.T) {
 	if got.Outages > 0 {
 		t.Errorf("%d calls failed although their caller waited and the database ran", got.Outages)
 	}
-	if got.Answers[banktest.Refused] == 0 || got.Repeated == 0 {
-		t.Error("no order was refused or none was repeated, so the test proves too little")
+	if got.Answers[banktest.Refused] == 0 || got.Repeated == 0 || got.Shared == 0 {
+		t.Error("the run lacks a refusal, a duplicate or a shared transaction, so it proves too little")
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 // Account is the state of an account.
@@ -143,6 +146,29 @@ func Start(t *testing.T, pool *pgxpool.Pool) *Bank {
 	t.Cleanup(b.App.Close)
 	apptest.Start(t, b.App)
 	return b
+}
+
+// KeepBusy keeps eight commands in their decisions until the test ends. The App then treats every order as it does under
+// load: it sends the append through a group commit, and may decide on a cached state without a read.
+func (b *Bank) KeepBusy(t *testing.T) {
+	t.Helper()
+	const commands = 8
+	_, err := b.App.Open(t.Context()) // the store counts the commands
+	livetest.Check(t, err)
+	var deciding atomic.Int64
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for i := range commands {
+		running.Go(func() {
+			// The command has no effect, so its result is irrelevant.
+			_, _ = b.accounts.Handle(t.Context(), fmt.Sprint("slow", i), func(Account) ([]moved, error) {
+				deciding.Add(1)
+				<-t.Context().Done()
+				return nil, nil
+			})
+		})
+	}
+	livetest.Eventually(t, "the slow commands decide", func() bool { return deciding.Load() >= commands })
 }
 
 // Tell is the bank's [Teller].
