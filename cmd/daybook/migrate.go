@@ -13,8 +13,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
+// indexFlags are the optional indexes that migrate builds.
+type indexFlags struct{ events, correlations, erasures bool }
+
 func migrateCommand(s *settings) *cobra.Command {
-	var print, indexEvents, indexCorrelations bool
+	var print bool
+	var index indexFlags
 	var timeout time.Duration
 	var cfg postgres.MigrateConfig
 	cmd := &cobra.Command{
@@ -39,7 +43,7 @@ one.`,
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Schema = s.schema
-			if print && (indexEvents || indexCorrelations) {
+			if print && index != (indexFlags{}) {
 				return errors.New("migrate: indexes cannot be printed, because their SQL depends on the table partitions: omit --print")
 			}
 			if timeout < 0 {
@@ -57,13 +61,14 @@ one.`,
 			}
 			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error {
 				cfg.Logger = slog.New(slog.NewTextHandler(s.errOut, nil))
-				return s.migrate(cmd.Context(), pool, cfg, timeout, indexCorrelations, indexEvents)
+				return s.migrate(cmd.Context(), pool, cfg, timeout, index)
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&print, "print", false, "print the SQL instead of running it")
-	cmd.Flags().BoolVar(&indexEvents, "index-events", false, "also index events by type and category, online: faster filtered reads, slower appends")
-	cmd.Flags().BoolVar(&indexCorrelations, "index-correlations", false, "also index correlation IDs: faster traces, slower appends")
+	cmd.Flags().BoolVar(&index.events, "index-events", false, "also index events by type and category, online: faster filtered reads, slower appends")
+	cmd.Flags().BoolVar(&index.correlations, "index-correlations", false, "also index correlation IDs: faster traces, slower appends")
+	cmd.Flags().BoolVar(&index.erasures, "index-erasures", false, "also index messages and operations by tenant, if an upgrade has left that out")
 	cmd.Flags().DurationVar(&timeout, "timeout", 0, "wait for locks until the migrations have taken this long (default: wait a minute for each)")
 	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the current schema `VERSION`, or 0 for a new store")
 	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "number of log partitions in a new store; cannot be changed later (default 64)")
@@ -71,7 +76,7 @@ one.`,
 	return cmd
 }
 
-func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, timeout time.Duration, indexCorrelations, indexEvents bool) error {
+func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres.MigrateConfig, timeout time.Duration, index indexFlags) error {
 	before, err := postgres.SchemaVersion(ctx, pool, s.schema)
 	if err != nil {
 		return err
@@ -89,12 +94,18 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 	}
 	err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
 		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
-	if err == nil && indexCorrelations {
+	if err == nil && index.correlations {
 		if err = postgres.IndexCorrelations(ctx, pool, s.schema); err == nil {
 			err = printLine(s.out, "events are indexed by correlation ID")
 		}
 	}
-	if err == nil && indexEvents {
+	if err == nil && index.erasures {
+		err = postgres.IndexErasures(ctx, pool, s.schema)
+		if err == nil {
+			err = printLine(s.out, "messages and operations are indexed by tenant")
+		}
+	}
+	if err == nil && index.events {
 		if err = postgres.IndexEvents(ctx, pool, s.schema); err == nil {
 			err = printLine(s.out, "events are indexed by type and category")
 		}

@@ -27,6 +27,13 @@ func IndexCorrelations(ctx context.Context, pool *pgxpool.Pool, schema string) e
 	return buildIndexes(ctx, pool, schema, eventindex.Correlations)
 }
 
+// IndexErasures indexes outbox messages and operations by tenant, so that an erasure or a deletion does not read those
+// of other tenants. A new store has these indexes; an upgrade leaves them out if the tables are large. They are built
+// like those of [IndexEvents].
+func IndexErasures(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	return buildIndexes(ctx, pool, schema, eventindex.Erasures)
+}
+
 func buildIndexes(ctx context.Context, pool *pgxpool.Pool, schema string, indexes eventindex.Set) error {
 	schema, err := schemaName(schema)
 	if err != nil {

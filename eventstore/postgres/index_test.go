@@ -154,6 +154,22 @@ SELECT count(*) FILTER (WHERE i.indisvalid) FROM pg_partition_tree('"Day-Book".e
 	}
 }
 
+func TestIndexErasuresAddsWhatAnUpgradeHasLeftOut(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	const indexes = `
+SELECT regexp_replace(pg_get_indexdef(indexrelid), 'INDEX \S+', '') FROM pg_index
+ WHERE indisvalid AND indpred IS NOT NULL AND indrelid::regclass::text ~ '^daybook.(outbox|operations)' ORDER BY 1`
+	want := livetest.QueryColumn[string](t, pool, indexes)
+	mustExec(t, pool, `DROP INDEX daybook.outbox_by_tenant, daybook.operations_by_tenant`)
+	for range 2 {
+		livetest.Check(t, postgres.IndexErasures(t.Context(), pool, ""))
+		if got := livetest.QueryColumn[string](t, pool, indexes); !slices.Equal(got, want) {
+			t.Errorf("got the indexes %q, want those of a new store: %q", got, want)
+		}
+	}
+}
+
 func TestIndexEventsExplainsRefusals(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)

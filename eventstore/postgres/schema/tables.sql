@@ -382,6 +382,7 @@ CREATE TABLE {schema}.operations (
   CONSTRAINT operations_progress_check CHECK (progress >= 0::double precision AND progress <= 1::double precision),
   CONSTRAINT operations_state_check CHECK (state = ANY (ARRAY['accepted'::text, 'running'::text, 'done'::text, 'refused'::text, 'expired'::text, 'failed'::text]))
 ) WITH (fillfactor=70);
+CREATE INDEX operations_by_tenant ON {schema}.operations (scope) WHERE scope >= '0'::text;
 CREATE INDEX operations_finished ON {schema}.operations (finished_at) WHERE finished_at IS NOT NULL;
 
 CREATE TABLE {schema}.outbox (
@@ -411,6 +412,7 @@ CREATE TABLE {schema}.outbox (
   CONSTRAINT outbox_check1 CHECK ((data IS NULL) <> (stream_id IS NULL)),
   CONSTRAINT outbox_check2 CHECK (data IS NULL OR first_position = last_position)
 ) PARTITION BY RANGE (first_position);
+CREATE INDEX outbox_by_tenant ON ONLY {schema}.outbox (tenant) WHERE data IS NOT NULL;
 CREATE INDEX outbox_page ON ONLY {schema}.outbox (partition, first_position);
 CREATE TRIGGER register BEFORE INSERT ON {schema}.outbox
   FOR EACH STATEMENT EXECUTE FUNCTION {schema}.register_position();

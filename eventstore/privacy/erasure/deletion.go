@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -38,6 +39,20 @@ func splitDeletions(subjects []string) (people, deletions, streams []string) {
 		}
 	}
 	return people, deletions, streams
+}
+
+// ownRows holds the SQL conditions for the rows that can concern a deleted stream. With tenants, they find those of its
+// tenant by index.
+type ownRows struct{ sagas, messages string }
+
+// rowsOf returns the conditions for the stream that an SQL expression names.
+func (e *Erasures) rowsOf(ctx context.Context, tx pgx.Tx, stream string) (ownRows, error) {
+	hasTenants, err := tenantsql.HasTenants(ctx, tx, e.schema)
+	if !hasTenants {
+		return ownRows{sagas: "true", messages: "data IS NOT NULL"}, err
+	}
+	tenant := "{schema}.tenant_of(" + stream + ")"
+	return ownRows{sagas: tenantsql.SagaRowsSQL(tenant), messages: tenantsql.MessagesSQL(tenant)}, nil
 }
 
 // recordDeletion closes the stream and stores the request. A deletion that is reapplied also blocks the ID of a stream
@@ -71,17 +86,22 @@ SELECT EXISTS (SELECT FROM `+eventlog.StreamSQL("$1")+` s WHERE s.last_version >
 //
 // A target has no category. It counts unless the command is known to have reached another stream.
 func (e *Erasures) refuseLiveSagas(ctx context.Context, tx pgx.Tx, stream string) error {
+	own, err := e.rowsOf(ctx, tx, "$1")
+	if err != nil {
+		return err
+	}
 	var saga, key string
 	var total int
 	var named []string
 	rows, _ := tx.Query(ctx, e.sql(`
 WITH own AS MATERIALIZED `+eventlog.OfStreamSQL("e.id, e.causation_id", "$1")+`,
-unfinished AS (SELECT saga, key, run, started_by FROM {schema}.sagas s WHERE s.ended_at IS NULL OR `+flow.OpenAfterEndSQL+`)
+unfinished AS (SELECT saga, key, run, started_by FROM {schema}.sagas s WHERE `+own.sagas+` AND (s.ended_at IS NULL OR `+flow.OpenAfterEndSQL+`))
 SELECT saga, key, count(*) OVER () FROM (
   SELECT saga, key FROM unfinished WHERE started_by IN (SELECT id FROM own)
-  UNION SELECT saga, key FROM unfinished s JOIN {schema}.saga_commands c USING (saga, key, run)
+  UNION SELECT saga, key FROM unfinished s, LATERAL (
+    SELECT command, target FROM {schema}.saga_commands c WHERE (c.saga, c.key, c.run) = (s.saga, s.key, s.run) OFFSET 0) c
    WHERE (c.command::text IN (SELECT causation_id FROM own) OR {schema}.saga_target_key(key, c.target) IN ($1, {schema}.target_key(substring($1 FROM '-(.*)')))
-     AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1)))
+     AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1) OFFSET 0))
 ) live ORDER BY saga, key LIMIT 5`), stream)
 	if _, err := pgx.ForEachRow(rows, []any{&saga, &key, &total}, func() error {
 		named = append(named, fmt.Sprintf("%s %q", saga, key))
@@ -174,17 +194,22 @@ func (e *Erasures) scanDeletions(ctx context.Context, tx pgx.Tx, subjects []stri
 	if err := versions.MarkDeletion(ctx, tx, e.schema, subjects); err != nil {
 		return err
 	}
-	_, err := tx.Exec(ctx, e.sql(`
+	own, err := e.rowsOf(ctx, tx, control.DeletedStreamSQL)
+	if err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET phase = CASE WHEN `+control.IsRemovalSQL+` THEN 'views' ELSE 'copies' END, transactions = '{}', (events, projections) = (
   WITH gone AS (SELECT * FROM {schema}.deleted_events WHERE stream_id = `+control.DeletedStreamSQL+`)
   SELECT CASE WHEN `+control.IsRemovalSQL+` THEN e.events ELSE count(*) END, ARRAY(
       SELECT c.consumer FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
        WHERE CASE WHEN v.consumer IS NULL THEN `+registry.KindSQL("c.kind", registry.Kind.LeavesCopies)+` AND EXISTS (TABLE gone) AND NOT starts_with(`+control.DeletedStreamSQL+`, $3)
                   ELSE `+versions.SawDeletedSQL+` END
-      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.sagas WHERE started_by IN (SELECT id FROM gone)
-      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_history WHERE event IN (SELECT id FROM gone)
-      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR {schema}.saga_target_key(key, target) = ANY (`+targetsSQL+`)
-      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_inputs WHERE position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.sagas WHERE `+own.sagas+` AND started_by IN (SELECT id FROM gone)
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_history WHERE `+own.sagas+` AND event IN (SELECT id FROM gone)
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_commands
+             WHERE `+own.sagas+` AND (position IN (SELECT position FROM gone) OR {schema}.saga_target_key(key, target) = ANY (`+targetsSQL+`))
+      UNION SELECT `+registry.SagaConsumerSQL("saga")+` FROM {schema}.saga_inputs WHERE `+own.sagas+` AND position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
       UNION SELECT s FROM {schema}.projection_versions, unnest(sources) s WHERE `+control.IsRemovalSQL+` AND s LIKE format($2, '%')
       UNION SELECT format($2, split_part(stream_id, '-', 1)) FROM gone) FROM gone)
  WHERE e.subject = ANY ($1)`), subjects, versions.StreamSource("%s"), control.MovedTenant)
@@ -196,14 +221,19 @@ const targetsSQL = `ARRAY[` + control.DeletedStreamSQL + `, {schema}.target_key(
 
 // noteRemaining records the messages that may concern a deleted stream, but that a deletion must not remove.
 func (e *Erasures) noteRemaining(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	own, err := e.rowsOf(ctx, tx, control.DeletedStreamSQL)
+	if err != nil {
+		return err
+	}
 	stream := eventlog.StreamSQL(control.DeletedStreamSQL)
 	key := `(SELECT s.key FROM ` + stream + ` s)`
-	_, err := tx.Exec(ctx, e.sql(`
+	_, err = tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)', place, count(*)) FROM (
     SELECT 'commands for its ID that are queued, or that the outbox retains' FROM {schema}.outbox o
-     WHERE o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`) AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '')
+     WHERE `+own.messages+` AND o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`)
+       AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '' OFFSET 0)
     UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
-    UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = `+key+` AND data IS NOT NULL AND topic <> 'commands' AND type <> 'daybook.command.reply'
+    UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = `+key+` AND `+own.messages+` AND topic <> 'commands' AND type <> 'daybook.command.reply'
     UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = `+key+` AND stream_id = ''
   ) remaining(place) GROUP BY place ORDER BY place)
  WHERE e.subject = ANY ($1) AND EXISTS `+stream), subjects)

@@ -24,7 +24,12 @@ import (
 // with each subject, while the cost of reading all personal payloads is constant.
 const maxFiltered = 8
 
-// scan reads the log once for all subjects, and marks the projections that consume their events.
+// maxSearches is the largest number of tenants that are searched one by one. More share one search of the whole store,
+// because each search reads some tables in full. The SQL functions erase_all_copies and delete_streams do the same.
+const maxSearches = 16
+
+// scan searches the data of the subjects' tenants, or the whole store if it has none, and
+// marks the projections that consume their events.
 func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	var gathering bool
 	if err := tx.QueryRow(ctx, e.sql(gatheringSQL), subjects, gatherTime.Seconds()).Scan(&gathering); err != nil || gathering && len(subjects) < maxBatch {
@@ -37,12 +42,45 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
 		return err
 	}
-	s := search{found: map[string]*occurrences{}}
 	var digest string // read first, so that a tag added during the scan makes the erasure outdated
-	err := tx.QueryRow(ctx, e.sql("SELECT "+shapecheck.PersonalDigestSQL+", "+tenantsql.HasTenantsSQL)).Scan(&digest, &s.hasTenants)
+	var hasTenants bool
+	err := tx.QueryRow(ctx, e.sql("SELECT "+shapecheck.PersonalDigestSQL+", "+tenantsql.HasTenantsSQL)).Scan(&digest, &hasTenants)
 	if err != nil {
 		return err
 	}
+	tags, err := e.readTags(ctx, tx)
+	if err != nil {
+		return err
+	}
+	found := map[string]*occurrences{}
+	for tenant, subjects := range groupByTenant(subjects, hasTenants) {
+		s := search{tags: tags, found: map[string]*occurrences{}, hasTenants: hasTenants}
+		if err := e.search(ctx, tx, s, tenant, subjects); err != nil {
+			return err
+		}
+		maps.Copy(found, s.found)
+	}
+	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
+		return err
+	}
+	return e.saveScan(ctx, tx, found, digest)
+}
+
+// groupByTenant returns the subjects of each search. The search of the tenant "" reads the whole store.
+func groupByTenant(subjects []string, hasTenants bool) map[string][]string {
+	groups := map[string][]string{}
+	for _, subject := range subjects {
+		tenant, _, _ := tenancy.Split(subject)
+		groups[tenant] = append(groups[tenant], subject)
+	}
+	if !hasTenants || len(groups) > maxSearches {
+		return map[string][]string{"": subjects}
+	}
+	return groups
+}
+
+// search fills in s.found for the subjects of a tenant.
+func (e *Erasures) search(ctx context.Context, tx pgx.Tx, s search, tenant string, subjects []string) error {
 	var traces [][]byte
 	for _, subject := range subjects {
 		s.found[subject] = &occurrences{streams: map[string]bool{}, types: map[string]bool{}, cleartext: map[clearField]int64{}}
@@ -50,26 +88,25 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 			traces = append(traces, personal.Traces(s.short(subject))...)
 		}
 	}
-	if s.tags, err = e.readTags(ctx, tx); err != nil {
-		return err
+	args := []any{s.tags.names(), traces}
+	var tenantSQL string
+	if tenant != "" {
+		tenantSQL = "$3::text"
+		args = append(args, tenant)
 	}
-	sql, err := e.payloadsSQL(ctx, tx)
+	sql, err := e.payloadsSQL(ctx, tx, tenantSQL)
 	if err != nil {
 		return err
 	}
-	if err := e.eachPayload(ctx, tx, s.add, sql, s.tags.names(), traces); err != nil {
+	if err := e.eachPayload(ctx, tx, s.add, sql, args...); err != nil {
 		return err
 	}
-	if streams := s.subjectsByStream(); len(streams) > 0 {
-		add := func(p payload) { s.addUnnamed(p, streams[p.stream]) }
-		if err := e.eachPayload(ctx, tx, add, streamsSQL, s.tags.names(), slices.Collect(maps.Keys(streams))); err != nil {
-			return err
-		}
+	streams := s.subjectsByStream()
+	if len(streams) == 0 {
+		return nil
 	}
-	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
-		return err
-	}
-	return e.saveScan(ctx, tx, s.found, digest)
+	add := func(p payload) { s.addUnnamed(p, streams[p.stream]) }
+	return e.eachPayload(ctx, tx, add, streamsSQL, s.tags.names(), slices.Collect(maps.Keys(streams)))
 }
 
 // gatheringSQL is true while a scan should wait for other erasures that could share it.
@@ -97,8 +134,9 @@ func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload
 }
 
 // payloadsSQL selects envelopes and the payloads of the tagged types $1, from each table that the inventory says to
-// search. If $2 is not null, it selects only those that contain one of its byte strings.
-func (e *Erasures) payloadsSQL(ctx context.Context, tx pgx.Tx) (string, error) {
+// search. If $2 is not null, it selects only those that contain one of its byte strings. tenant is an SQL expression,
+// or empty for all rows.
+func (e *Erasures) payloadsSQL(ctx context.Context, tx pgx.Tx, tenant string) (string, error) {
 	var selects []string
 	for _, table := range inventory.Tables() {
 		if table.Search == nil {
@@ -113,7 +151,7 @@ func (e *Erasures) payloadsSQL(ctx context.Context, tx pgx.Tx) (string, error) {
 				continue
 			}
 		}
-		selects = append(selects, table.PayloadsSQL())
+		selects = append(selects, table.PayloadsSQL(tenant))
 	}
 	return "SELECT * FROM (" + strings.Join(selects, " UNION ALL ") + ") p" + mayBePersonalSQL, nil
 }

@@ -102,6 +102,7 @@ var openFunctions = []string{
 	"spellings(regclass, text, regclass, text)",
 	"sql_views()",
 	"start_timeline()",
+	"stored_sagas()",
 	"tag_scope(text, text)",
 	"tag_stamp(text, text)",
 	"tagging_lock()",

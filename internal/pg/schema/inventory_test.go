@@ -79,7 +79,7 @@ func TestInventoryMatchesDatabase(t *testing.T) {
 			}
 		}
 		if table.Search != nil {
-			if _, err := pool.Exec(t.Context(), pgsql.Expand(table.PayloadsSQL(), "")); err != nil {
+			if _, err := pool.Exec(t.Context(), pgsql.Expand(table.PayloadsSQL("")+" UNION ALL "+table.PayloadsSQL("'acme'"), "")); err != nil {
 				t.Errorf("table %s: correct Search: %v", table.Name, err)
 			}
 		}

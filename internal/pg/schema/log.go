@@ -1,5 +1,7 @@
 package schema
 
+import "github.com/daybook-go/daybook/internal/pg/tenantsql"
+
 const storeOwner = "eventstore/postgres"
 
 var snapshotIsCache = Treatment{NotCopied, "a snapshot is only a cache"}
@@ -33,7 +35,7 @@ var logTables = []Table{
 		Name: "events", Owner: storeOwner, Worker: appendOnly, Reader: "SELECT (position)",
 		TenantRows: inKey("stream_id"),
 		Columns:    Columns{Payload: "data", Identifier: "stream_id partition_key tenant", Metadata: requestMetadata, Label: "type content_type"},
-		Search:     &Search{Kind: eventKind, Stream: "stream_id", Version: "schema_version"},
+		Search:     &Search{Kind: eventKind, Stream: "stream_id", Version: "schema_version", OfTenant: byStream},
 		Treatments: Treatments{Forget: shredded, DeleteStream: deleted, DeleteTenant: deleted, Move: copied},
 	},
 	{
@@ -85,7 +87,7 @@ var logTables = []Table{
 		Name: "outbox", Owner: storeOwner, Worker: appendOnly, Reader: "SELECT (first_position)",
 		TenantRows: inTenantColumn + " OR " + inKey("key"),
 		Columns:    Columns{Payload: "data", Identifier: "key stream_id tenant", Metadata: requestMetadata, Label: "topic type content_type"},
-		Search:     &Search{Kind: messageKind, Version: "schema_version", Where: "data IS NOT NULL"},
+		Search:     &Search{Kind: messageKind, Version: "schema_version", Where: "data IS NOT NULL", OfTenant: byCondition(tenantsql.MessagesSQL)},
 		Treatments: Treatments{
 			Forget:       {Redacted, "the reasons and results in replies to commands"},
 			DeleteStream: {Deleted, "queued commands, and messages with a shared partition key, are reported"},

@@ -1,5 +1,7 @@
 package schema
 
+import "github.com/daybook-go/daybook/internal/pg/tenantsql"
+
 const sagaOwner = "saga/internal/store"
 
 var (
@@ -23,7 +25,7 @@ var sagaTables = []Table{
 			OperatorText: "paused_by paused_why",
 			Label:        "saga kind state stuck content_type",
 		},
-		Search: &Search{Kind: stateKind, Type: "saga || ' v' || version"},
+		Search: &Search{Kind: stateKind, Type: "saga || ' v' || version", OfTenant: byCondition(tenantsql.SagaRowsSQL)},
 		Treatments: Treatments{
 			Forget:       {Redacted, "error texts"},
 			DeleteStream: sagaCopies,
@@ -48,7 +50,7 @@ var sagaTables = []Table{
 		Name: "saga_commands", Owner: sagaOwner, Worker: readWrite,
 		TenantRows: inPrefix("key"),
 		Columns:    Columns{Payload: "data", ErrorText: "reason", Identifier: "key step target", Label: "saga direction type content_type state code"},
-		Search:     &Search{Kind: commandKind, Tenant: "split_part(key, '/', 1)"},
+		Search:     &Search{Kind: commandKind, Tenant: "split_part(key, '/', 1)", OfTenant: byCondition(tenantsql.SagaRowsSQL)},
 		Treatments: Treatments{
 			Forget:       {Redacted, "reasons"},
 			DeleteStream: sagaCopies,

@@ -86,6 +86,16 @@ func InRangeSQL(tenant, stored string) string {
 	return stored + ` >= ` + tenant + ` || '/' AND ` + stored + ` < ` + tenant + ` || '0'`
 }
 
+// SagaRowsSQL is true for a tenant's rows in a table of saga instances, and finds them in its index. The columns saga and
+// key must need no qualifier.
+func SagaRowsSQL(tenant string) string {
+	return `saga = ANY ((SELECT {schema}.stored_sagas())::text[]) AND ` + InRangeSQL(tenant, "key")
+}
+
+// MessagesSQL is true for the outbox rows with a payload that can concern a tenant, and finds them in an index. The
+// columns data and tenant must need no qualifier.
+func MessagesSQL(tenant string) string { return `data IS NOT NULL AND tenant IN ('', ` + tenant + `)` }
+
 // KeySQL is [tenancy.Key] for the name of a stream and a tenant that is not empty.
 func KeySQL(tenant, stream string) string {
 	return `regexp_replace(` + stream + `, '-', '-' || ` + tenant + ` || '/')`

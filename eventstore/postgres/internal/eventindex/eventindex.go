@@ -33,6 +33,13 @@ var Correlations = Set{
 	{"events", "_by_correlation", `(` + eventlog.TraceHash + `, position) WHERE ` + eventlog.TraceID + ` IS NOT NULL`},
 }
 
+// Erasures are the indexes that find a tenant's messages and operations. A migration creates them unless the tables
+// are large.
+var Erasures = Set{
+	{"outbox", "_by_tenant", `(tenant) WHERE data IS NOT NULL`},
+	{"operations", "_by_tenant", `(scope) WHERE scope >= '0'`},
+}
+
 // Build creates the indexes that are missing. It changes session settings and takes a session lock, so the caller must
 // close conn afterwards.
 func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) error {
@@ -60,8 +67,16 @@ func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) erro
 // that are added meanwhile get the index too.
 func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze bool) error {
 	root, parent := pgsql.Quote(schema, x.table), pgsql.Quote(schema, x.table+x.suffix)
-	var declared bool
-	err := conn.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, parent).Scan(&declared)
+	var declared, valid, partitioned bool
+	err := conn.QueryRow(ctx, `
+SELECT i.indexrelid IS NOT NULL, i.indisvalid IS TRUE, c.relkind = 'p'
+  FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = to_regclass($1) WHERE c.oid = $2::text::regclass`, parent, root).Scan(&declared, &valid, &partitioned)
+	if err == nil && !partitioned {
+		if valid {
+			return nil
+		}
+		return x.buildOn(ctx, conn, schema, x.table)
+	}
 	if err == nil && !declared {
 		err = execBlocking(ctx, conn, `CREATE INDEX `+x.table+x.suffix+` ON ONLY `+root+` `+x.definition)
 	}
@@ -77,24 +92,28 @@ func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze
 		return err
 	}
 	for _, p := range partitions {
-		table, child := pgsql.Quote(schema, p.Name), pgsql.Quote(schema, p.Name+x.suffix)
-		steps := []string{
-			`DROP INDEX CONCURRENTLY IF EXISTS ` + child, // left by an interrupted build
-			`CREATE INDEX CONCURRENTLY ` + pgsql.Quote(p.Name+x.suffix) + ` ON ` + table + ` ` + x.definition,
+		if err := x.buildOn(ctx, conn, schema, p.Name); err != nil {
+			return err
 		}
 		if p.HasRows && analyze {
-			steps = append(steps, `ANALYZE `+table)
-		}
-		for _, sql := range steps {
-			if _, err := conn.Exec(ctx, sql); err != nil {
+			if _, err := conn.Exec(ctx, `ANALYZE `+pgsql.Quote(schema, p.Name)); err != nil {
 				return err
 			}
 		}
-		if err := execBlocking(ctx, conn, `ALTER INDEX `+parent+` ATTACH PARTITION `+child); err != nil {
+		if err := execBlocking(ctx, conn, `ALTER INDEX `+parent+` ATTACH PARTITION `+pgsql.Quote(schema, p.Name+x.suffix)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// buildOn creates the index on a table that has no partitions. It first drops what an interrupted build has left.
+func (x index) buildOn(ctx context.Context, conn *pgx.Conn, schema, table string) error {
+	if _, err := conn.Exec(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+pgsql.Quote(schema, table+x.suffix)); err != nil {
+		return err
+	}
+	_, err := conn.Exec(ctx, `CREATE INDEX CONCURRENTLY `+pgsql.Quote(table+x.suffix)+` ON `+pgsql.Quote(schema, table)+` `+x.definition)
+	return err
 }
 
 // execBlocking runs a quick statement that needs a lock that blocks appends. Appends also queue while the statement

@@ -14,6 +14,10 @@ DECLARE
   emptied  text[];
   commands text[];
   own_keys jsonb;
+  -- The tenants whose rows are read by index, or NULL for all rows; see erase_all_copies.
+  owners   CONSTANT text[] := (SELECT array_agg(DISTINCT {schema}.tenant_of(s)) FROM unnest(p_streams) s, {schema}.store x WHERE x.tenants
+                               HAVING count(DISTINCT {schema}.tenant_of(s)) <= 16);
+  owner    text;
 BEGIN
   FOR stream IN SELECT s FROM unnest(p_streams) s WHERE NOT EXISTS (
     SELECT FROM {schema}.erasures e, {schema}.streams t
@@ -31,7 +35,7 @@ BEGIN
   SELECT array_agg(DISTINCT stream_id) INTO emptied FROM gone;
   PERFORM set_config('daybook.deleting_{tag}', '', true), {schema}.require_history(); -- a detached table partition may hide events
 
-  DELETE FROM {schema}.event_tags t USING {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams) AND t.position = d.position;
+  DELETE FROM {schema}.event_tags t WHERE t.position = ANY (ARRAY(SELECT d.position FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams)));
   DELETE FROM {schema}.stream_snapshots WHERE stream_id = ANY (p_streams);
   DELETE FROM {schema}.snapshots WHERE stream_id = ANY (p_streams);
 
@@ -52,22 +56,32 @@ BEGIN
             AND t.version > 0 AND NOT {schema}.is_deleted(t.stream_id));
 
   -- Results and refusals may quote the state. The keys stay, so that a duplicate is still recognized.
-  WITH cleared AS (
-    UPDATE {schema}.outcomes o SET result = '', content_type = '', reason = {schema}.redacted(o.reason) WHERE o.streams && p_streams RETURNING o.key),
-  finished AS (
-    UPDATE {schema}.operations o SET result = '', content_type = '', note = '', reason = {schema}.redacted(o.reason), revision = o.revision + 1
-     WHERE o.finished_at IS NOT NULL AND (o.stream = ANY (p_streams) OR o.id::text IN (SELECT key FROM cleared)
-        OR o.stream = '' AND o.state <> 'done' AND o.id IN (SELECT c.id FROM {schema}.outbox c WHERE c.topic = 'commands' AND c.key = ANY (targets)))
-    RETURNING o.id)
-  SELECT array_agg(id::text) INTO commands FROM finished;
+  FOREACH owner IN ARRAY coalesce(owners, '{NULL}') LOOP
+    WITH cleared AS (
+      UPDATE {schema}.outcomes o SET result = '', content_type = '', reason = {schema}.redacted(o.reason)
+       WHERE (owner IS NULL OR o.scope >= owner || '/' AND o.scope < owner || '0') AND o.streams && p_streams RETURNING o.key),
+    finished AS (
+      UPDATE {schema}.operations o SET result = '', content_type = '', note = '', reason = {schema}.redacted(o.reason), revision = o.revision + 1
+       WHERE (owner IS NULL OR o.scope >= owner || '/' AND o.scope < owner || '0')
+         AND o.finished_at IS NOT NULL AND (o.stream = ANY (p_streams) OR o.id::text IN (SELECT key FROM cleared)
+          OR o.stream = '' AND o.state <> 'done' AND o.id IN (
+             SELECT c.id FROM {schema}.outbox c WHERE c.data IS NOT NULL AND (owner IS NULL OR c.tenant IN ('', owner)) AND c.topic = 'commands' AND c.key = ANY (targets)))
+      RETURNING o.id)
+    SELECT commands || array_agg(id::text) INTO commands FROM finished;
+  END LOOP;
   UPDATE {schema}.outbox o SET data = {schema}.without_result({schema}.redacted_field(o.data, 'Reason'))
-   WHERE o.type = 'daybook.command.reply' AND o.causation_id = ANY (commands);
+   WHERE commands IS NOT NULL AND o.data IS NOT NULL AND (owners IS NULL OR o.tenant = ANY (owners || ''::text))
+     AND o.type = 'daybook.command.reply' AND o.causation_id = ANY (commands);
 
+  -- A row that refers to events has the position of its first one.
+  DELETE FROM {schema}.outbox o
+   WHERE o.first_position = ANY (ARRAY(SELECT d.position FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams))) AND o.stream_id = ANY (p_streams);
   WITH ids AS MATERIALIZED (SELECT d.id FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams)),
   messages AS (
     DELETE FROM {schema}.outbox o
-     WHERE o.stream_id = ANY (p_streams) OR o.id IN (TABLE ids) OR CASE WHEN o.topic = 'commands' THEN o.id::text = ANY (commands)
-           ELSE o.type <> 'daybook.command.reply' AND o.first_position <= (own_keys ->> o.key)::bigint END),
+     WHERE o.data IS NOT NULL AND (owners IS NULL OR o.tenant = ANY (owners || ''::text))
+       AND (o.id IN (TABLE ids) OR CASE WHEN o.topic = 'commands' THEN o.id::text = ANY (commands)
+           ELSE o.type <> 'daybook.command.reply' AND o.first_position <= (own_keys ->> o.key)::bigint END)),
   queued AS (DELETE FROM {schema}.held h WHERE h.id IN (TABLE ids))
   DELETE FROM {schema}.letters l
    WHERE l.id IN (TABLE ids) OR l.closed_at IS NOT NULL AND (l.id::text = ANY (commands) OR l.type = 'daybook.command.reply' AND l.causation_id = ANY (commands)

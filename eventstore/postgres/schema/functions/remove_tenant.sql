@@ -76,11 +76,8 @@ BEGIN
           OR starts_with(e.subject, {schema}.deletion_subject('')) AND {schema}.tenant_of(e.subject) = owner RETURNING e.subject)
     DELETE FROM {schema}.projection_erasures m WHERE m.subject IN (TABLE own);
     DELETE FROM {schema}.subject_keys k WHERE k.subject >= mention AND k.subject < owner || '0';
-    IF FOUND THEN -- a new erasure count makes processes drop cached keys and states; the remaining snapshots stay valid
-      n := (SELECT r.erasures FROM {schema}.keyring r);
-      UPDATE {schema}.stream_snapshots s SET fingerprint = regexp_replace(s.fingerprint, '[0-9]+$', (n + 1)::text) WHERE s.fingerprint LIKE '%+e' || n;
-      UPDATE {schema}.keyring r SET erasures = n + 1 WHERE r.erasures = n;
-      IF NOT FOUND THEN RAISE serialization_failure; END IF;
+    IF FOUND THEN -- a number without a subject makes processes drop cached keys and states
+      UPDATE {schema}.keyring r SET erasures = r.erasures + 1;
     END IF;
   ELSIF p_part = 'end' THEN
     UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped' OR strpos(reason, mention) > 0;
