@@ -6,7 +6,7 @@
 // An erasure destroys the subject's key, which makes its tagged fields unreadable in events, commands, saga state, dead
 // letters and the outbox. It then waits for cached keys to expire and for open transactions to end. Finally it deletes
 // snapshots, redacts stored error texts, and rebuilds the affected projections or calls their OnForget. Erasures that
-// are pending together share one scan of the log and one rebuild.
+// are pending together share one search of their tenant, or of a store without tenants, and one rebuild.
 //
 // A request with a Stream deletes that stream instead; see App.DeleteStream. It closes the stream, waits for the
 // consumers that still need its events, removes the events and their copies, and rebuilds the affected projections.
