@@ -37,10 +37,7 @@ func newSource(r *rootStore, cacheSize int) *source {
 	s.loads = newSharedStatement(s.lifetime, func(ctx context.Context, k keyring.Keys) (keyring.Keys, error) {
 		return r.table.Load(ctx, k.Subjects)
 	})
-	s.creations = newSharedStatement(s.lifetime, func(ctx context.Context, k keyring.Keys) (keyring.Keys, error) {
-		_, err := r.table.Create(ctx, k)
-		return keyring.Keys{}, err
-	})
+	s.creations = newSharedStatement(s.lifetime, r.table.Offer)
 	return s
 }
 
@@ -135,53 +132,65 @@ func (s *source) WriteKeys(ctx context.Context, subjects []string) (map[string]p
 	return keys, nil
 }
 
-// loadOrCreate adds the keys of subjects to keys, and creates the missing ones. It reads new keys back, because another
-// process may have stored a different key first.
+// loadOrCreate adds the keys of subjects to keys, and creates the missing ones. It starts again for those that it could
+// not create, because another writer has stored a key first or a rotation has begun.
 func (s *source) loadOrCreate(ctx context.Context, subjects []string, keys map[string]personal.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
 	defer cancel()
-	for {
+	for len(subjects) > 0 {
 		v, _ := s.state()
 		rows, err := s.loads.call(ctx, keyring.Keys{Subjects: subjects})
 		if err != nil {
 			return err
 		}
-		loaded, err := s.unwrap(ctx, rowsOf(subjects, rows))
+		r, missing, err := s.collect(ctx, v, subjects, rows, keys)
+		if err != nil || len(missing) == 0 {
+			return err
+		}
+		rows, err = s.create(ctx, r, missing)
 		if err != nil {
 			return err
 		}
-		s.add(v, loaded.keys)
-		maps.Copy(keys, loaded.keys)
-		var missing []string
-		for _, subject := range subjects {
-			if err := loaded.damaged[subject]; err != nil {
-				return err
-			} else if _, found := keys[subject]; !found {
-				missing = append(missing, subject)
-			}
-		}
-		if subjects = missing; len(subjects) == 0 {
-			return nil
-		}
-		if err := s.create(ctx, loaded.root, subjects); err != nil {
+		_, subjects, err = s.collect(ctx, v, missing, rows, keys)
+		if err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
-func (s *source) create(ctx context.Context, r *root, subjects []string) error {
+// collect unwraps the rows of subjects, which were read after the cache had version v, and adds them to keys and to the
+// cache. It returns the root keyset of the rows, and the subjects that have no row.
+func (s *source) collect(ctx context.Context, v version, subjects []string, rows keyring.Keys, keys map[string]personal.Key) (_ *root, missing []string, _ error) {
+	loaded, err := s.unwrap(ctx, rowsOf(subjects, rows))
+	if err != nil {
+		return nil, nil, err
+	}
+	s.add(v, loaded.keys)
+	maps.Copy(keys, loaded.keys)
+	for _, subject := range subjects {
+		if err := loaded.damaged[subject]; err != nil {
+			return nil, nil, err
+		} else if _, found := keys[subject]; !found {
+			missing = append(missing, subject)
+		}
+	}
+	return loaded.root, missing, nil
+}
+
+// create offers a new key for each subject, and returns the keys that were committed.
+func (s *source) create(ctx context.Context, r *root, subjects []string) (keyring.Keys, error) {
 	rows := keyring.Keys{Root: r.wrapped, Subjects: subjects, Wrapped: make([][]byte, len(subjects))}
 	for i, subject := range subjects {
 		key, err := keyset.NewHandle(aead.AES256GCMNoPrefixKeyTemplate())
 		if err != nil {
-			return err
+			return keyring.Keys{}, err
 		}
 		if rows.Wrapped[i], err = r.wrapKey(subject, key); err != nil {
-			return err
+			return keyring.Keys{}, err
 		}
 	}
-	_, err := s.creations.call(ctx, rows)
-	return err
+	return s.creations.call(ctx, rows)
 }
 
 // loadedKeys is the result of a load. Each subject that has a row appears in either keys or damaged.
@@ -191,7 +200,7 @@ type loadedKeys struct {
 	damaged map[string]error
 }
 
-// rowsOf returns the rows of subjects from the result of a shared load.
+// rowsOf returns the rows of subjects from the result of a shared statement.
 func rowsOf(subjects []string, all keyring.Keys) keyring.Keys {
 	wanted := make(map[string]bool, len(subjects))
 	for _, subject := range subjects {

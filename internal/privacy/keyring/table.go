@@ -37,11 +37,19 @@ func (t Table) row(ctx context.Context, sql string, args ...any) pgx.Row {
 // write commits one statement durably and under READ COMMITTED, regardless of the role's defaults. It reports whether
 // the statement returned a row.
 func (t Table) write(ctx context.Context, sql string, args ...any) (done bool, err error) {
+	return t.writeAndScan(ctx, nil, sql, args...)
+}
+
+// writeAndScan is write that also scans the row into dest. The values count only if there is no error.
+func (t Table) writeAndScan(ctx context.Context, dest []any, sql string, args ...any) (done bool, err error) {
 	var b pgx.Batch
 	b.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
 	b.Queue(`SELECT ` + durable)
 	b.Queue(pgsql.Expand(sql, t.Schema), args...).Query(func(rows pgx.Rows) error {
 		done = rows.Next()
+		if done && dest != nil {
+			return rows.Scan(dest...)
+		}
 		return nil
 	})
 	b.Queue(`COMMIT`)
@@ -108,14 +116,30 @@ func (t Table) Page(ctx context.Context, after string, limit int) (Keys, error) 
 	return t.keys(ctx, `SELECT subject, wrapped FROM {schema}.subject_keys WHERE subject > $1 AND wrapped IS NOT NULL ORDER BY subject LIMIT $2`, after, limit)
 }
 
-// store writes the keys if k.Root is current. Its lock keeps a rotation from retiring that root before the commit.
-func (t Table) store(ctx context.Context, k Keys, onConflict string) (bool, error) {
-	return t.write(ctx, `
+// storeSQL begins a statement that writes the keys if their root is current. Its lock keeps a rotation from retiring that
+// root before the commit.
+func storeSQL(onConflict string) string {
+	return `
 WITH ring AS (SELECT FROM {schema}.keyring WHERE root = $1 FOR SHARE),
 stored AS (
   INSERT INTO {schema}.subject_keys AS k (subject, wrapped)
-  SELECT n.* FROM ring, unnest($2::text[], $3::bytea[]) n ORDER BY 1 ON CONFLICT (subject) DO `+onConflict+`)
-SELECT 1 FROM ring`, k.Root, k.Subjects, k.Wrapped)
+  SELECT n.* FROM ring, unnest($2::text[], $3::bytea[]) n ORDER BY 1 ON CONFLICT (subject) DO ` + onConflict + `)
+`
+}
+
+func (t Table) store(ctx context.Context, k Keys, onConflict string) (bool, error) {
+	return t.write(ctx, storeSQL(onConflict)+`SELECT 1 FROM ring`, k.Root, k.Subjects, k.Wrapped)
+}
+
+// Offer is [Table.Create] that returns the keys which it has stored and committed. Of several keys for one subject, it
+// stores at most one. It stores none if k.Root is out of date.
+func (t Table) Offer(ctx context.Context, k Keys) (Keys, error) {
+	stored := Keys{Root: k.Root}
+	sql := storeSQL(`NOTHING RETURNING subject, wrapped`) + `SELECT array_agg(subject), array_agg(wrapped) FROM stored`
+	if _, err := t.writeAndScan(ctx, []any{&stored.Subjects, &stored.Wrapped}, sql, k.Root, k.Subjects, k.Wrapped); err != nil {
+		return Keys{}, err
+	}
+	return stored, nil
 }
 
 // Create stores the keys of subjects that have no row. It reports false if k.Root is out of date.
