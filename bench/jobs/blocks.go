@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -28,17 +29,9 @@ func (b blocks) sum() (total float64) {
 	return total
 }
 
-// countBlocks counts the blocks of all sessions while work runs. It uses pg_stat_statements, which has the counts as soon
-// as a statement ends; a session can report to pg_statio_user_tables ten seconds late.
-func countBlocks(ctx context.Context, pool *pgxpool.Pool, work func() error) (_ blocks, seconds float64, _ error) {
-	if _, err := pool.Exec(ctx, "SELECT pg_stat_statements_reset()"); err != nil {
-		return nil, 0, err
-	}
-	start := time.Now()
-	if err := work(); err != nil {
-		return nil, 0, err
-	}
-	seconds = time.Since(start).Seconds()
+// readBlocks returns the counts of all sessions so far. It uses pg_stat_statements, which has them as soon as a statement
+// ends; a session can report to pg_statio_user_tables ten seconds late.
+func readBlocks(ctx context.Context, pool *pgxpool.Pool) (blocks, error) {
 	counts := blocks{}
 	var statement string
 	var n float64
@@ -49,29 +42,41 @@ func countBlocks(ctx context.Context, pool *pgxpool.Pool, work func() error) (_ 
 		counts[strings.Join(strings.Fields(statement), " ")] += n
 		return nil
 	})
-	return counts, seconds, err
-}
-
-// idleBlocks returns the blocks per second that the App's polling costs.
-func idleBlocks(ctx context.Context, pool *pgxpool.Pool) (blocks, error) {
-	backoff.Sleep(ctx, idleTime) // polling slows down
-	counts, seconds, err := countBlocks(ctx, pool, func() error {
-		backoff.Sleep(ctx, idleTime)
-		return ctx.Err()
-	})
-	for statement := range counts {
-		counts[statement] /= seconds
-	}
 	return counts, err
 }
 
-// without subtracts the polling of some seconds.
-func (b blocks) without(idle blocks, seconds float64) blocks {
+// countBlocks counts the blocks while work runs, and for the duration linger after it.
+func countBlocks(ctx context.Context, pool *pgxpool.Pool, linger time.Duration, work func() error) (blocks, error) {
+	before, err := readBlocks(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	if err := work(); err != nil {
+		return nil, err
+	}
+	backoff.Sleep(ctx, linger) // the workers' blocks of this time count too
+	after, err := readBlocks(ctx, pool)
+	return after.without(before, 1), err
+}
+
+// idleBlocks returns the blocks that the App's polling costs in one idleTime.
+func idleBlocks(ctx context.Context, pool *pgxpool.Pool) (blocks, error) {
+	backoff.Sleep(ctx, idleTime) // polling slows down
+	return countBlocks(ctx, pool, idleTime, func() error { return nil })
+}
+
+// without subtracts a multiple of other from each statement's count, down to zero.
+func (b blocks) without(other blocks, times float64) blocks {
 	rest := blocks{}
 	for statement, n := range b {
-		rest[statement] = max(n-idle[statement]*seconds, 0)
+		rest[statement] = max(n-other[statement]*times, 0)
 	}
 	return rest
+}
+
+// withoutPolling subtracts whole periods of idle polling, because even a short job can coincide with a renewal.
+func (b blocks) withoutPolling(idle blocks, elapsed time.Duration) blocks {
+	return b.without(idle, math.Ceil(elapsed.Seconds()/idleTime.Seconds()))
 }
 
 // printGrowth prints the totals, and the five statements that grew most, if they grew by 1% of the smaller total.

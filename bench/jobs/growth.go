@@ -123,7 +123,7 @@ func (p plan) run(ctx context.Context, s *store, size int) (costs, error) {
 	if err != nil {
 		return c, err
 	}
-	fmt.Printf("  %d events, tenants %t: seeded in %s, %.0f blocks/s while idle\n", size, p.tenants, seeding.Round(time.Second), idle.sum())
+	fmt.Printf("  %d events, tenants %t: seeded in %s, %.0f blocks/s while idle\n", size, p.tenants, seeding.Round(time.Second), idle.sum()/idleTime.Seconds())
 	if p.tenants { // first, while every snapshot is as it was taken
 		if c.extraReplays, err = s.extraReplays(ctx); err != nil {
 			return c, err
@@ -132,12 +132,14 @@ func (p plan) run(ctx context.Context, s *store, size int) (costs, error) {
 	for tenant := range 1 + p.rounds {
 		for _, j := range p.jobs {
 			err := j.run(s.as(ctx, tenant), s, tenant, func(work func() error) error {
-				counts, seconds, err := countBlocks(ctx, s.pool, work)
+				start := time.Now()
+				counts, err := countBlocks(ctx, s.pool, j.linger, work)
+				elapsed := time.Since(start)
 				if tenant > 0 {
-					c.blocks[j.name] = append(c.blocks[j.name], counts.without(idle, seconds))
+					c.blocks[j.name] = append(c.blocks[j.name], counts.withoutPolling(idle, elapsed))
 				}
 				if tenant == p.rounds {
-					fmt.Printf("    %s: %.2f s, %.0f blocks with polling\n", j.name, seconds, counts.sum())
+					fmt.Printf("    %s: %.2f s, %.0f blocks with polling\n", j.name, (elapsed - j.linger).Seconds(), counts.sum())
 				}
 				return err
 			})

@@ -18,18 +18,23 @@ import (
 type job struct {
 	name string
 	run  func(ctx context.Context, s *store, tenant int, measure func(func() error) error) error
+	// linger is how long the workers' blocks still count for the job after it has returned.
+	linger time.Duration
 }
+
+// afterErasure covers the views' claims of their segments, which follow an erasure within about a second.
+const afterErasure = 1500 * time.Millisecond
 
 // Each job has its own account, and expects that those before it have run.
 var (
 	tenantJobs = []job{
-		{"a small tenant's ReadAll", readAll},
-		{"the repair of a stream's row", repairAccount},
-		{"the repair of a small tenant's total", repairTotal},
-		{"Forget in a small tenant", forget},
-		{"DeleteStream in a small tenant", deleteStream},
+		{"a small tenant's ReadAll", readAll, 0},
+		{"the repair of a stream's row", repairAccount, 0},
+		{"the repair of a small tenant's total", repairTotal, 0},
+		{"Forget in a small tenant", forget, afterErasure},
+		{"DeleteStream in a small tenant", deleteStream, afterErasure},
 	}
-	plainJobs = []job{{"DeleteStream without tenants", deleteStream}}
+	plainJobs = []job{{"DeleteStream without tenants", deleteStream, afterErasure}}
 )
 
 func readAll(ctx context.Context, s *store, _ int, measure func(func() error) error) error {
