@@ -35,8 +35,11 @@ func TestPatroniFailoverAndSwitchover(t *testing.T) {
 	stopTransfers := journal.Load(t, 24, tellers...)
 	journal.Advance(t, 50)
 
-	p.kill(first)
-	stopTransfers() // the clients repeat their keyed orders until there is a leader
+	journal.LosingUnconfirmed(func() {
+		journal.Advance(t, 25) // more than there are clients, so one of these orders is new
+		p.kill(first)
+		stopTransfers() // the clients repeat their keyed orders until there is a leader
+	})
 	second, third, _ = p.roles(first)
 	t.Logf("gap in service after killing the leader: %v", w.advance(200))
 	stopTransfers = journal.Load(t, 24, tellers...)

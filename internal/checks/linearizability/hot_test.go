@@ -124,3 +124,24 @@ func TestAuditDetectsWrongAnswers(t *testing.T) {
 		}
 	}
 }
+
+// A synchronous standby has every answer that was stored, but not every state that was read.
+func TestAuditExcusesOnlyReadsOfAnUnconfirmedCommit(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	refusal := banktest.Answer{Verdict: banktest.Refused, States: map[string]banktest.Account{"cash": {Version: 1}}}
+	for _, test := range []struct {
+		keyed   bool
+		answer  banktest.Answer
+		excused bool
+	}{{false, refusal, true}, {true, refusal, false}, {true, banktest.Answer{Verdict: banktest.Done}, false}} {
+		var journal banktest.Journal
+		journal.LosingUnconfirmed(func() {
+			teller := func(context.Context, banktest.Order, time.Duration) banktest.Answer { return test.answer }
+			journal.Call(t.Context(), teller, banktest.Order{ID: "order", Keyed: test.keyed, Moves: []banktest.Move{banktest.Debit("cash", 5)}}, 0)
+		})
+		if _, err := journal.Audit(t.Context(), pool); (err == nil) != test.excused {
+			t.Errorf("%+v: got %v", test, err)
+		}
+	}
+}

@@ -131,7 +131,7 @@ func (a *audit) fold(log []entry) {
 }
 
 // count adds the calls of one order to the summary. It then makes the answers unknown that a failover may have undone.
-func (a *audit) count(calls []call, losses [][2]int64) {
+func (a *audit) count(calls []call, losses []loss) {
 	for i, c := range calls {
 		a.Answers[c.Answer.Verdict]++
 		if c.Answer.Repeated {
@@ -140,8 +140,8 @@ func (a *audit) count(calls []call, losses [][2]int64) {
 		if c.Answer.Outage {
 			a.Outages++
 		}
-		overlaps := func(loss [2]int64) bool { return c.Returned > loss[0] && c.Called < loss[1] }
-		if c.Answer.Verdict == Broken || c.Answer.Verdict == Failed || !slices.ContainsFunc(losses, overlaps) {
+		undoes := func(l loss) bool { return l.undoes(c) }
+		if c.Answer.Verdict == Broken || c.Answer.Verdict == Failed || !slices.ContainsFunc(losses, undoes) {
 			continue
 		}
 		if !c.Answer.Token.IsZero() && len(a.entries[c.Order.ID]) == 0 {

@@ -22,6 +22,18 @@ type call struct {
 	Called, Returned int64
 }
 
+// loss is a period whose commits may be lost.
+type loss struct {
+	from, to     int64
+	acknowledged bool // also those that a caller was told of
+}
+
+// undoes reports whether the answer to c may rest on a commit that was lost.
+func (l loss) undoes(c call) bool {
+	onlyRead := !c.Order.Keyed && c.Answer.Token.IsZero()
+	return c.Returned > l.from && c.Called < l.to && (l.acknowledged || onlyRead)
+}
+
 // Journal records calls for [Journal.Audit]. It is safe for concurrent use, and the zero value is ready to use.
 type Journal struct {
 	clock  atomic.Int64
@@ -30,7 +42,7 @@ type Journal struct {
 
 	mu     sync.Mutex
 	calls  []call
-	losses [][2]int64 // the periods whose commits may be lost
+	losses []loss
 }
 
 // Call executes an order and records the answer.
@@ -51,12 +63,19 @@ func (j *Journal) Call(ctx context.Context, teller Teller, o Order, patience tim
 
 // Losing runs a failover that may lose commits. The audit ignores the answers to the calls that overlap it, and still
 // checks their surviving events.
-func (j *Journal) Losing(failover func()) {
+func (j *Journal) Losing(failover func()) { j.noteLoss(true, failover) }
+
+// LosingUnconfirmed runs a failover to a synchronous standby. A commit whose caller gives up is visible before the
+// standby has it, and can still be lost. The audit therefore ignores the overlapping answers that have stored nothing.
+// failover must first let a new order be acknowledged, which proves that the standby has all that earlier calls have read.
+func (j *Journal) LosingUnconfirmed(failover func()) { j.noteLoss(false, failover) }
+
+func (j *Journal) noteLoss(acknowledged bool, failover func()) {
 	from := j.clock.Add(1)
 	failover()
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.losses = append(j.losses, [2]int64{from, j.clock.Add(1)})
+	j.losses = append(j.losses, loss{from, j.clock.Add(1), acknowledged})
 }
 
 // Advance waits until n more orders are stored and acknowledged.
