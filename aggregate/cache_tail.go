@@ -29,7 +29,7 @@ type tail[S any] struct {
 func (r *Repository[S, E]) recordTail(
 	from *resumePoint[S], events iter.Seq2[eventstore.RecordedEvent, error],
 ) (_ iter.Seq2[eventstore.RecordedEvent, error], extended func() *stateCopy[S]) {
-	if from.state.copier.plain || r.erasures.personal || from.state.size() < minTailStateBytes {
+	if from.state.copier.plain || r.erasures.applies() || from.state.size() < minTailStateBytes {
 		return events, func() *stateCopy[S] { return nil }
 	}
 	copied, next := from.state, tail[S]{fold: r.foldTail}

@@ -35,7 +35,8 @@ type categoryObserver interface {
 // snapshots carry their tenant's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {
 	personal bool           // some event has personal fields
-	counter  erasureCounter // nil without personal fields or store support
+	untagged atomic.Bool    // no event has any now, but a load has met one that was stored with them
+	counter  erasureCounter // nil without store support
 	observer loadObserver   // nil without personal fields or store support
 	last     atomic.Uint64  // the most recently read erasure count of the whole store
 	removed  atomic.Uint64  // the most recently read [personal.Erasures.Removed]
@@ -46,11 +47,22 @@ func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker
 		t, ok := catalog.GoType(name)
 		return ok && personal.Has(t)
 	})}
+	e.counter, _ = store.(erasureCounter)
 	if e.personal {
-		e.counter, _ = store.(erasureCounter)
 		e.observer, _ = store.(loadObserver)
 	}
 	return e
+}
+
+// applies reports whether states may hold personal values.
+func (e *erasureTracker) applies() bool { return e.personal || e.untagged.Load() }
+
+// noteFolded starts the counting if an event has encrypted values although its type has lost the tags. States from
+// before have the count 0, which is current only in a tenant without erasures.
+func (e *erasureTracker) noteFolded(data []byte) {
+	if !e.applies() && personal.IsEnvelope(data) {
+		e.untagged.Store(true)
+	}
 }
 
 func (e *erasureTracker) read(ctx context.Context) (personal.Erasures, error) {
@@ -64,7 +76,7 @@ func (e *erasureTracker) read(ctx context.Context) (personal.Erasures, error) {
 // countErasures returns the erasure count of a stream's tenant, or that of a store without tenants. stream is a stored
 // ID. After an erasure, it also evicts the cached states that may hold forgotten values, in any tenant.
 func (r *Repository[S, E]) countErasures(ctx context.Context, stream eventstore.StreamID) (uint64, error) {
-	if r.erasures.counter == nil {
+	if r.erasures.counter == nil || !r.erasures.applies() {
 		return 0, nil
 	}
 	counts, err := r.erasures.read(ctx)

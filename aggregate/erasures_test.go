@@ -66,6 +66,26 @@ func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
 	}
 }
 
+// A value that was stored encrypted stays erasable after its tag was removed.
+func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	store := &erasingStore{Store: memory.New(memory.Config{})}
+	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
+		return []personNamed{{"1", "Ann"}}, nil
+	}))
+	type untagged struct{ ID, Name string }
+	people := aggregate.Define("person", func(uint64, untagged) uint64 { return store.erasures },
+		eventstore.NewCatalog(eventstore.TypeOf[untagged]("person.named")))
+	repo := aggregate.NewRepository(store, people, aggregate.WithCache(1<<20))
+	for range 3 {
+		if got, err := repo.Load(ctx, "1"); got.State != store.erasures || err != nil {
+			t.Errorf("the state was folded at %d erasures, %v, want %d", got.State, err, store.erasures)
+		}
+		store.erasures++
+	}
+}
+
 func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
 	t.Parallel()
 	store := &erasingStore{Store: memory.New(memory.Config{})}

@@ -354,6 +354,7 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 		}
 	}
 	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)
+	r.erasures.noteFolded(recorded.Data)
 	state.checkable = false
 	state.folded++
 	if r.snapshots != nil && state.snapshotAt.IsZero() {
