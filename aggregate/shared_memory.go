@@ -66,6 +66,7 @@ func (r *Repository[S, E]) recall(w *Work, stream eventstore.StreamID) (state lo
 		}
 		state, err = last.member.stagedState()
 		state.checkable = state.checkable || len(last.member.pending) > 0
+		r.refreshSnapshotInfo(stream, &state.stateInfo)
 		state.origin = origin{recalled: true, after: last.append, guessed: guess}
 	case earlier != nil && earlier.reusable() && isCurrent(earlier) && cached.version <= earlier.base.version && (from.confirming || !contested):
 		state, err = earlier.baseAgain()

@@ -232,6 +232,23 @@ func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, base loaded
 	return f
 }
 
+// refreshSnapshotInfo updates a state that one command passes to the next. On a stream that is never idle, no load does.
+func (r *Repository[S, E]) refreshSnapshotInfo(stream eventstore.StreamID, state *stateInfo) {
+	if r.snapshots == nil {
+		return
+	}
+	v, takenAt := r.snapshots.queue.latest(stream, state.snapshotCount)
+	if v > state.snapshot {
+		state.snapshot = v
+		state.snapshotAt = takenAt
+		state.replayed = 0
+		state.types = nil // the commands since then apply the policy to their own events
+		state.unusable = false
+	} else if state.snapshotAt.IsZero() && state.version > 0 {
+		state.snapshotAt = r.snapshots.policy.Clock() // the stream's first event has just been decided
+	}
+}
+
 // storeSnapshot runs one job of the queue, and reports whether the snapshot was stored.
 func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
 	observation := eventstore.SnapshotObservation{Category: job.stream.Category, Bytes: len(job.data)}

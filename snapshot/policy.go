@@ -148,8 +148,8 @@ type Facts struct {
 	// Replayed is the number of events that were replayed to load the command's state. For a cached state, it is the
 	// longest replay since the last snapshot.
 	Replayed int
-	// Events lists the distinct event types since the last snapshot, including the command's own. It may include
-	// earlier types if that snapshot was taken concurrently with other commands.
+	// Events lists the distinct event types since the last snapshot, including the command's own. If that snapshot
+	// was taken concurrently with other commands, it may include earlier types, or lack the types of those commands.
 	Events []string
 }
 
