@@ -109,8 +109,9 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 			Remedy: "restart the program",
 		})
 	}
-	l.pace.subscribed = slices.DeleteFunc(topics, l.cfg.isLocal)
-	topics = slices.DeleteFunc(slices.Concat(l.pace.subscribed, l.cfg.HeadTopics), l.cfg.isLocal)
+	topics = slices.DeleteFunc(topics, l.cfg.isLocal)
+	l.pace.subscribed = len(topics) > 0
+	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.setTopics(time.Now(), slices.Compact(topics))
 	l.refreshedAt = time.Now()

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -22,8 +21,9 @@ const (
 // readPace decides when a segment that is caught up reads again. It affects only latency. All segments see the same
 // shared pages, so they pause and resume together.
 type readPace struct {
-	tick       time.Duration
-	subscribed []string // topics that are never delayed, because projections and sagas may be waiting for them
+	tick time.Duration
+	// subscribed prevents all pauses. Projections and sagas may be waiting for a message that arrives during one.
+	subscribed bool
 
 	busy      bool      // the next read waits for tickEnd
 	tickEnd   time.Time // the end of the tick of the last read
@@ -36,10 +36,6 @@ type readPace struct {
 func (p *readPace) observe(began time.Time, messages []eventstore.OutboxMessage, complete bool) {
 	commits := 0
 	for i := range messages {
-		if slices.Contains(p.subscribed, messages[i].Topic) {
-			p.busy = false
-			return
-		}
 		if i == 0 || !messages[i].RecordedAt.Equal(messages[i-1].RecordedAt) { // the messages of a commit share a time
 			commits++
 		}
@@ -54,7 +50,7 @@ func (p *readPace) observe(began time.Time, messages []eventstore.OutboxMessage,
 		p.commits = 0
 	}
 	p.commits += commits
-	p.busy = p.commits >= busyCommits && !began.Before(p.calmUntil)
+	p.busy = !p.subscribed && p.commits >= busyCommits && !began.Before(p.calmUntil)
 }
 
 // pause returns how long the next read must wait.

@@ -64,13 +64,14 @@ func TestOnlyABusyRelayPausesBetweenReads(t *testing.T) {
 	}
 	stop()
 
-	// Projections and sagas may wait for a subscription's messages.
+	// Projections and sagas may wait for a subscription's messages, also while only other topics are busy.
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('c', 1, 'projection')")
-	w.exec("INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('events', 'g', 'c', 1)")
+	w.exec("INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('quiet', 'g', 'c', 1)")
 	start()
 	oneByOne(1)
 	burst()
-	oneByOne(1)
+	w.send(1, "quiet", 0)
+	w.waitPublished()
 }
 
 func TestReadPace(t *testing.T) {
