@@ -58,7 +58,7 @@ func (c *boundaryCache[S]) key(w *Work, value string) eventstore.StreamID {
 	return eventstore.StreamID{Category: strconv.FormatUint(maphash.Comparable(c.seed, w.store), 36), ID: w.tenant + "/" + value}
 }
 
-// sweep evicts the states of a store that may hold forgotten values. store is the category of their keys.
+// sweep evicts the entries of a store whose states or keys may hold forgotten values. store is the category of the keys.
 func (c *boundaryCache[S]) sweep(store string, counts personal.Erasures) {
 	latest := erasureMark{counts.Total, counts.Removed}
 	value, _ := c.swept.Load(store)
@@ -68,7 +68,7 @@ func (c *boundaryCache[S]) sweep(store string, counts personal.Erasures) {
 	}
 	c.swept.Store(store, latest)
 	c.removeIf(func(key eventstore.StreamID, state stateInfo) bool {
-		return key.Category == store && state.version > 0 && (earlier.removed != latest.removed || state.erasures != erasuresOf(counts, key))
+		return key.Category == store && (earlier.removed != latest.removed || state.erasures != erasuresOf(counts, key))
 	})
 }
 
@@ -230,6 +230,9 @@ func (r *cachedRead[S]) countErasures(hasPersonal bool) (uint64, error) {
 		return 0, tagging.ErrOutdated
 	}
 	counts, err := (&erasureTracker{counter: counter}).read(r.work.ctx)
+	if errors.Is(err, personal.ErrNoKeys) { // the personal fields may have been those of another store
+		return 0, tagging.ErrOutdated
+	}
 	if err != nil {
 		return 0, err
 	}
