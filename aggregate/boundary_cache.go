@@ -150,53 +150,12 @@ func (r *cachedRead[S]) resume(from resumePoint[S]) (state S, _ tagging.Conditio
 		head.Position = 0
 	}
 
-	condition := tagging.Condition{Query: r.query, Seen: from.prefix.Seen}
-	condition.Known = from.prefix
-	next := from
-	var copyErr error
-	settled := false // state has new events, and all of them are at or below the head
-	copySettled := func() {
-		if settled {
-			next.state, copyErr = from.state.copier.copy(state)
-			settled = false
-		}
-	}
-	anchored := from.version == 0
-	err = r.store.ReadTagged(r.work.ctx, condition.Query, func(e eventstore.RecordedEvent) (err error) {
-		position := e.Position.Ordinal()
-		if !anchored {
-			if position != from.prefix.Through || e.ID != from.lastID {
-				return tagging.ErrOutdated
-			}
-			anchored = true
-			return nil
-		}
-		condition.Seen.Add(position)
-		if position <= head.Position {
-			settled = true
-			next.prefix.Through = position
-			next.prefix.Seen = condition.Seen
-			next.version = eventstore.Version(position)
-			next.lastID = e.ID
-		} else {
-			copySettled()
-		}
-		b.notePersonal(e)
-		state, err = b.fold(state, r.query.Key, e)
-		return err
-	})
-	if err == nil && !anchored {
-		err = tagging.ErrOutdated
-	}
-	if err != nil {
-		return state, condition, err
-	}
-	copySettled()
-
-	next.replayed = int(condition.Seen.Count - next.prefix.Seen.Count)
+	read, err := r.foldAfter(state, from, head.Position)
+	next := read.next
 	switch {
-	case copyErr != nil:
-		b.warnUncached(copyErr)
+	case err != nil:
+	case read.copyErr != nil:
+		b.warnUncached(read.copyErr)
 		b.cache.remove(r.key)
 	case !counted && b.cache.personal.Load(): // an erasure during this read would go unnoticed
 	case next.version > from.version || next.replayed >= cacheAfterEvents:
@@ -204,7 +163,68 @@ func (r *cachedRead[S]) resume(from resumePoint[S]) (state S, _ tagging.Conditio
 	case from.version == 0: // the boundary has become short
 		b.cache.remove(r.key)
 	}
-	return state, condition, nil
+	return read.state, read.condition, err
+}
+
+// resumedFold is the result of folding the events after a cached state.
+type resumedFold[S any] struct {
+	state     S
+	condition tagging.Condition
+	next      resumePoint[S] // the state at the last event at or below the head
+	unsaved   bool           // next lacks its copy of state
+	copyErr   error          // why next has no valid state
+}
+
+// foldAfter applies the events after from to state, which is a copy of from's. It returns [tagging.ErrOutdated] unless
+// the store still has the last event of from.
+func (r *cachedRead[S]) foldAfter(state S, from resumePoint[S], head int64) (resumedFold[S], error) {
+	f := resumedFold[S]{state: state, next: from, condition: tagging.Condition{Query: r.query, Seen: from.prefix.Seen}}
+	f.condition.Known = from.prefix
+	anchored := from.version == 0
+	err := r.store.ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
+		if !anchored {
+			if e.Position.Ordinal() != from.prefix.Through || e.ID != from.lastID {
+				return tagging.ErrOutdated
+			}
+			anchored = true
+			return nil
+		}
+		f.count(e, head)
+		r.boundary.notePersonal(e)
+		f.state, err = r.boundary.fold(f.state, r.query.Key, e)
+		return err
+	})
+	if err != nil {
+		return f, err
+	}
+	if !anchored {
+		return f, tagging.ErrOutdated
+	}
+	f.save()
+	f.next.replayed = int(f.condition.Seen.Count - f.next.prefix.Seen.Count)
+	return f, nil
+}
+
+// count records an event before it is folded. The first one above head ends f.next.
+func (f *resumedFold[S]) count(e eventstore.RecordedEvent, head int64) {
+	position := e.Position.Ordinal()
+	f.condition.Seen.Add(position)
+	if position > head {
+		f.save()
+		return
+	}
+	f.unsaved = true
+	f.next.prefix.Through = position
+	f.next.prefix.Seen = f.condition.Seen
+	f.next.version = eventstore.Version(position)
+	f.next.lastID = e.ID
+}
+
+func (f *resumedFold[S]) save() {
+	if f.unsaved {
+		f.next.state, f.copyErr = f.next.state.copier.copy(f.state)
+		f.unsaved = false
+	}
 }
 
 // head returns the safe head if the state is due to be cached again, and otherwise the zero value.
