@@ -71,8 +71,7 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 		refusal = c.decideFrom(ctx, from)
 		slow := time.Since(began) >= holdTimeout
 		w := c.work
-		_, _, events := w.writes()
-		final := refusal != nil || events == 0
+		final := refusal != nil || !w.hasEvents()
 		queued := from.queued
 		from = memory{chains: c.chains, earlier: w.members, confirming: final}
 		if final {

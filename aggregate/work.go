@@ -72,6 +72,8 @@ func (w *Work) fail(err error) error {
 // writes returns a write for every member that was loaded or created, in order of first use. It also returns the
 // resulting version of each stream and the total number of events.
 func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.OutcomeStream, events int) {
+	writes = make([]eventstore.Write, 0, len(w.order))
+	streams = make([]eventstore.OutcomeStream, 0, len(w.order))
 	for _, m := range w.order {
 		if write, touched := m.write(); touched {
 			writes = append(writes, write)
@@ -85,12 +87,17 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 	return writes, streams, events
 }
 
+// hasEvents reports whether any member has decided an event.
+func (w *Work) hasEvents() bool {
+	return slices.ContainsFunc(w.order, func(m member) bool { return m.version() > m.source().version })
+}
+
 // touchedStreams returns the streams of the members that were loaded or created. It also returns their queues and
 // those of the boundaries, in lock order.
 func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
 	for _, m := range w.order {
-		if write, touched := m.write(); touched {
-			streams = append(streams, write.Stream)
+		if m.isTouched() {
+			streams = append(streams, m.source().stream)
 			if key, ok := m.queueKey(); ok {
 				queues = append(queues, key)
 			}
@@ -100,7 +107,9 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
 	}
 	// A global lock order prevents deadlocks between commands that share several queues.
-	slices.SortFunc(queues, func(a, b queueKey) int { return strings.Compare(a.stream.String(), b.stream.String()) })
+	slices.SortFunc(queues, func(a, b queueKey) int {
+		return cmp.Or(strings.Compare(a.stream.Category, b.stream.Category), strings.Compare(a.stream.ID, b.stream.ID))
+	})
 	return slices.Compact(queues), streams
 }
 
