@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -63,6 +64,7 @@ func (c *command) link() bool {
 func (c *command) appendLinked(ctx context.Context) (eventstore.Outcome, error) {
 	own := c.linked
 	link := &chain.Link{Fate: own.fate, Last: map[eventstore.StreamID]uuid.UUID{}, Independent: !c.crowded && !c.work.recalled()}
+	link.More = slices.ContainsFunc(c.heldQueues, streamQueues.hasWaiters)
 	link.Queued = func() {
 		own.queued = true
 		c.leaveQueues()

@@ -34,6 +34,8 @@ type Link struct {
 	Last map[eventstore.StreamID]uuid.UUID
 	// Independent lets the store send the append on its own if no group stores it.
 	Independent bool
+	// More is set if another command waits to follow this one, so that a group need not start yet.
+	More bool
 	// Queued is called by the appending goroutine when later appends can follow this one.
 	Queued func()
 }

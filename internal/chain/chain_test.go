@@ -134,7 +134,9 @@ func TestCommandsShareATurnUntilItCloses(t *testing.T) {
 		second := table.JoinTurn(t.Context(), cash)
 		want("two commands at once", 1, 1)
 
-		time.Sleep(turnLength) // closes the turn
+		tip := extend(&table, cash, Base{})
+		tip.Fate.Settle(true)
+		table.Remove([]*Tip{tip}) // closes the turn
 		late := make(chan func())
 		go func() { late <- table.JoinTurn(t.Context(), cash) }()
 		first()

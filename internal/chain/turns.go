@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// turnLength is how long further commands may join a turn. Another process waits that long, and for their commits.
-	turnLength = 10 * time.Millisecond
 	// contestLength is how long a stream counts as contested after the last sign of another writer.
 	contestLength = time.Second
 	// maxContests limits the streams for which a process takes turns.
@@ -31,9 +29,12 @@ type contest struct {
 	turn  *turn // the latest turn, or nil
 }
 
+// turn admits commands until the first of their appends has ended. The others then have their turn while this process's
+// callers prepare their next commands.
 type turn struct {
 	commands int
-	closes   time.Time // zero while the lock is awaited
+	begun    bool // the wait for the lock is over
+	closed   bool
 	unlock   func()
 	ended    chan struct{}
 }
@@ -92,7 +93,7 @@ func (t *Table) JoinTurn(ctx context.Context, stream eventstore.StreamID) (leave
 	t.turns.mu.Lock()
 	defer t.turns.mu.Unlock()
 	own.unlock = unlock
-	own.closes = time.Now().Add(turnLength)
+	own.begun = true
 	if unlock == nil && ctx.Err() == nil { // the next commands must not wait in vain too
 		delete(t.turns.contests, stream)
 	}
@@ -111,14 +112,25 @@ func (t *turns) join(stream eventstore.StreamID) (own, previous *turn, joined bo
 	previous = c.turn
 	switch {
 	case previous == nil || previous.commands == 0:
-	case previous.closes.IsZero():
+	case !previous.begun:
 		return nil, nil, false
-	case time.Now().Before(previous.closes):
+	case !previous.closed:
 		previous.commands++
 		return previous, nil, true
 	}
 	c.turn = &turn{commands: 1, ended: make(chan struct{})}
 	return c.turn, previous, false
+}
+
+// close keeps further commands out of the turns in which tips were added.
+func (t *turns) close(tips []*Tip) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, tip := range tips {
+		if c := t.contests[tip.Stream]; c != nil && c.turn != nil && c.turn.begun {
+			c.turn.closed = true
+		}
+	}
 }
 
 func (t *turns) leave(own *turn) {

@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
 )
+
+// gatherTimeout limits how long a call waits for those that will follow it.
+const gatherTimeout = time.Millisecond
 
 // Follow is like [Queue.Do] for an item that may build on earlier ones. The item joins a batch whatever the load, and
 // never runs on its own. It comes after the items of link.After in its batch, unless those are committed already. It may
@@ -26,7 +30,11 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 	} else {
 		q.linked[link.Fate] = c
 		q.place(c)
-		q.startWorker()
+		if link.More {
+			q.startWorkerSoon()
+		} else {
+			q.startWorker()
+		}
 	}
 	q.mu.Unlock()
 	if link.Fate.Pending() || link.Fate.Committed() {
@@ -40,6 +48,21 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 		}
 	}
 	return c.overtaken, c.err
+}
+
+// startWorkerSoon gives the commands that wait to follow a call the time to join its batch. The last of them starts the
+// worker, unless it is slow or appends nothing. The caller must hold mu.
+func (q *Queue[T]) startWorkerSoon() {
+	if q.gathering {
+		return
+	}
+	q.gathering = true
+	time.AfterFunc(gatherTimeout, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.gathering = false
+		q.startWorker()
+	})
 }
 
 // place adds c to the calls that the next batch can take, or to those that must wait for a running batch. It finishes c

@@ -1,5 +1,5 @@
-// Package groupcommit collects concurrent calls into batches. It never waits for a batch to fill: a batch is the calls
-// that arrived while the previous one ran. An idle queue has no goroutines.
+// Package groupcommit collects concurrent calls into batches. A batch is the calls that arrived while the previous one
+// ran, and waits only for calls that are announced. An idle queue has no goroutines.
 package groupcommit
 
 import (
@@ -37,14 +37,15 @@ type Queue[T any] struct {
 	// the result is unknown; every caller in the batch receives it.
 	Commit func(take func() (context.Context, []T)) (committed []bool, err error)
 
-	mu      sync.Mutex
-	active  int            // the number of Do calls in progress
-	locks   map[uint64]int // the number of active calls that need each lock
-	waiting []*call[T]
-	blocked []*call[T]               // calls that build on a running batch
-	linked  map[*chain.Fate]*call[T] // the unfinished calls of Follow
-	workers int
-	pending bool // a worker has started, but has not taken its batch yet
+	mu        sync.Mutex
+	active    int            // the number of Do calls in progress
+	locks     map[uint64]int // the number of active calls that need each lock
+	waiting   []*call[T]
+	blocked   []*call[T]               // calls that build on a running batch
+	linked    map[*chain.Fate]*call[T] // the unfinished calls of Follow
+	workers   int
+	gathering bool // the timer of startWorkerSoon runs
+	pending   bool // a worker has started, but has not taken its batch yet
 }
 
 type call[T any] struct {
