@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"path"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -30,6 +32,8 @@ import (
 //	Wait(ctx context.Context, after eventstore.Position) error
 //
 // If ReadPage returns an error that matches [eventstore.ErrHistory], the projection stops. Other errors are retried.
+//
+// With a source of your own, an erasure, a deletion or a repair reads all of it, because it may differ from the log.
 type Source = consumer.Source
 
 // Config configures a [Runner]. The zero value is valid.
@@ -114,6 +118,7 @@ type Runner struct {
 	defined []*definition
 	inline  []*definition
 	bounded bool // true in CatchUp, where the source ends at a token
+	custom  bool // the user has implemented the source
 	life    service.Lifecycle
 
 	supervisor atomic.Pointer[supervisor] // of the latest Run
@@ -157,7 +162,18 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline}, nil
+	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, custom: isCustom(source)}, nil
+}
+
+// isCustom reports whether s is neither a store's log nor a subscription. It goes by the type's package, because a wrapper
+// that embeds one of them has all its methods.
+func isCustom(s Source) bool {
+	t := reflect.TypeOf(s)
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	module := path.Dir(reflect.TypeFor[Runner]().PkgPath())
+	return t.PkgPath() != module+"/eventstore/postgres" && t.PkgPath() != module+"/outbox"
 }
 
 // Run applies events until ctx ends, and then returns nil within two seconds. A batch in progress gets one second to
@@ -239,7 +255,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 		return nil
 	}
 	until := slices.MaxFunc(token.Marks(), func(a, b eventstore.Mark) int { return a.Position.Compare(b.Position) }).Position
-	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), cfg: r.cfg, defined: r.defined, bounded: true}
+	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), cfg: r.cfg, defined: r.defined, bounded: true, custom: r.custom}
 	refs := make([]Named, len(r.defined))
 	for i, d := range r.defined {
 		refs[i] = named(d.ref)

@@ -157,7 +157,7 @@ func (s *supervisor) rebuildScopes(ctx context.Context, builds []versions.Build)
 	}
 	s.tasks.Go(ctx, "projection: rebuilding a scope", func() (err error) {
 		for _, b := range builds {
-			err = errors.Join(err, s.definitionOf(b).runCheck(ctx, s.conns, s.source, b, viewcheck.Worker.ServeRebuild))
+			err = errors.Join(err, s.runCheck(ctx, b, viewcheck.Worker.ServeRebuild))
 		}
 		return err
 	})
@@ -181,7 +181,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 		})
 	}
 	if b.HasCheck && !s.bounded {
-		s.tasks.Go(ctx, "projection: verifying", func() error { return d.runCheck(ctx, s.conns, s.source, b, viewcheck.Worker.Serve) })
+		s.tasks.Go(ctx, "projection: verifying", func() error { return s.runCheck(ctx, b, viewcheck.Worker.Serve) })
 	}
 }
 

@@ -23,7 +23,8 @@ import (
 const verifyMemory = 64 << 20
 
 // runCheck runs one requested verification, repair or rebuild with a scope. serve chooses among them.
-func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build, serve func(viewcheck.Worker, context.Context) error) error {
+func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(viewcheck.Worker, context.Context) error) error {
+	d := s.definitionOf(b)
 	view, ok := d.applier.(interface {
 		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
 	})
@@ -33,7 +34,9 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 	if !ok || lacksFold && !backoff.Sleep(ctx, 2*idlePoll) {
 		return nil
 	}
-	return serve(view.checker(pool, src, b), ctx)
+	worker := view.checker(s.conns, s.source, b)
+	worker.CustomSource = s.custom
+	return serve(worker, ctx)
 }
 
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {

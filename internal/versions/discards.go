@@ -93,9 +93,10 @@ func shadowsAtDiscards(ctx context.Context, db pgsql.DB, store string, marked []
 	return found, nil
 }
 
+// erasureWaitsSQL also looks at the shadow, which keeps its marks when the active version is cleaned in place.
 const erasureWaitsSQL = `
 SELECT EXISTS (SELECT FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject)
-                WHERE m.consumer = $1 AND m.version = $2 AND e.completed_at IS NULL)`
+                WHERE m.consumer = $1 AND m.version IN ($2::int, -$2::int) AND e.completed_at IS NULL)`
 
 // AddDiscards makes the installed versions and their shadows leave out events of a tenant that have yet to be stored. The
 // discards come from another store, whose builds are source. A version gets those of the same version there. The active

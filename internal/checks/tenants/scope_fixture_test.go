@@ -45,6 +45,8 @@ type scopeWorld struct {
 	stop    func()
 	ops     *admin.Projections
 
+	partitionKey string // of the streams that pay starts
+
 	onFold atomic.Pointer[func(scopeEvent)] // called before each fold
 }
 
@@ -60,6 +62,7 @@ CREATE TRIGGER note_shadow AFTER INSERT ON daybook.projection_versions FOR EACH 
 func (w *scopeWorld) start(views ...projection.Definition) {
 	app := daybook.New(w.pool, daybook.Config{
 		Tenants: w.tenants, MaxConns: 8, Privacy: privacy.Config{KMS: w.kms}, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
+		Projections: projection.Config{Attempts: 1},
 	})
 	w.t.Cleanup(app.Close)
 	app.Project(views...)
@@ -89,7 +92,9 @@ func (w *scopeWorld) pay(ctx context.Context, stream eventstore.StreamID, user s
 		}
 		events = append(events, e)
 	}
-	_, err = app.Append(ctx, eventstore.To(stream.InTenant(eventstore.MetadataFrom(ctx).Tenant), eventstore.AnyVersion, events...))
+	write := eventstore.To(stream.InTenant(eventstore.MetadataFrom(ctx).Tenant), eventstore.AnyVersion, events...)
+	write.PartitionKey = w.partitionKey
+	_, err = app.Append(ctx, write)
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -64,7 +65,7 @@ func (c *check) refold(ctx context.Context, s scope) error {
 			width = p.rows.End() - from
 			from = p.rows.End()
 			attempt = 1
-		case errors.Is(err, errViewChanged) && !errors.Is(err, errNewGeneration) && attempt < maxAttempts:
+		case errors.Is(err, errViewChanged) && attempt < maxAttempts:
 			attempt++
 		default:
 			return err
@@ -89,7 +90,8 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.foldHistory(ctx); err != nil {
 		return err
 	}
-	size, gap := chunkKeys, minChunkGap
+	size := chunkKeys
+	gap := minChunkGap
 	if p.Build.IsInline() {
 		size = inlineChunkKeys
 		gap = 0
@@ -116,20 +118,21 @@ func (p *pass) foldHistory(ctx context.Context) (err error) {
 	if p.folded, err = p.readSettled(ctx); err != nil {
 		return err
 	}
-	db, open := pgsql.Maintenance(p.Pool.Work), p.scope.width == OneTenant
+	db := pgsql.Maintenance(p.Pool.Work)
+	eventsAddKeys := p.scope.width == OneTenant
 	keys, _ := db.Query(ctx, p.scope.keysSQL, p.scope.args...)
 	if err := p.rows.AddKeys(keys); err != nil && p.scope.repairs != nil {
 		return badKey(*p.scope.repairs, err)
 	} else if err != nil {
 		return err
 	}
-	if open {
+	if eventsAddKeys {
 		if err := p.read(ctx, db, p.folded, p.folded.settled, p.folded.end, p.rows.AddKeysOf); err != nil {
 			return err
 		}
 	}
 	p.total.Store(p.folded.settled)
-	return p.read(ctx, db, p.folded, 0, p.folded.settled, func(events []eventstore.RecordedEvent) error { return p.rows.Fold(events, open) })
+	return p.read(ctx, db, p.folded, 0, p.folded.settled, func(events []eventstore.RecordedEvent) error { return p.rows.Fold(events, eventsAddKeys) })
 }
 
 // foldRecent folds the events that have settled meanwhile, so that few are left for the time under locks.
@@ -212,6 +215,11 @@ func (p *pass) write(ctx context.Context, chunk Part) error {
 		if p.scope.repairs != nil && stored == 0 && !chunk.Changed() {
 			return fmt.Errorf("key %q has neither a row nor applied events: write it as verify reports it", *p.scope.repairs)
 		}
+		if p.scope.tenant != "" && chunk.Changed() {
+			if err := p.requireTenant(ctx, tx); err != nil {
+				return err
+			}
+		}
 		b := &pgx.Batch{}
 		if err := chunk.Write(b); err != nil {
 			return foldError{err}
@@ -252,8 +260,18 @@ func (p *pass) requireWitnesses(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
+// requireTenant takes the place of the witnesses for a source that is not the log, whose events cannot be looked up.
+func (p *pass) requireTenant(ctx context.Context, tx pgx.Tx) error {
+	var state tenancy.State
+	err := tx.QueryRow(ctx, p.sql("SELECT "+tenantsql.StateSQL("$1")), p.scope.tenant).Scan(&state)
+	if err == nil && (state == tenancy.Left || state == tenancy.Deleting || state == tenancy.Deleted) {
+		return state.Refusal(p.scope.tenant)
+	}
+	return err
+}
+
 // errNewGeneration means that rows which were computed earlier may hold erased values.
-var errNewGeneration = fmt.Errorf("%w", errViewChanged)
+var errNewGeneration = errors.New("erasures or rebuilds kept replacing the view's rows while they were recomputed: try again")
 
 // transact calls f under the projection's lock, unless the build has changed since c.Build was read.
 func (c *check) transact(ctx context.Context, f func(pgx.Tx) error) error {

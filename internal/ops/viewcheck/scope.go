@@ -32,6 +32,8 @@ type scope struct {
 	args    []any
 	// repairs is the key that an operator has typed, if the scope has only its row.
 	repairs *string
+	// tenant is that of the repaired row, if streams is nil.
+	tenant string
 }
 
 // narrowest returns the narrowest scope that the view's declaration guarantees. A key function of the user's own could
@@ -56,6 +58,9 @@ func (w Worker) narrowest(ctx context.Context) (string, error) {
 func (w Worker) readsLog(ctx context.Context) (bool, error) {
 	if w.Build.IsInline() {
 		return true, nil
+	}
+	if w.CustomSource {
+		return false, nil
 	}
 	var source string
 	var position int64
@@ -132,6 +137,8 @@ func (w Worker) keyScope(ctx context.Context, key string) (scope, error) {
 		s.streams = w.streamsOfKeys([]string{w.Keys.Stored(tenant, last)})
 	case OneTenant:
 		s.streams = new(eventlog.OfTenants([]string{tenant}))
+	default:
+		s.tenant = tenant
 	}
 	return s, err
 }

@@ -20,10 +20,13 @@ import (
 type Worker struct {
 	Pool   *service.Pool
 	Source consumer.Source
-	Build  versions.Build
-	Types  []string
-	Keys   Keys
-	Table  Table
+	// CustomSource is set if the user has implemented Source. It may then hide or change events of the log.
+	CustomSource bool
+
+	Build versions.Build
+	Types []string
+	Keys  Keys
+	Table Table
 	// NewRows returns an empty set of rows. All sets use the same hash function.
 	NewRows func() Rows
 	// NewPart returns a Part without keys for the hashes that are at least from and less than to.
