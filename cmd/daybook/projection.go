@@ -188,7 +188,11 @@ func (c *projectionCLI) rebuildScope(ctx context.Context, scope admin.Scope) err
 
 func (c *projectionCLI) verifyCommand() *cobra.Command {
 	var keys []string
+	var repairOnly bool
 	cmd := c.command("verify NAME", "Recompute a view from its events and list the keys that differ", func(ctx context.Context) error {
+		if repairOnly && len(keys) == 0 {
+			return errors.New("--repair-only needs a key: add --repair KEY")
+		}
 		if !c.waits() && len(keys) > 0 {
 			return errors.New("--repair needs to wait for a worker: leave out --no-wait")
 		} else if !c.waits() {
@@ -211,6 +215,9 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			}
 			printf(c.errOut, "recomputed key %q\n", key)
 		}
+		if repairOnly {
+			return nil
+		}
 		bar := newProgressBar(c.errOut)
 		report, err := c.ops.Verify(ctx, c.name, bar.Update)
 		bar.Finish()
@@ -227,6 +234,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			c.hint(safetext.Command("daybook projection verify %s --repair KEY", c.name)))}
 	})
 	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
+	cmd.Flags().BoolVar(&repairOnly, "repair-only", false, "end after --repair, without the verification that reads the whole log")
 	cmd.Flags().String("tenant", "", "list and repair only the keys of the tenant with this `NAME`; all rows are still read")
 	c.addWaitFlags(cmd, "the verification", true)
 	return cmd
@@ -349,6 +357,6 @@ stream's tenant or everything, and says so.`,
 	"verify": {
 		`Recompute a view from its events and list the keys whose rows differ. The exit
 code is 3 if any do.`,
-		examples(`projection verify balances`, `projection verify balances --repair account-7`),
+		examples(`projection verify balances`, `projection verify balances --repair account-7 --repair-only`),
 	},
 }

@@ -168,6 +168,12 @@ func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	if out := w.run("projection verify tills --repair a", exitDifferent, "1 difference in 2 rows at position 20"); strings.Contains(out, "\x1b") {
 		t.Errorf("a key reached the terminal unescaped: %q", out)
 	}
+	livetest.Exec(t, w.pool, "DELETE FROM readmodels.tills_v1 WHERE key = 'a'")
+	w.run("projection verify tills --repair a --repair-only", 0, "") // a verification would find the other row
+	if !livetest.QueryValue[bool](t, w.pool, "SELECT count(*) = 1 FROM readmodels.tills_v1 WHERE key = 'a'") {
+		t.Error("--repair-only has not stored the row")
+	}
+	w.run("projection verify tills --repair-only", 1, "add --repair KEY")
 	w.wantVersions("rebuild tills", "1 active")
 	w.run("projection verify tills", 0, "0 differences in 1 row")
 }
