@@ -1,6 +1,8 @@
 package release_test
 
 import (
+	"bytes"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -49,6 +51,55 @@ func TestUpgradeOfAnApp(t *testing.T) {
 			run(workingTree, "migrate")
 			if got := run(c.finishes, "finish"); got != wantShopOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
+			}
+		})
+	}
+}
+
+// The release knows only shadows, and the working tree cleans a view in place. Either may drive an erasure that the
+// workers of the other have to finish.
+func TestErasureBesideTheRelease(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, c := range []struct {
+		name, caller, workers string
+		workersLast           bool
+	}{
+		{"the release forgets", release.Commit, workingTree, false},
+		{"the release works", workingTree, release.Commit, false},
+		{"the release finds a request for a scope", workingTree, release.Commit, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			pool, keyset := pgtest.Empty(t), filepath.Join(t.TempDir(), "keyset.json")
+			livetest.Check(t, privacy.AddLocalKey(keyset))
+			step := func(commit, name string) *exec.Cmd {
+				cmd := command(t, pgtest.URL(pool), program(t, commit, shop), name)
+				cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
+				return cmd
+			}
+			for _, name := range []string{"seed", "migrate", "run"} {
+				output(t, step(release.Commit, name))
+			}
+			output(t, step(workingTree, "migrate"))
+			livetest.Until(t, pool, "no process reports itself", "SELECT count(*) = 0 FROM daybook.processes WHERE expires_at > clock_timestamp()")
+
+			var out bytes.Buffer
+			forget := step(c.caller, "forget")
+			forget.Stdout = &out
+			forget.Stderr = t.Output()
+			if c.workersLast {
+				livetest.Check(t, forget.Start())
+				livetest.Until(t, pool, "a scope is requested", "SELECT count(*) > 0 FROM daybook.projection_checks WHERE consumer = 'copies' AND scope <> ''")
+			}
+			_, stop := serve(t, step(c.workers, "work"))
+			defer stop()
+			if !c.workersLast {
+				livetest.Check(t, forget.Start())
+			}
+			livetest.Check(t, forget.Wait())
+			if got, want := out.String(), "true [erased] {[erased],bob@example.com}\n"; got != want {
+				t.Errorf("got %q, want %q", got, want)
 			}
 		})
 	}

@@ -7,11 +7,14 @@
 //	shop finish   finish that work, and print the results
 //	shop open     open the store, without migrating
 //	shop run      start the workers and stop them, without migrating
+//	shop work     run the workers until standard input ends
+//	shop forget   forget a customer without running workers, and print what is left of the first order
 package main
 
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"time"
 
@@ -48,6 +51,14 @@ func main() {
 		must(s.app.Open(ctx))
 	case "run":
 		check(s.app.Run(ctx, s.app.WaitIdle))
+	case "work":
+		check(s.app.Run(ctx, func(context.Context) error {
+			_, err := io.Copy(io.Discard, os.Stdin)
+			return err
+		}))
+	case "forget":
+		complete := must(s.app.Forget(ctx, "ann", "test", "during the upgrade")).Complete()
+		fmt.Println(complete, must(s.orders.Load(ctx, "1")).State.Email, s.queryText(ctx, "array_agg(email ORDER BY key) FROM readmodels.copies"))
 	case "migrate":
 		check(s.app.Migrate(ctx))
 	case "begin":
