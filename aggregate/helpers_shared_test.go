@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -70,13 +71,13 @@ type busyShop struct {
 	other   *aggregate.Repository[shelf, event]
 }
 
-func newBusyShop(t *testing.T) *busyShop {
+func newBusyShop(t *testing.T, routes ...eventstore.Route) *busyShop {
 	s := &busyShop{t: t, pool: pgtest.New(t), gate: &groupGate{arrived: make(chan *pgx.Conn, 1), pass: make(chan struct{})}}
 	config := s.pool.Config()
 	config.ConnConfig.Tracer = s.gate
 	traced := must[*pgxpool.Pool](t)(pgxpool.NewWithConfig(t.Context(), config))
 	t.Cleanup(traced.Close)
-	s.store = livetest.Store(t, traced, postgres.Config{MaxConns: 8})
+	s.store = livetest.Store(t, traced, postgres.Config{MaxConns: 8, Routes: routes})
 	s.shelves = aggregate.NewRepository(s.store, shelfType, aggregate.WithCache(1<<20))
 	s.other = aggregate.NewRepository(livetest.Store(t, s.pool, postgres.Config{}), shelfType)
 

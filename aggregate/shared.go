@@ -79,10 +79,8 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 		}
 		switch {
 		case final && w.recalled():
-			c.recordStreams()
-			c.chains.Drain(ctx, c.streams) // the read must find the events of the commands that came first
-			if ctx.Err() != nil {
-				return outcome, nil, &queueError{c.operation, ctx.Err()}
+			if err := c.awaitEarlier(ctx); err != nil {
+				return outcome, nil, err
 			}
 			continue
 		case refusal != nil:
@@ -113,6 +111,15 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 			continue
 		}
 		outcome, err = c.appendLinked(ctx)
+		if err == errDecideAgain {
+			c.unlink(nil)
+			c.leaveStreams()
+			from.confirming = true
+			if err := c.awaitEarlier(ctx); err != nil {
+				return outcome, nil, err
+			}
+			continue
+		}
 		rejection, rejected := errors.AsType[*chain.Rejection](err)
 		if !rejected {
 			return outcome, nil, err
@@ -124,6 +131,16 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 		c.leaveStreams()
 	}
 	return outcome, nil, c.stopSharing()
+}
+
+// awaitEarlier prepares a decision on states that are read. The reads must find the events of the commands that came first.
+func (c *command) awaitEarlier(ctx context.Context) error {
+	c.recordStreams()
+	c.chains.Drain(ctx, c.streams)
+	if ctx.Err() != nil {
+		return &queueError{c.operation, ctx.Err()}
+	}
+	return nil
 }
 
 // decideFrom is decide with states from memory. A panic on such a state is no result: that state may never exist.

@@ -61,8 +61,17 @@ func (c *command) link() bool {
 }
 
 // appendLinked sends the append. The command leaves its queues as soon as the store has queued it.
-func (c *command) appendLinked(ctx context.Context) (eventstore.Outcome, error) {
+//
+// An append can fail or panic before that, for example in a route. Nothing has then verified the states from memory, so
+// appendLinked returns errDecideAgain if there are any.
+func (c *command) appendLinked(ctx context.Context) (outcome eventstore.Outcome, err error) {
 	own := c.linked
+	defer func() {
+		if !own.queued && own.fate.Pending() && c.work.recalled() {
+			_ = recover()
+			err = errDecideAgain
+		}
+	}()
 	link := &chain.Link{Fate: own.fate, Last: map[eventstore.StreamID]uuid.UUID{}, Independent: !c.crowded && !c.work.recalled()}
 	link.More = slices.ContainsFunc(c.heldQueues, streamQueues.hasWaiters)
 	link.Queued = func() {
@@ -77,7 +86,7 @@ func (c *command) appendLinked(ctx context.Context) (eventstore.Outcome, error) 
 			link.Last[source.stream] = source.lastID
 		}
 	}
-	outcome, err := c.append(ctx, c.chains.Linked(link))
+	outcome, err = c.append(ctx, c.chains.Linked(link))
 	if conflict, ok := errors.AsType[*eventstore.ConflictError](err); ok {
 		c.noteOtherWriter(conflict.Stream)
 	}

@@ -1,6 +1,7 @@
 package aggregate_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"strconv"
@@ -52,15 +53,27 @@ func TestWaitingCommandsShareOneTransaction(t *testing.T) {
 // The first caller takes the only pen and gives up. Each answer of the second would be wrong if it rested on that.
 func TestNoAnswerRestsOnAWithdrawnAppend(t *testing.T) {
 	t.Parallel()
+	picky := eventstore.Route{Topic: "orders", Map: func(_ eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
+		switch {
+		case bytes.Contains(e.Data, []byte("quill")):
+			return e, errors.New("no message for a quill")
+		case bytes.Contains(e.Data, []byte("chalk")):
+			panic("no message for chalk")
+		}
+		return eventstore.EventData{Type: e.Type, ContentType: e.ContentType, Data: e.Data}, nil
+	}}
 	for name, withoutPen := range map[string]func() ([]event, error){
 		"refusal":   func() ([]event, error) { return nil, errOutOfStock },
 		"no events": func() ([]event, error) { return nil, nil },
 		"events":    func() ([]event, error) { return []event{stocked{"back order"}}, nil },
 		"panic":     func() ([]event, error) { panic("no pen") },
+
+		"error of a route": func() ([]event, error) { return []event{stocked{"quill"}}, nil },
+		"panic of a route": func() ([]event, error) { return []event{stocked{"chalk"}}, nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newBusyShop(t)
+			s := newBusyShop(t, picky)
 			first := s.hold()
 			ctx, cancel := context.WithCancel(t.Context())
 			impatient := s.start(ctx, reserve("pen"))
