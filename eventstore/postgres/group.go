@@ -75,8 +75,8 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 		return s.group.Do(ctx, append(streams, keys...), weight, p.detach, direct)
 	}
 	if fits {
-		overtaken, err := s.group.Follow(ctx, link, streams, keys, weight, p.detach())
-		if err != nil || link.Fate.Committed() {
+		committed, overtaken, err := s.group.Follow(ctx, link, streams, keys, weight, p.detach())
+		if err != nil || committed {
 			return err
 		}
 		p.rejected.Overtaken = p.rejected.Overtaken || overtaken

@@ -17,9 +17,10 @@ const gatherTimeout = time.Millisecond
 // never runs on its own. It comes after the items of link.After in its batch, unless those are committed already. It may
 // share the locks in streams with them, but not those in keys.
 //
-// Follow settles link.Fate, though after a cancellation possibly later than it returns. If the item was not committed,
-// overtaken reports that it did not get into a batch because an earlier item failed.
-func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys []uint64, weight int, item T) (overtaken bool, err error) {
+// Follow settles link.Fate, though after a cancellation possibly later than it returns. If the item's batch hangs, the
+// fate counts as failed even if the item is committed in the end. If the item was not committed, overtaken reports that it
+// did not get into a batch because an earlier item failed.
+func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys []uint64, weight int, item T) (committed, overtaken bool, err error) {
 	locks := slices.Concat(streams, keys)
 	q.enter(locks)
 	defer q.leave(locks)
@@ -44,10 +45,10 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 	case <-c.done:
 	case <-ctx.Done():
 		if q.abandon(c) {
-			return false, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, ctx.Err())
+			return false, false, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, ctx.Err())
 		}
 	}
-	return c.overtaken, c.err
+	return c.committed, c.overtaken, c.err
 }
 
 // startWorkerSoon gives the commands that wait to follow a call the time to join its batch. The last of them starts the
@@ -100,6 +101,19 @@ func (q *Queue[T]) review() {
 	for _, c := range calls {
 		q.place(c)
 	}
+}
+
+// releaseFollowers ends the wait of the calls that build on a hung batch, as if its commit were unconfirmed.
+func (q *Queue[T]) releaseFollowers(b *batch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for fate, c := range q.linked {
+		if c.batch == b {
+			delete(q.linked, fate)
+			fate.Settle(false)
+		}
+	}
+	q.review()
 }
 
 // finish gives c its result. The caller must hold mu.

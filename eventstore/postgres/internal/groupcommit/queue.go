@@ -21,6 +21,8 @@ const (
 	// stallTimeout is how long a running batch counts toward the limit [Queue.Workers]. After that another batch may
 	// start, so that one hung connection does not stop the queue.
 	stallTimeout = time.Second
+	// hangTimeout is how long calls wait for a running batch on which they build.
+	hangTimeout = 5 * time.Second
 )
 
 // Queue batches items of type T. Set its fields before the first call.
@@ -173,8 +175,11 @@ func (q *Queue[T]) work() {
 	var calls []*call[T]
 	b := &batch{cancel: cancel}
 	stalled := time.AfterFunc(stallTimeout, func() { q.endWorker(b) })
+	hung := time.AfterFunc(hangTimeout, func() { q.releaseFollowers(b) })
+	defer hung.Stop()
 	committed, err := q.Commit(func() (context.Context, []T) {
 		calls = q.take(b)
+		hung.Reset(hangTimeout)
 		items := make([]T, len(calls))
 		for i, c := range calls {
 			items[i] = c.item
