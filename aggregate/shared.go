@@ -37,9 +37,10 @@ type sharing struct {
 	memory     *memory      // for the next decision, or nil
 	linked     *linkedAppend
 	turns      []func() // each leaves a turn; see [chain.Table.JoinTurn]
-	rejections int
-	crowded    bool // the command has met another one on its streams
-	contested  bool // another process keeps writing one of its streams
+	rejections int      // appends that a group has rejected because a stream had changed
+	stopped    bool     // the command continues on its own for another reason
+	crowded    bool     // the command has met another one on its streams
+	contested  bool     // another process keeps writing one of its streams
 }
 
 func chainsOf(ctx context.Context, store Store) *chain.Table {
@@ -52,8 +53,8 @@ func chainsOf(ctx context.Context, store Store) *chain.Table {
 // shares reports whether the next attempt may build on other commands. A caller who has turned off retries expects the
 // decision to run once.
 func (c *command) shares() bool {
-	return c.chains != nil && c.rejections < maxRejections && c.config.retry.Retries >= 0 && !c.config.exclusive &&
-		(c.work == nil || len(c.work.conditions) == 0)
+	return c.chains != nil && !c.stopped && c.rejections < maxRejections && c.config.retry.Retries >= 0 &&
+		!c.config.exclusive && (c.work == nil || len(c.work.conditions) == 0)
 }
 
 // decideShared decides and appends like a plain attempt, but may take states from memory. Only the append can verify
@@ -157,7 +158,7 @@ func (c *command) decideFrom(ctx context.Context, from memory) (refusal error) {
 }
 
 func (c *command) stopSharing() error {
-	c.rejections = maxRejections
+	c.stopped = true
 	return errDecideAgain
 }
 
