@@ -112,6 +112,7 @@ func (s *busyShop) start(ctx context.Context, decide func(shelf) ([]event, error
 	decided := make(chan struct{})
 	signal := sync.OnceFunc(func() { close(decided) })
 	go func() {
+		defer signal() // a duplicate may be looked up first, and is then never decided
 		var a answer
 		defer func() {
 			a.panicked = recover()
