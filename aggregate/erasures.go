@@ -105,7 +105,7 @@ func replace(value *atomic.Uint64, n uint64) bool { return value.Load() != n && 
 
 // fingerprint identifies the snapshots that are valid at an erasure count. erase_all_copies in SQL parses the suffix.
 func (r *Repository[S, E]) fingerprint(erasures uint64) string {
-	if !r.erasures.personal {
+	if !r.erasures.applies() {
 		return r.snapshots.fingerprint
 	}
 	return r.snapshots.fingerprint + "+e" + strconv.FormatUint(erasures, 10)

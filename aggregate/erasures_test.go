@@ -86,6 +86,34 @@ func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
 	}
 }
 
+// A process that starts from a snapshot folds no encrypted value, so the snapshot must not hide that there are some.
+func TestSnapshotsOfFormerlyPersonalFieldsDoNotOutliveAnErasure(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	store := &erasingStore{Store: memory.New(memory.Config{})}
+	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
+		return []personNamed{{"1", "Ann"}}, nil
+	}))
+	type untagged struct{ ID, Name string }
+	people := aggregate.Define("person", func(uint64, untagged) uint64 { return store.erasures },
+		eventstore.NewCatalog(eventstore.TypeOf[untagged]("person.named")))
+	start := func() *aggregate.Repository[uint64, untagged] {
+		return aggregate.NewRepository(store, people, aggregate.WithCache(1<<20), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
+	}
+	first := start()
+	must[aggregate.Result[uint64]](t)(first.Handle(ctx, "1", func(uint64) ([]untagged, error) { return []untagged{{ID: "1"}}, nil }))
+	if err := first.Snapshots().Drain(ctx); err != nil {
+		t.Fatal(err)
+	}
+
+	second := start()
+	must[aggregate.Loaded[uint64]](t)(second.Load(ctx, "1"))
+	store.erasures++
+	if got, err := second.Load(ctx, "1"); got.State != 1 || err != nil {
+		t.Errorf("the state was folded at %d erasures, %v, want 1", got.State, err)
+	}
+}
+
 func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
 	t.Parallel()
 	store := &erasingStore{Store: memory.New(memory.Config{})}
