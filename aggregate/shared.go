@@ -21,6 +21,8 @@ const (
 	maxDecisions = 6
 	// maxRejections is the number of rejected appends after which a command continues on its own.
 	maxRejections = 2
+	// maxEarlierWait limits how long a refusal waits for an append that hangs. It then rests on the stored events.
+	maxEarlierWait = 5 * time.Second
 )
 
 // errDecideAgain ends a shared attempt that has stored nothing, and does not count as a retry.
@@ -137,7 +139,9 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 // awaitEarlier prepares a decision on states that are read. The reads must find the events of the commands that came first.
 func (c *command) awaitEarlier(ctx context.Context) error {
 	c.recordStreams()
-	c.chains.Drain(ctx, c.streams)
+	waiting, cancel := context.WithTimeout(ctx, maxEarlierWait)
+	defer cancel()
+	c.chains.Drain(waiting, c.streams)
 	if ctx.Err() != nil {
 		return &queueError{c.operation, ctx.Err()}
 	}
