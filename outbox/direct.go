@@ -42,6 +42,9 @@ func (d *Direct) StartsAt() Start { return d.sub.StartsAt() }
 // Schema returns the PostgreSQL schema of the store.
 func (d *Direct) Schema() string { return d.sub.Schema() }
 
+// CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
+func (d *Direct) CatchesUpFrom() consumer.Source { return d.sub.CatchesUpFrom() }
+
 // ReadPage reads a page of the topic. See [Subscription.ReadPage].
 func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	page, err := d.sub.ReadPage(ctx, after, f, limit)

@@ -172,6 +172,9 @@ func (s *Subscription) Carries() string {
 	return registry.TopicSource(s.cfg.Topic)
 }
 
+// CatchesUpFrom returns [SubscriptionConfig.CatchUp]. Runners call it.
+func (s *Subscription) CatchesUpFrom() consumer.Source { return s.cfg.CatchUp }
+
 // StartsAt returns [SubscriptionConfig.StartAt].
 func (s *Subscription) StartsAt() Start { return s.cfg.StartAt }
 

@@ -165,9 +165,12 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, custom: isCustom(source)}, nil
 }
 
-// isCustom reports whether s is neither a store's log nor a subscription. It goes by the type's package, because a wrapper
-// that embeds one of them has all its methods.
+// isCustom reports whether s is neither a store's log nor a subscription, or catches up from such a source. It goes by the
+// type's package, because a wrapper that embeds one of them has all its methods.
 func isCustom(s Source) bool {
+	if topic, ok := s.(interface{ CatchesUpFrom() Source }); ok && topic.CatchesUpFrom() != nil && isCustom(topic.CatchesUpFrom()) {
+		return true
+	}
 	t := reflect.TypeOf(s)
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
