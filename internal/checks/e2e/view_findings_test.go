@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -82,18 +83,30 @@ func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 func TestRebuildClearsTheFindingOfAView(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := pgtest.New(t)
-	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
-	apptest.PlaceOrder(t, app, "1")
-	livetest.Check(t, apptest.WaitIdle(t, app))
-	app.Close()
-	livetest.Exec(t, pool, "DELETE FROM readmodels."+apptest.OrderStatus.Name+"_v1")
+	view := apptest.OrderStatus.Name
+	for name, correct := range map[string]func(context.Context, *admin.Projections) error{
+		"everything": func(ctx context.Context, ops *admin.Projections) error { return ops.Rebuild(ctx, view) },
+		"stream": func(ctx context.Context, ops *admin.Projections) error {
+			return ops.StartRebuildScope(ctx, view, admin.Scope{Stream: "order-1"})
+		},
+		"repair": func(ctx context.Context, ops *admin.Projections) error { return ops.Repair(ctx, view, "1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pool := pgtest.New(t)
+			app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+			apptest.PlaceOrder(t, app, "1")
+			livetest.Check(t, apptest.WaitIdle(t, app))
+			app.Close()
+			livetest.Exec(t, pool, "DELETE FROM readmodels."+view+"_v1")
 
-	const stored = "EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%view-differs-from-replay%')"
-	apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
-	livetest.Until(t, pool, "the audit finds the missing row", "SELECT "+stored)
-	livetest.Check(t, admin.New(pool, "").Rebuild(t.Context(), apptest.OrderStatus.Name))
-	livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)
+			const stored = "EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%view-differs-from-replay%')"
+			apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+			livetest.Until(t, pool, "the audit finds the missing row", "SELECT "+stored)
+			livetest.Check(t, correct(t.Context(), admin.New(pool, "")))
+			livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)
+		})
+	}
 }
 
 func TestErasureCausesNoAuditFinding(t *testing.T) {

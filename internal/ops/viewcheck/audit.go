@@ -52,6 +52,9 @@ type audit struct {
 	done   bool    // an expensive replay found no difference
 	// compared and different count the rows of the last finished replay.
 	compared, different int
+	// corrections is the result of [countCorrections]. recheck is set if it has changed since a difference was found.
+	corrections int64
+	recheck     bool
 }
 
 // Run continues the audit of each subject, and returns the findings of the last finished ones. A view is left for a
@@ -69,7 +72,11 @@ func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []
 			a.audits[s.Ref] = &audit{}
 		}
 		state := a.audits[s.Ref]
-		if runErr := state.run(ctx, log, s); runErr != nil && !inconclusive(runErr) {
+		runErr := state.run(ctx, log, s)
+		if runErr != nil {
+			state.recheck = false // a lasting failure must not repeat at once
+		}
+		if runErr != nil && !inconclusive(runErr) {
 			err = errors.Join(err, fmt.Errorf("audit projection %s: %w", s.Ref, runErr))
 		}
 		if state.different > 0 {
@@ -79,8 +86,11 @@ func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []
 	return found, err
 }
 
-// Rebuilt reports whether a table in which an audit has found a difference has been rebuilt since. Without such a
-// table, it sends no statement.
+// Rebuilt reports whether a table in which an audit has found a difference has been rebuilt or repaired since.
+// Without such a table, it sends no statement.
+//
+// A repair or a rebuild with a scope may have corrected other rows. The finding therefore stays, and Rebuilt reports true,
+// until another replay has finished.
 func (a *Audits) Rebuilt(ctx context.Context, db pgsql.DB, subjects []Subject) bool {
 	if !a.acquire(ctx) {
 		return false
@@ -92,8 +102,24 @@ func (a *Audits) Rebuilt(ctx context.Context, db pgsql.DB, subjects []Subject) b
 			return false
 		}
 		_, now, err := readStamp(ctx, db, s)
-		return err == nil && !now.sameRows(state.stamp)
+		if err != nil || !now.sameRows(state.stamp) {
+			return err == nil
+		}
+		corrections, err := countCorrections(ctx, db, s.Ref)
+		return err == nil && now.ready && (state.recheck || corrections != state.corrections)
 	})
+}
+
+// countCorrections returns a number that changes when an operator's repair or rebuild with a scope ends. It counts the
+// recorded actions, because the requester of a repair deletes its request. It is 0 if the role may not read them.
+func countCorrections(ctx context.Context, db pgsql.DB, ref registry.Ref) (n int64, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand(`
+SELECT (SELECT count(*) FROM {schema}.projection_actions WHERE consumer = $1 AND action IN ('repair', 'rebuild'))
+     - (SELECT count(*) FROM {schema}.projection_checks WHERE consumer = $1 AND repair_key IS NOT NULL AND ended_at IS NULL)`, ref.Store), ref.Name).Scan(&n)
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return 0, nil
+	}
+	return n, err
 }
 
 func (a *Audits) acquire(ctx context.Context) bool {
@@ -140,24 +166,33 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 		return err
 	}
 	a.replay = nil
+	a.recheck = false
 	a.compared, a.different = r.count()
 	a.done = a.different == 0 && r.read > cheapEvents
 	return nil
 }
 
-// refresh discards the results that a rebuild, a switch or an erasure has invalidated. It reports whether s can be
-// audited.
+// refresh discards the results that a rebuild, a repair, a switch or an erasure has invalidated. It reports whether s
+// can be audited.
 func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool, err error) {
 	_, now, err := readStamp(ctx, db, s)
+	if err != nil {
+		return false, err
+	}
+	corrections, err := countCorrections(ctx, db, s.Ref)
 	switch {
 	case err != nil:
 		return false, err
 	case !now.sameRows(a.stamp):
 		*a = audit{}
+	case corrections != a.corrections:
+		a.replay = nil
+		a.recheck = a.different > 0
 	case now != a.stamp:
 		a.replay = nil
 	}
 	a.stamp = now
+	a.corrections = corrections
 	return now.ready, nil
 }
 
