@@ -82,7 +82,8 @@ type Build struct {
 	Complete                   bool     // Checkpoint has reached Target
 	HasPending                 bool     // this inline view has queued events to fold
 	FirstPending               int64    // the position of the oldest queued event, or 0
-	HasCheck                   bool     // a requested verification has not been claimed by a worker
+	HasCheck                   bool     // a verification, a repair or a rebuild with a scope has not been claimed by a worker
+	HasVerification            bool     // one of those is a verification
 }
 
 // IsInline reports whether b is applied in the transactions that append events.
@@ -174,7 +175,7 @@ func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
 			&b.Prepared, &b.Adopted, &b.Overwritten, &b.UsesQueue, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
-			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.FirstPending, &b.HasCheck)
+			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.FirstPending, &b.HasCheck, &b.HasVerification)
 		b.Store, b.Complete, b.HasPending = store, b.Checkpoint >= b.Target, b.FirstPending > 0
 		b.Outdated = b.Outdated || b.Problem == outdatedProblem && (b.HasPending || !b.Complete)
 		return b, err
@@ -198,11 +199,14 @@ SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, 
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,
        (SELECT count(*) FROM {schema}.parked p WHERE p.consumer = v.consumer AND p.version = v.version),
        CASE WHEN c.kind = 'inline' THEN (SELECT coalesce(min(p.position), 0) FROM {schema}.projection_pending p WHERE p.consumer = v.consumer AND p.version = v.version) ELSE 0 END,
-       EXISTS (SELECT FROM {schema}.projection_checks k
-                WHERE k.consumer = v.consumer AND k.version = v.version AND k.ended_at IS NULL AND k.expires_at < clock_timestamp())
+       u.n > 0, u.verifies IS TRUE
   FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version),
        LATERAL (SELECT count(*) AS n, min(g.floor) AS floor, bool_or(g.owner = '` + registry.NeedsNewerCode + `') AS outdated,
                        array_agg(DISTINCT g.owner) FILTER (WHERE ` + registry.HasWorkerSQL("g") + `) AS owners
-                  FROM {schema}.segments g WHERE g.consumer = v.consumer AND g.version = v.version) s
+                  FROM {schema}.segments g WHERE g.consumer = v.consumer AND g.version = v.version) s,
+       -- An older schema lacks the column scope.
+       LATERAL (SELECT count(*) AS n, bool_or(k.repair_key IS NULL AND coalesce(to_jsonb(k) ->> 'scope', '') = '') AS verifies
+                  FROM {schema}.projection_checks k
+                 WHERE k.consumer = v.consumer AND k.version = v.version AND k.ended_at IS NULL AND k.expires_at < clock_timestamp()) u
  WHERE v.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0
  ORDER BY v.consumer, v.version`

@@ -269,7 +269,7 @@ func Allowed(builds []Build, b Build) (operations []string) {
 	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // the shadow of a background projection is paused through its version
 	allow("resume", b.Blocked() != "" && !b.needsSwitch())
 	allow("rebuild", b.Role == Active && !pending && b.hasStorage() && (b.IsView() || !b.IsInline()))
-	allow("verify", b.CanRecompute() && !b.HasCheck)
+	allow("verify", b.CanRecompute() && !b.HasVerification)
 	allow("switch", selectable && !isPrevious)
 	allow("rollback", selectable && isPrevious)
 	allow("cancel", isNext && (b.IsShadow() || b.Role == Retired || !active.Overwritten))

@@ -10,10 +10,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -38,7 +40,7 @@ type Action struct {
 	// State is "waiting", "running", "done" or "failed" for the latest [Projections.StartVerify] and for rebuilds with a
 	// [Scope], and otherwise empty. Done and Total are the progress of the verification. Report or Error is its result, which
 	// is stored for at least 30 days.
-	// An erasure deletes the result earlier, and the state is then "erased".
+	// An erasure deletes the result earlier, and the state is then "erased". A rebuild can also be "cancelled".
 	State  string  `json:"state,omitempty"`
 	Done   int64   `json:"done,omitempty"`
 	Total  int64   `json:"total,omitempty"`
@@ -48,6 +50,9 @@ type Action struct {
 	// Scope is "stream", "tenant" or "everything": the scope that a worker has used for a rebuild with a [Scope]. For
 	// "everything", the worker has only started the rebuild.
 	Scope string `json:"scope,omitempty"`
+	// Stream and Tenant are the stored names of the requested [Scope]. Any later erasure or deletion removes them.
+	Stream string `json:"stream,omitempty"`
+	Tenant string `json:"tenant,omitempty"`
 
 	check uuid.UUID // zero unless a verification or a rebuild with a scope is stored
 }
@@ -95,11 +100,22 @@ func (p *Projections) readVerification(ctx context.Context, a *Action) error {
 
 func (p *Projections) readRebuild(ctx context.Context, a *Action) error {
 	s, err := viewcheck.Stored(p.schema, a.check).RebuildState(ctx, p.pool)
-	a.Scope = s.Rebuilt
+	requested := scopeOf(s.Width, s.Name)
+	a.Stream = requested.Stream
+	a.Tenant = requested.Tenant
+	if tenant := tenancy.OfKey(a.Stream); tenant != "" {
+		// An error is ignored here, because the stream's name shows its tenant too.
+		if hasTenants, _ := tenantsql.HasTenants(ctx, p.pool, p.schema); hasTenants {
+			a.Tenant = tenant
+		}
+	}
 	a.Error = s.Error
 	switch {
+	case s.Rebuilt == viewcheck.Nothing:
+		a.State = "cancelled"
 	case s.Rebuilt != "":
 		a.State = "done"
+		a.Scope = s.Rebuilt
 	case s.Error != "":
 		a.State = "failed"
 	case s.Attended:

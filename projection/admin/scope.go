@@ -25,6 +25,17 @@ type Scope struct {
 	Tenant string `json:"tenant,omitempty"`
 }
 
+// String describes s for display.
+func (s Scope) String() string {
+	switch {
+	case s.Stream != "":
+		return fmt.Sprintf("stream %q", s.Stream)
+	case s.Tenant != "":
+		return fmt.Sprintf("tenant %q", s.Tenant)
+	}
+	return viewcheck.Everything
+}
+
 // RebuildScope asks a worker to recompute the rows of one stream or tenant in the active version, and waits like
 // [Projections.Verify]. The view keeps running, and other rows are not touched. Events that are blocked or discarded stay
 // left out. Cancelling ctx does not cancel the rebuild; [Projections.Cancel] does.
@@ -45,6 +56,8 @@ func (p *Projections) RebuildScope(ctx context.Context, name string, scope Scope
 			switch {
 			case state.Error != "":
 				err = errors.New(state.Error)
+			case state.Rebuilt == viewcheck.Nothing:
+				err = errors.New("it was cancelled")
 			case state.Rebuilt == viewcheck.OneStream:
 				used = scope
 			case state.Rebuilt == viewcheck.OneTenant:
@@ -95,7 +108,8 @@ func (p *Projections) requestRebuild(ctx context.Context, name string, scope Sco
 	return request, Scope{}, versions.Rebuild(ctx, record, p.schema, name)
 }
 
-// resolve returns the stored name of the scope's stream, and its tenant. It refuses names that the store lacks.
+// resolve returns the stored name of the scope's stream, and its tenant. It refuses names that the store lacks, and deleted
+// streams.
 func (p *Projections) resolve(ctx context.Context, scope Scope) (Scope, error) {
 	if scope.Tenant != "" {
 		if err := tenancy.CheckName(scope.Tenant); err != nil {
@@ -111,16 +125,18 @@ func (p *Projections) resolve(ctx context.Context, scope Scope) (Scope, error) {
 			scope.Stream = stream.InTenant(scope.Tenant).String()
 		}
 	}
-	var hasTenants, hasTenant, hasStream bool
+	var hasTenants, hasTenant, hasStream, deleted bool
 	err := p.pool.QueryRow(ctx, pgsql.Expand(`
-SELECT `+tenantsql.HasTenantsSQL+`, `+tenantsql.StateSQL("$1")+` <> '', EXISTS `+eventlog.StreamSQL("$2"), p.schema),
-		scope.Tenant, scope.Stream).Scan(&hasTenants, &hasTenant, &hasStream)
+SELECT `+tenantsql.HasTenantsSQL+`, `+tenantsql.StateSQL("$1")+` <> '', EXISTS `+eventlog.StreamSQL("$2")+`, {schema}.is_deleted($2)`, p.schema),
+		scope.Tenant, scope.Stream).Scan(&hasTenants, &hasTenant, &hasStream, &deleted)
 	switch {
 	case err != nil:
 	case scope.Tenant != "" && !hasTenants:
 		err = fmt.Errorf("%w: tenant %q: the store has no tenants: name only a stream, or rebuild everything", ErrRefused, scope.Tenant)
 	case scope.Tenant != "" && !hasTenant:
 		err = fmt.Errorf("%w: no tenant %q: see `daybook tenant list`", ErrRefused, scope.Tenant)
+	case deleted:
+		err = fmt.Errorf("%w: stream %q is deleted, and its deletion rebuilds the views: see `daybook erasure list`, or repair the key of a row that remains", ErrRefused, scope.Stream)
 	case scope.Stream != "" && !hasStream:
 		err = fmt.Errorf("%w: no stream %q: see `daybook stream list`", ErrRefused, scope.Stream)
 	case scope.Stream != "" && hasTenants:

@@ -46,6 +46,8 @@ type Status struct {
 	Allowed []string `json:"allowed,omitempty"`
 	// Window is set by [Projections.Show] for the kind "window".
 	Window *Window `json:"window,omitempty"`
+	// Rebuilds lists the unfinished rebuilds with a [Scope], oldest first. It is empty in progress reports.
+	Rebuilds []PendingRebuild `json:"rebuilds,omitempty"`
 }
 
 // List returns all versions of all projections, ordered by name and version. A shadow comes first.
@@ -53,6 +55,9 @@ func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 	builds, err := p.builds(ctx)
 	if err == nil {
 		all, err = p.describe(ctx, builds...)
+	}
+	if err == nil {
+		err = p.addRebuilds(ctx, builds, all)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("projection: list: %w", err)
@@ -64,6 +69,9 @@ func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 func (p *Projections) Show(ctx context.Context, name string) (all []Status, err error) {
 	err = p.withBuilds(ctx, "show", name, func(builds []versions.Build) (err error) {
 		all, err = p.describe(ctx, builds...)
+		if err == nil {
+			err = p.addRebuilds(ctx, builds, all)
+		}
 		for i, b := range builds {
 			if err == nil && b.IsWindow() {
 				all[i].Window, err = p.readWindow(ctx, b)

@@ -68,7 +68,7 @@ func (p *Projections) StartVerify(ctx context.Context, name string) error {
 			if err != nil {
 				return err
 			}
-			if b.HasCheck {
+			if b.HasVerification {
 				return fmt.Errorf("%w: a verification is already waiting for a worker", ErrRefused)
 			}
 			request, err := viewcheck.Submit(ctx, tx, b.Ref, nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/projection/admin"
 )
 
 // Reading is the state of a store at one moment.
@@ -59,6 +60,7 @@ type Reading struct {
 	crashes        []restarting // the likely cause first
 	failing        []failingWork
 	noRelay        bool
+	projections    []admin.Status
 	windows        []lateEvents
 	retrying       []retryingCommands
 	findings       []findingstore.Stored // not accepted

@@ -84,6 +84,7 @@ func (r *Reading) diagnose() {
 		}
 	}
 	r.checkWorkers()
+	r.checkRebuilds()
 	r.checkWindows()
 	r.checkTags()
 	r.checkFindings()

@@ -51,9 +51,8 @@ type step struct {
 // reader fills a reading.
 type reader struct {
 	Reading
-	pool        *pgxpool.Pool
-	tx          pgx.Tx
-	projections []admin.Status
+	pool *pgxpool.Pool
+	tx   pgx.Tx
 }
 
 // Read uses one connection at a time and needs no write access. If a part other than the log and the consumers times

@@ -91,6 +91,8 @@ type check struct {
 	width       string  // the requested scope of a rebuild, or ""
 	rebuilt     string  // the scope that was used
 	done, total atomic.Int64
+	advancedAt  atomic.Pointer[time.Time]
+	backend     atomic.Int32 // the database process of the open transaction, or 0
 }
 
 // Serve runs one waiting verification or repair of the view, if there is one. A failure of the check itself goes to its
@@ -107,7 +109,7 @@ SELECT FROM {schema}.projection_checks WHERE consumer = $1 AND version = $2 AND 
 func (w Worker) serve(ctx context.Context, condition string) error {
 	c := &check{Worker: w, request: Request{store: w.Build.Store}}
 	err := pgsql.ReadCommitted(w.Pool.Background).QueryRow(ctx, w.sql(`
-UPDATE {schema}.projection_checks SET attempt = attempt + 1, done = 0, expires_at = `+leaseEnd+`
+UPDATE {schema}.projection_checks SET attempt = attempt + 1, done = 0, report = NULL, expires_at = `+leaseEnd+`
  WHERE id = (SELECT id FROM {schema}.projection_checks
               WHERE consumer = $1 AND version = $2 AND ended_at IS NULL AND expires_at < clock_timestamp() AND `+condition+`
               LIMIT 1 FOR UPDATE SKIP LOCKED)
@@ -117,6 +119,7 @@ RETURNING id::text, attempt, repair_key, scope`), w.Build.Name, w.Build.Version)
 	} else if err != nil {
 		return err
 	}
+	c.advance()
 	leased, release := c.keepLease(ctx)
 	defer release()
 	report, err := c.run(leased)
@@ -127,7 +130,7 @@ RETURNING id::text, attempt, repair_key, scope`), w.Build.Name, w.Build.Version)
 		c.request.Withdraw(ctx, c.Pool.Leases)
 		return nil
 	case err == nil && c.width != "":
-		return c.update(ctx, "ended_at = clock_timestamp(), rebuilt = $3", c.rebuilt)
+		return c.update(ctx, "ended_at = clock_timestamp(), report = NULL, rebuilt = $3", c.rebuilt)
 	case err == nil:
 		return c.update(ctx, "ended_at = clock_timestamp(), done = $3, total = $3, report = $4::text::jsonb", c.total.Load(), report.json())
 	case isOutage(err) && c.attempt < maxAttempts:
@@ -172,7 +175,7 @@ func (c *check) keepLease(parent context.Context) (_ context.Context, release fu
 	go func() {
 		defer close(stopped)
 		for backoff.Sleep(ctx, renewEvery) {
-			if errors.Is(c.update(parent, "done = $3, total = $4, expires_at = "+leaseEnd, c.done.Load(), c.total.Load()), errLeaseLost) {
+			if errors.Is(c.renew(parent), errLeaseLost) {
 				cancel()
 			}
 		}

@@ -35,19 +35,23 @@ func SubmitRebuild(ctx context.Context, tx pgx.Tx, b versions.Build, width, name
 	return r, err
 }
 
-// CancelRebuilds deletes the unfinished requests of [SubmitRebuild] for a projection, and reports whether there were any.
+// CancelRebuilds ends the unfinished requests of [SubmitRebuild] for a projection, and reports whether there were any.
 func CancelRebuilds(ctx context.Context, db pgsql.DB, store, name string) (bool, error) {
 	if held, err := inventory.RequestRebuilds.Held(ctx, db, store); !held {
 		return false, err
 	}
 	tag, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`
-DELETE FROM {schema}.projection_checks WHERE consumer = $1 AND scope IN ($2, $3) AND ended_at IS NULL`, store), name, OneStream, OneTenant)
+UPDATE {schema}.projection_checks SET ended_at = clock_timestamp(), report = NULL, rebuilt = $4
+ WHERE consumer = $1 AND scope IN ($2, $3) AND ended_at IS NULL`, store), name, OneStream, OneTenant, Nothing)
 	return tag.RowsAffected() > 0, err
 }
 
 // RebuildState is the progress of a request of [SubmitRebuild].
 type RebuildState struct {
-	// Rebuilt is the scope that the worker has used, once it has finished. For [Everything], it has started a shadow.
+	// Width and Name are the arguments of [SubmitRebuild]. An erasure or a deletion empties Name.
+	Width, Name string
+	// Rebuilt is the scope that the worker has used, once it has finished, or [Nothing]. For [Everything], it has started a
+	// shadow.
 	Rebuilt string
 	Error   string
 	// Attended is as in [State].
@@ -58,10 +62,10 @@ type RebuildState struct {
 func (r Request) RebuildState(ctx context.Context, db pgsql.DB) (s RebuildState, err error) {
 	var ended bool
 	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT rebuilt, CASE rebuilt WHEN '' THEN coalesce(error, '') ELSE '' END, ended_at IS NOT NULL, `+attendedSQL+`
-  FROM {schema}.projection_checks WHERE id = $1`, r.store), r.id.String()).Scan(&s.Rebuilt, &s.Error, &ended, &s.Attended)
+SELECT scope, coalesce(repair_key, ''), rebuilt, CASE rebuilt WHEN '' THEN coalesce(error, '') ELSE '' END, ended_at IS NOT NULL, `+attendedSQL+`
+  FROM {schema}.projection_checks WHERE id = $1`, r.store), r.id.String()).Scan(&s.Width, &s.Name, &s.Rebuilt, &s.Error, &ended, &s.Attended)
 	if errors.Is(err, pgx.ErrNoRows) {
-		return RebuildState{Error: "it was cancelled, or the version was dropped"}, nil
+		return RebuildState{Error: "the version was dropped meanwhile: try again"}, nil
 	}
 	if ended && s.Rebuilt == "" && s.Error == "" {
 		s.Error = "a worker of an earlier release has taken the request: try again"

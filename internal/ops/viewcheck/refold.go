@@ -104,6 +104,7 @@ func (p *pass) run(ctx context.Context) error {
 		if err := p.write(ctx, p.rows.Take(size)); err != nil {
 			return err
 		}
+		p.advance()
 		// Each chunk stops the view's writers. The wait leaves them at least two thirds of the time.
 		if p.rows.Len() > 0 && !backoff.Sleep(ctx, max(gap, 2*time.Since(began))) {
 			return ctx.Err()
@@ -122,7 +123,7 @@ func (p *pass) foldHistory(ctx context.Context) (err error) {
 	eventsAddKeys := p.scope.width == OneTenant
 	keys, _ := db.Query(ctx, p.scope.keysSQL, p.scope.args...)
 	if err := p.rows.AddKeys(keys); err != nil && p.scope.repairs != nil {
-		return badKey(*p.scope.repairs, err)
+		return p.Table.badKey(*p.scope.repairs, err)
 	} else if err != nil {
 		return err
 	}
@@ -159,6 +160,9 @@ func (p *pass) read(ctx context.Context, db pgsql.DB, a applied, after, end int6
 		}
 		if err := fold(page.Events); err != nil {
 			return foldError{err}
+		}
+		if _, locked := db.(pgx.Tx); !locked { // a transaction can be repeated without end
+			p.advance()
 		}
 		p.done.Store(max(p.done.Load(), min(page.Through.Ordinal(), p.total.Load())))
 		return nil
@@ -279,6 +283,11 @@ func (c *check) transact(ctx context.Context, f func(pgx.Tx) error) error {
 		if b, _ := versions.Find(builds, c.Build.Version); b.Generation != c.Build.Generation {
 			return errNewGeneration
 		}
+		end, err := c.watchLocks(ctx, tx)
+		if err != nil {
+			return err
+		}
+		defer end()
 		return f(tx)
 	})
 }

@@ -2,12 +2,14 @@ package viewcheck
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -21,6 +23,9 @@ const (
 	OneTenant  = "tenant"
 	Everything = "everything"
 )
+
+// Nothing is stored in the column rebuilt of a request that was cancelled.
+const Nothing = "nothing"
 
 // scope is a set of rows, with the streams whose events can change them.
 type scope struct {
@@ -123,9 +128,13 @@ func (w Worker) tenantScope(ctx context.Context, tenant string) (scope, error) {
 // keyScope returns the scope of one row, whose key is written as in a [Report].
 func (w Worker) keyScope(ctx context.Context, key string) (scope, error) {
 	s := scope{keysSQL: w.Table.parseSQL(), args: []any{key}, repairs: &key}
+	var columns []json.RawMessage
+	if n := len(w.Table.Keys); n > 1 && (json.Unmarshal([]byte(key), &columns) != nil || len(columns) != n) {
+		return s, w.Table.badKey(key, nil)
+	}
 	var first, last string
 	if err := w.Pool.Work.QueryRow(ctx, w.Table.outerKeysSQL(), key).Scan(&first, &last); err != nil {
-		return s, badKey(key, err)
+		return s, w.Table.badKey(key, err)
 	}
 	var tenant string
 	if w.Table.PerTenant {
@@ -143,8 +152,17 @@ func (w Worker) keyScope(ctx context.Context, key string) (scope, error) {
 	return s, err
 }
 
-func badKey(key string, cause error) error {
-	return fmt.Errorf("key %q: %w: write it as verify reports it, a composite key as a JSON array", key, cause)
+// badKey explains how to write a key. It replaces a cause that is nil, or PostgreSQL's refusal of a value.
+func (t Table) badKey(key string, cause error) error {
+	const dataException = "22"
+	if failure, ok := errors.AsType[*pgconn.PgError](cause); cause == nil || ok && strings.HasPrefix(failure.Code, dataException) {
+		cause = fmt.Errorf("does not fit the key columns (%s)", join(t.Keys, func(_ int, c Column) string { return c.Name + " " + c.Wire }))
+	}
+	remedy := "write it as verify reports it, a composite key as a JSON array"
+	if t.PerTenant {
+		remedy += " that starts with the tenant; the CLI also takes --tenant NAME"
+	}
+	return fmt.Errorf("key %q: %w: %s", key, cause, remedy)
 }
 
 func (w Worker) rowsOfTenants(tenants []string) scope {
