@@ -46,7 +46,7 @@ type waitFlags struct{ wait, noWait bool }
 func (w *waitFlags) addWaitFlags(cmd *cobra.Command, awaited string, byDefault bool) {
 	cmd.Flags().BoolVar(&w.wait, "wait", byDefault, "wait for "+awaited+" to finish")
 	cmd.Flags().BoolVar(&w.noWait, "no-wait", false, "return without waiting for "+awaited)
-	cmd.MarkFlagsMutuallyExclusive("wait", "no-wait")
+	exclude(cmd, "wait", []string{"no-wait"}, "give one of them")
 }
 
 func (w *waitFlags) waits() bool { return w.wait && !w.noWait }

@@ -77,7 +77,7 @@ func rootCommand(s *settings) *cobra.Command {
 			if cmd.Flags().Changed("database") && s.url == "" { // usually an unset shell variable
 				return errors.New("--database is empty: give a URL, or leave the flag out for the development server")
 			}
-			return cmp.Or(rejectEmptyFilters(cmd), s.readShards(cmd, args, shardURLs))
+			return cmp.Or(rejectConflicts(cmd), rejectEmptyFilters(cmd), s.readShards(cmd, args, shardURLs))
 		},
 	}
 	root.SetOut(s.out)
@@ -93,6 +93,7 @@ func rootCommand(s *settings) *cobra.Command {
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
 		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s))
 	s.addShardToErrors(root)
+	watchRepeats(root)
 	setUpHelp(root)
 	return root
 }

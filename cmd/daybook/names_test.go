@@ -121,7 +121,7 @@ func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 		if got, want := cmd.Flag("wait").DefValue == "true", slices.Contains(waitByDefault, path); got != want {
 			t.Errorf("%q waits by default: got %v, want %v", path, got, want)
 		}
-		if err := cmd.ParseFlags([]string{"--wait", "--no-wait"}); err != nil || cmd.ValidateFlagGroups() == nil {
+		if err := cmd.ParseFlags([]string{"--wait", "--no-wait"}); err != nil || rejectConflicts(cmd) == nil {
 			t.Errorf("%q: got %v, want --wait and --no-wait to exclude each other", path, err)
 		}
 	})

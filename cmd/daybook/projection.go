@@ -139,7 +139,7 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 		}
 		if cancel {
 			c.noWait = true
-			return c.ops.Cancel(ctx, c.name)
+			return c.cancel(ctx)
 		}
 		if cmd.Flags().Changed("rate") {
 			if err := c.ops.Throttle(ctx, c.name, rate); err != nil {
@@ -152,8 +152,8 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the pending rebuild, switch or rollback")
 	cmd.Flags().StringVar(&scope.Stream, "stream", "", "rebuild only the row of the stream with this `ID`")
 	cmd.Flags().StringVar(&scope.Tenant, "tenant", "", "rebuild only the rows of the tenant with this `NAME`")
-	cmd.MarkFlagsMutuallyExclusive("rate", "cancel", "stream")
-	cmd.MarkFlagsMutuallyExclusive("rate", "cancel", "tenant")
+	exclude(cmd, "cancel", []string{"stream", "tenant", "rate"}, "give --cancel alone, which ends all pending rebuilds of streams and tenants, or else the pending build")
+	exclude(cmd, "rate", []string{"stream", "tenant"}, "leave out --rate, which limits only a rebuild of everything")
 	return cmd
 }
 
@@ -166,7 +166,9 @@ func (c *projectionCLI) rebuildScope(ctx context.Context, scope admin.Scope) err
 		}
 		return printf(c.errOut, "the rebuild is requested, and uses a wider scope if it has to: see its result with `%s`\n", history)
 	}
+	stop := c.explainWait(ctx)
 	used, err := c.ops.RebuildScope(ctx, c.name, scope)
+	stop()
 	switch {
 	case errors.Is(err, admin.ErrRefused):
 		return err
@@ -258,7 +260,7 @@ func (c *projectionCLI) show(ctx context.Context) error {
 	}
 	shown, err := c.addDiscards(ctx, all)
 	return printResult(c.settings, shown, err, func(out io.Writer, shown []shownVersion, now time.Time) error {
-		return errors.Join(c.printProjections(out, all, now), printDiscards(out, shown))
+		return errors.Join(c.printProjections(out, all, now), printRebuilds(out, all), printDiscards(out, shown))
 	})
 }
 
@@ -306,7 +308,8 @@ is a rebuild of that version.`,
 		`Show the versions of a projection with their state, checkpoint and workers. A
 running build also shows its rate and ETA. A window projection shows its
 watermark and late events if the database role can read its tables. Events that
-a version leaves out because they were discarded are counted, and the first named.`,
+a version leaves out because they were discarded are counted, and the first named.
+Pending rebuilds of a stream or tenant are listed with what they wait for.`,
 		examples(`projection show balances`),
 	},
 	"history": {

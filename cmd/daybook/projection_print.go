@@ -63,12 +63,12 @@ func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) erro
 	if len(all) == 0 {
 		return printLine(out, "no actions are recorded")
 	}
-	w := newTable(out, "TIME", "ACTION", "ACTOR", "REASON")
+	w := newTable(out, "TIME", "ACTION", "ACTOR", "REASON", "STATE", "SCOPE")
 	for _, a := range all {
 		if a.Version != 0 {
 			a.Action += fmt.Sprint(" v", a.Version)
 		}
-		printf(w, "%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), a.Action, a.Actor, cmp.Or(a.Reason, "-"))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), a.Action, a.Actor, cmp.Or(a.Reason, "-"), orDash(a.State), describeScope(a))
 	}
 	return w.Flush()
 }

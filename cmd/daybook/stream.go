@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -42,6 +44,21 @@ func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Read
 // requireCategories is like require, but leaves a name with a dash to the reader, which explains that mistake.
 func (s *settings) requireCategories(names ...string) {
 	s.require(browse.CategoryNames, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.Contains(name, "-") })...)
+}
+
+// addStreamTenantFlag adds the flag that [settings.storedStream] applies.
+func addStreamTenantFlag(cmd *cobra.Command) {
+	cmd.Flags().String("tenant", "", "the stream belongs to the tenant with this `NAME`, so its ID needs no tenant")
+}
+
+// storedStream returns the stored name of a stream of the tenant that --tenant names. It leaves a name as it is if that
+// has the tenant already, or is invalid.
+func (s *settings) storedStream(name string) string {
+	stream, err := eventstore.ParseStreamID(name)
+	if err != nil || s.tenant == "" || tenancy.OfKey(name) == s.tenant {
+		return name
+	}
+	return stream.InTenant(s.tenant).String()
 }
 
 func streamCommand(s *settings) *cobra.Command {
@@ -133,9 +150,11 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 			if after < 0 {
 				return fmt.Errorf("--after %d: give a version, or 0 for the start", after)
 			}
-			s.suggest(browse.StreamNames, args[0])
+			name := s.storedStream(args[0])
+			s.require(browse.TenantNames, s.tenant)
+			s.suggest(browse.StreamNames, name)
 			return s.withReader(cmd.Context(), limit, func(r browse.Reader) error {
-				stream, err := r.Stream(cmd.Context(), args[0])
+				stream, err := r.Stream(cmd.Context(), name)
 				if errors.Is(err, browse.ErrNotFound) {
 					return &exitError{exitRefused, fmt.Errorf("%w: see `daybook stream list`", err)}
 				} else if err != nil {
@@ -148,6 +167,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 	}
 	cmd.Flags().Int64Var(&after, "after", 0, "start after this `VERSION`")
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of events")
+	addStreamTenantFlag(cmd)
 	s.addOutputFlag(cmd)
 	return cmd
 }

@@ -25,20 +25,23 @@ without them. This cannot be undone, and totals across streams change. The
 application's workers must be running. Repeat the command to resume it.
 
 Exit codes: 0 done, 1 failed, 2 not confirmed or no such stream, 3 the stream is
-closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 1093"`)
+closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 1093"`,
+		`stream delete order-812 --tenant acme --reason "ticket 1093"`)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, request := cmd.Context(), erasure.Request{Stream: args[0], Actor: act.options().Actor, Reason: act.reason}
+		ctx, request := cmd.Context(), erasure.Request{Tenant: s.tenant, Stream: s.storedStream(args[0]), Actor: act.options().Actor, Reason: act.reason}
 		if _, err := eventstore.ParseStreamID(request.Stream); err != nil {
 			return err
 		} else if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
+		s.require(browse.TenantNames, s.tenant)
 		s.require(browse.StreamNames, request.Stream)
 		return s.delete(ctx, request, fmt.Sprintf("Delete stream %q permanently", request.Stream), act, w)
 	}
 	act.addAuditFlags(cmd, true)
 	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
 	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
+	addStreamTenantFlag(cmd)
 	w.addWaitFlags(cmd, "the deletion", true)
 	s.addOutputFlag(cmd)
 	return cmd

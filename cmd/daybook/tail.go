@@ -78,7 +78,7 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 	cmd.Flags().IntVarP(&query.Last, "last", "n", 10, "start with the last `N` events")
 	cmd.Flags().Int64Var(&after, "after", 0, "start after this `POSITION` instead")
 	cmd.Flags().BoolVarP(&query.Follow, "follow", "f", true, "wait for new events")
-	cmd.MarkFlagsMutuallyExclusive("last", "after")
+	exclude(cmd, "last", []string{"after"}, "give one of them")
 	s.addOutputFlag(cmd)
 	return cmd
 }
