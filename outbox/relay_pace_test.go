@@ -90,7 +90,8 @@ func TestReadPace(t *testing.T) {
 	} {
 		p := readPace{tick: defaultTick}
 		start := time.Now()
-		reads, delayed := 0, 0
+		reads := 0
+		delayed := 0
 		for now, next := start, start; now.Sub(start) < length; reads++ {
 			now = now.Add(p.pause(now))
 			if now.Before(next) {

@@ -110,7 +110,8 @@ func (l *publishLoop) readPage(after eventstore.Position) pageResult {
 
 func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageResult {
 	q.PageBytes = pagesize.Bytes
-	began, highest := time.Now(), rows.Highest()
+	began := time.Now()
+	highest := rows.Highest()
 	page, err := rows.ReadPage(ctx, q)
 	if err == nil && page.Through.Before(q.After) {
 		page.Through = q.After

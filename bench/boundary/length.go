@@ -10,11 +10,13 @@ import (
 )
 
 const (
-	shortBoundary, longBoundary = 100, 10_000
+	shortBoundary = 100
+	longBoundary  = 10_000
 
 	// A visit to a course makes some decisions to warm up, and then the timed ones. They lengthen a short boundary,
 	// so each visit of that side takes a new course.
-	warmDecisions, timedDecisions = 2, 40
+	warmDecisions  = 2
+	timedDecisions = 40
 )
 
 // Length compares one caller's decisions on a boundary of 10,000 events with those on boundaries of 100.

@@ -42,7 +42,8 @@ var (
 func (e Entry) Measure(ctx context.Context, pool *pgxpool.Pool, compare Compare) (rates, baselineRates []float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	own, baseline := &site{features: e.features}, &site{}
+	own := &site{features: e.features}
+	baseline := &site{}
 	defer func() { err = errors.Join(err, own.close(), baseline.close()) }()
 	if err := errors.Join(own.open(ctx, pool, "bench_service_own"), baseline.open(ctx, pool, "bench_service_default")); err != nil {
 		return nil, nil, err

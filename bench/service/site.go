@@ -175,7 +175,9 @@ func (s *site) sent() int64 { return s.postings.Load() + s.signUps.Load() + s.or
 
 // verify checks that every command had each of its effects once.
 func (s *site) verify(ctx context.Context) error {
-	postings, signUps, orders := s.postings.Load(), s.signUps.Load(), s.orders.Load()
+	postings := s.postings.Load()
+	signUps := s.signUps.Load()
+	orders := s.orders.Load()
 	events := s.sent()
 	want := map[string]int64{}
 	views := map[string]int64{"balances": postings}

@@ -95,7 +95,8 @@ func (w tillFixture) runWithErrOut(line, want string, then func()) {
 func TestStreamsAndKeysOfATenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	ctx, s := t.Context(), newTransferStore(t)
+	ctx := t.Context()
+	s := newTransferStore(t)
 	s.withTenants(newKeyset(t), func(app *daybook.App, store *postgres.Store) {
 		for _, tenant := range []string{"acme", "beta"} {
 			livetest.Check(t, app.Tenants().Add(ctx, tenant))

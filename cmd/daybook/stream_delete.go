@@ -28,7 +28,8 @@ Exit codes: 0 done, 1 failed, 2 not confirmed or no such stream, 3 the stream is
 closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 1093"`,
 		`stream delete order-812 --tenant acme --reason "ticket 1093"`)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, request := cmd.Context(), erasure.Request{Tenant: s.tenant, Stream: s.storedStream(args[0]), Actor: act.options().Actor, Reason: act.reason}
+		ctx := cmd.Context()
+		request := erasure.Request{Tenant: s.tenant, Stream: s.storedStream(args[0]), Actor: act.options().Actor, Reason: act.reason}
 		if _, err := eventstore.ParseStreamID(request.Stream); err != nil {
 			return err
 		} else if act.reason == "" {

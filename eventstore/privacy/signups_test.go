@@ -18,7 +18,8 @@ func TestConcurrentSignUpsShareStatementsButNotErrors(t *testing.T) {
 	f.add(events, ann)
 	f.forget("bob")
 	livetest.Exec(t, f.pool, `UPDATE daybook.subject_keys SET wrapped = 'damaged' WHERE subject = 'ann'`)
-	cfg, loads := f.pool.Config(), new(keyLoads)
+	cfg := f.pool.Config()
+	loads := new(keyLoads)
 	cfg.ConnConfig.Tracer = loads
 	f.pool = livetest.Connect(t, cfg)
 	f.restart()

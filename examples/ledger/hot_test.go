@@ -39,7 +39,8 @@ func TestHotAccountIsSpentExactly(t *testing.T) {
 	for i := range clients {
 		all.Go(func() {
 			for n := range payments {
-				key, payee := fmt.Sprint(i, "-", n), fmt.Sprint("expenses:", i)
+				key := fmt.Sprint(i, "-", n)
+				payee := fmt.Sprint("expenses:", i)
 				r := post([]client{survivor, doomed}[i%2], key, payee, "assets:cash", "1")
 				// The killed server's connections hold its keys until PostgreSQL notices that they are closed.
 				for try := 0; try < 10_000 && (r.status == 0 || r.status == http.StatusConflict || r.status == http.StatusServiceUnavailable); try++ {

@@ -22,7 +22,8 @@ func auditBank(t *testing.T, journal *banktest.Journal, pool *pgxpool.Pool) bank
 func TestHotAccountsSurviveFailoverWithLostCommits(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	first, second := banktest.Start(t, c.pool), banktest.Start(t, c.pool)
+	first := banktest.Start(t, c.pool)
+	second := banktest.Start(t, c.pool)
 	standby := c.standby(nil)
 	var journal banktest.Journal
 	stop := journal.Load(t, 32, first.Tell, second.Tell)
@@ -48,7 +49,8 @@ func TestHotAccountsSurviveFailoverWithLostCommits(t *testing.T) {
 func TestBusyAppAppendsNothingToLostStates(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	stale, fresh := banktest.New(c.pool), banktest.New(c.pool)
+	stale := banktest.New(c.pool)
+	fresh := banktest.New(c.pool)
 	t.Cleanup(stale.App.Close)
 	t.Cleanup(fresh.App.Close)
 	var journal banktest.Journal

@@ -84,7 +84,8 @@ func (p *Projections) requestRebuild(ctx context.Context, name string, scope Sco
 	if stored, err = p.resolve(ctx, scope); err != nil {
 		return request, stored, err
 	}
-	width, target := viewcheck.OneStream, stored.Stream
+	width := viewcheck.OneStream
+	target := stored.Stream
 	if target == "" {
 		width = viewcheck.OneTenant
 		target = stored.Tenant

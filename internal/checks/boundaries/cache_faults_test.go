@@ -54,7 +54,8 @@ func TestRemovalsNeedNoGrantAndDoNotWaitForEachOther(t *testing.T) {
 		fill(t, s, id, "a", long)
 	}
 	untag(t, restricted, "earlier")
-	l, slow := newGuestList(), begin(t, pool)
+	l := newGuestList()
+	slow := begin(t, pool)
 	livetest.Exec(t, slow, `DELETE FROM daybook.event_tags WHERE stream_id = 'thing-slow'`)
 	l.warm(t, s, "a")
 
@@ -89,7 +90,8 @@ func TestCachedBoundaryEndsWithAPromotion(t *testing.T) {
 		return nil
 	}
 	pool := livetest.Connect(t, cfg)
-	s, l := livetest.Store(t, pool, postgres.Config{}), newGuestList()
+	s := livetest.Store(t, pool, postgres.Config{})
+	l := newGuestList()
 	late := begin(t, pool)
 	fill(t, s.WithTx(late), "lost", "a", 1)
 	fill(t, s, "kept", "a", long)

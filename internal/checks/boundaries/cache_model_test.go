@@ -56,7 +56,8 @@ func TestCachedModel(t *testing.T) {
 	var cached, conflicts, commits int
 	for step := range max(200, testscale.N(1_000)) {
 		disturb()
-		l, room := lists[random.IntN(2)], rooms[random.IntN(2)]
+		l := lists[random.IntN(2)]
+		room := rooms[random.IntN(2)]
 		if l.wantCurrent(t, s, room) > 0 {
 			cached++
 		}

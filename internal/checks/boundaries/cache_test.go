@@ -126,7 +126,8 @@ func TestCachedBoundarySeesAnEarlierPositionThatCommitsLater(t *testing.T) {
 	pool, s := newPostgres(t)
 	l := newGuestList()
 	fill(t, s, "before", "a", long)
-	slow, undone := begin(t, pool), begin(t, pool)
+	slow := begin(t, pool)
+	undone := begin(t, pool)
 	fill(t, s.WithTx(slow), "slow", "a", 1)
 	fill(t, s.WithTx(undone), "undone", "a", long)
 	fill(t, s, "after", "a", long)
@@ -176,7 +177,8 @@ func TestCachedBoundaryEndsWithItsServer(t *testing.T) {
 	t.Parallel()
 	server, pool := livetest.Server(t)
 	markReady(t, pool, events)
-	s, l := livetest.Store(t, pool, postgres.Config{}), newGuestList()
+	s := livetest.Store(t, pool, postgres.Config{})
+	l := newGuestList()
 	fill(t, s, "first", "a", long)
 	l.warm(t, s, "a")
 	livetest.Check(t, server.Kill())
@@ -215,7 +217,8 @@ func TestAppendChecksACachedBoundary(t *testing.T) {
 			livetest.Exec(t, pool, `UPDATE daybook.tagged_types SET enforced_after = NULL`)
 		}, eventstore.ErrTagsNotReady},
 	} {
-		room, l := strconv.Itoa(i), newGuestList()
+		room := strconv.Itoa(i)
+		l := newGuestList()
 		fill(t, s, "old"+room, room, 1)
 		fill(t, s, room, room, long)
 		l.warm(t, s, room)
@@ -258,13 +261,15 @@ func TestBoundaryWorksWithoutItsCache(t *testing.T) {
 
 	restricted := livetest.RuntimeRole(t, pool, "daybook")
 	role := livetest.QueryValue[string](t, restricted, `SELECT quote_ident(current_user)`)
-	granted, l := livetest.Store(t, restricted, postgres.Config{}), newGuestList()
+	granted := livetest.Store(t, restricted, postgres.Config{})
+	l := newGuestList()
 	l.warm(t, granted, "a")
 	livetest.Exec(t, pool, `REVOKE ALL ON daybook.tag_removals FROM `+role)
 
 	for i := range 4 {
 		fill(t, s, strconv.Itoa(i), "a", 1)
-		h, both := readBoundary(t, s, ofHidden, "a"), readBoundary(t, s, ofShared, "a")
+		h := readBoundary(t, s, ofHidden, "a")
+		both := readBoundary(t, s, ofShared, "a")
 		list, _ := l.read(t, granted, "a")
 		if want := long + i + 1; len(h.guests) != want || len(both.B) != want || len(list) != want {
 			t.Fatalf("got %d, %d and %d guests, want %d", len(h.guests), len(both.B), len(list), want)

@@ -46,7 +46,8 @@ func TestOrdersBehindAnUncommittedAppend(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	var wire banktest.Wire
-	bank, other := banktest.New(wired(t, pool, &wire)), banktest.New(pool)
+	bank := banktest.New(wired(t, pool, &wire))
+	other := banktest.New(pool)
 	t.Cleanup(bank.App.Close)
 	t.Cleanup(other.App.Close)
 	bank.KeepBusy(t)     // a lone order would keep the account to itself

@@ -38,7 +38,8 @@ func TestHotAccounts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
-	first, second := banktest.Start(t, pool), banktest.Start(t, pool)
+	first := banktest.Start(t, pool)
+	second := banktest.Start(t, pool)
 	var journal banktest.Journal
 	for _, tellers := range [][]banktest.Teller{{first.Tell}, {first.Tell, second.Tell}} {
 		stop := journal.Load(t, 32, tellers...)
@@ -62,7 +63,8 @@ func TestHotAccountsSurviveCutConnections(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	var wire banktest.Wire
-	first, second := banktest.Start(t, wired(t, pool, &wire)), banktest.Start(t, wired(t, pool, &wire))
+	first := banktest.Start(t, wired(t, pool, &wire))
+	second := banktest.Start(t, wired(t, pool, &wire))
 	var cuts atomic.Int64
 	wire.Intercept(func() banktest.Fate {
 		if rand.IntN(12) > 0 {

@@ -75,7 +75,8 @@ func startChildBank(t *testing.T, pool *pgxpool.Pool) *childBank {
 }
 
 func (c *childBank) tell(ctx context.Context, o banktest.Order, patience time.Duration) banktest.Answer {
-	number, answer := c.requests.Add(1), make(chan banktest.Answer, 1)
+	number := c.requests.Add(1)
+	answer := make(chan banktest.Answer, 1)
 	c.waiting.Store(number, answer)
 	_ = json.NewEncoder(c.input).Encode(request{number, o, patience}) // fails only if the child has ended
 	select {

@@ -71,7 +71,8 @@ func TestErasureBesideTheRelease(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			pool, keyset := pgtest.Empty(t), filepath.Join(t.TempDir(), "keyset.json")
+			pool := pgtest.Empty(t)
+			keyset := filepath.Join(t.TempDir(), "keyset.json")
 			livetest.Check(t, privacy.AddLocalKey(keyset))
 			step := func(commit, name string) *exec.Cmd {
 				cmd := command(t, pgtest.URL(pool), program(t, commit, shop), name)

@@ -41,7 +41,8 @@ func TestCachedBoundariesOfAnApp(t *testing.T) {
 	t.Cleanup(app.Close)
 	invitations := daybook.Aggregate(app, invitationType)
 	apptest.Start(t, app)
-	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
+	acme := apptest.AddTenant(t, app, "acme")
+	globex := apptest.AddTenant(t, app, "globex")
 
 	var folded atomic.Int64
 	newBoundary := func(tag string) *aggregate.Boundary[[]string] {

@@ -170,12 +170,15 @@ func TestErasureLeavesOtherTenantsSnapshotsInUse(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const email = "ann@example.com"
-	pool, kms := newDatabase(t), newKeyset(t)
+	pool := newDatabase(t)
+	kms := newKeyset(t)
 	withSnapshots := func(app *daybook.App) aggregate.Option { return app.Snapshots(snapshot.Every(1)) }
 	stored := newFoldCounter(t, pool, kms, withSnapshots)
 	cached := newFoldCounter(t, pool, kms, func(*daybook.App) aggregate.Option { return aggregate.WithCache(1 << 20) })
 	livetest.Check(t, stored.Migrate(t.Context()))
-	acme, globex, leaver := apptest.AddTenant(t, stored.App, "acme"), apptest.AddTenant(t, stored.App, "globex"), apptest.AddTenant(t, stored.App, "leaver")
+	acme := apptest.AddTenant(t, stored.App, "acme")
+	globex := apptest.AddTenant(t, stored.App, "globex")
+	leaver := apptest.AddTenant(t, stored.App, "leaver")
 	for _, ctx := range []context.Context{acme, globex, leaver} {
 		for _, id := range []string{"1", "2", "3"} {
 			_, err := stored.members.Handle(ctx, id, deletionJoin{User: id, Email: email}.Decide)

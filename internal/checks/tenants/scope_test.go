@@ -82,7 +82,8 @@ func TestScopedRebuildsDuringWritesEqualAFullOne(t *testing.T) {
 			for range 100 {
 				livetest.Check(t, write(random, "ann", "bob", "cy"))
 			}
-			deleted, damaged := streamOf("delete", random), streamOf("stream", random)
+			deleted := streamOf("delete", random)
+			damaged := streamOf("stream", random)
 			livetest.Check(t, w.pay(contexts["delete"], deleted, "bob", 1))
 			livetest.Check(t, w.pay(contexts["stream"], damaged, "bob", 1))
 			livetest.Check(t, w.pay(contexts["forget"], streamOf("forget", random), "ann", 1))
@@ -119,7 +120,9 @@ func TestScopedRebuildsDuringWritesEqualAFullOne(t *testing.T) {
 					return err
 				})
 			}
-			stream, inTenant, storedID := admin.Scope{Stream: damaged.String()}, "", damaged.ID
+			stream := admin.Scope{Stream: damaged.String()}
+			inTenant := ""
+			storedID := damaged.ID
 			if tenants {
 				stream.Tenant = "stream"
 				inTenant = " AND tenant = 'stream'"
@@ -166,7 +169,8 @@ func TestSmallJobsReadAndWriteOnlyTheirScope(t *testing.T) {
 	t.Parallel()
 	w := newScopeWorld(t, true)
 	w.start(scopeView("by_id", projection.On(projection.ByStream, w.ordered)), scopeView("by_email", projection.On(byEmail, w.ordered)))
-	small, large := w.in("small"), w.in("large")
+	small := w.in("small")
+	large := w.in("large")
 	card := func(id any) eventstore.StreamID { return eventstore.NewStreamID("card", fmt.Sprint(id)) }
 	for _, user := range []string{"ann", "bob", "cy"} {
 		livetest.Check(t, w.pay(small, card(user), user, 1, 2))

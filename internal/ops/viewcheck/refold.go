@@ -45,7 +45,8 @@ type Part interface {
 const (
 	// chunkKeys limits the rows that one transaction writes. For an inline view, each also needs an entry in PostgreSQL's
 	// lock table.
-	chunkKeys, inlineChunkKeys = 5000, 250
+	chunkKeys       = 5000
+	inlineChunkKeys = 250
 	// minChunkGap is the time that a view's workers get to regain their leases and commit between two transactions.
 	minChunkGap = 200 * time.Millisecond
 )

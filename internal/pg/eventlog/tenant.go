@@ -59,8 +59,9 @@ const (
 	// scannedPerListed is the number of scanned positions that cost as much as one listed event.
 	scannedPerListed = 16
 	// minSpan and maxSpan bound the positions that one statement scans.
-	minSpan, maxSpan = 512, 200_000
-	tenantPage       = 2000
+	minSpan    = 512
+	maxSpan    = 200_000
+	tenantPage = 2000
 )
 
 // OfTenant yields a tenant's events in (after, end] in log order. Its cost follows the size of the tenant, not that of

@@ -157,7 +157,8 @@ func (a *audit) checkOrder(calls []call) {
 	entries := a.entries[o.ID]
 	s := &step{name: o.ID, called: math.MaxInt64, returned: math.MaxInt64, read: map[string]eventstore.Version{}}
 	var outcome Answer
-	originals, unsure := 0, false
+	originals := 0
+	unsure := false
 	for _, c := range calls {
 		s.called = min(s.called, c.Called)
 		switch c.Answer.Verdict {
@@ -237,7 +238,9 @@ func (a *audit) checkAnswer(o Order, answer Answer, s *step) {
 		}
 		return
 	}
-	versions, positions, marks := map[string]eventstore.Version{}, map[int]int64{}, map[int]int64{}
+	versions := map[string]eventstore.Version{}
+	positions := map[int]int64{}
+	marks := map[int]int64{}
 	for _, e := range entries {
 		versions[e.account] = e.version
 		positions[e.partition] = max(positions[e.partition], e.position)

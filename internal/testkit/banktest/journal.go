@@ -132,7 +132,8 @@ func (c client) teller() Teller { return c.tellers[c.random.IntN(len(c.tellers))
 
 // newOrder returns a random order. A few large debits keep the balances low, so that refusals continue.
 func (c client) newOrder() Order {
-	hot, other := "cash", "fees"
+	hot := "cash"
+	other := "fees"
 	if c.oneIn(4) {
 		hot, other = other, hot
 	}

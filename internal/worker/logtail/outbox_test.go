@@ -76,7 +76,8 @@ func TestThrottledFollowerWakesOnlyForItsTopic(t *testing.T) {
 }
 
 func TestFollowsAny(t *testing.T) {
-	l, routes := newOutbox(), []eventstore.Route{{Topic: "external"}, {Topic: "followed"}}
+	l := newOutbox()
+	routes := []eventstore.Route{{Topic: "external"}, {Topic: "followed"}}
 	if l.FollowsAny(routes) {
 		t.Error("got true before the first follower")
 	}
