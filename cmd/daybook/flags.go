@@ -11,7 +11,7 @@ import (
 // overridable lists the text flags that select nothing. Their last value counts, so that a call can override an alias.
 var overridable = []string{"database", "schema", "reason", "actor"}
 
-// singleValue is the value of a flag that cannot be repeated.
+// singleValue is the value of a flag that takes one value.
 type singleValue struct {
 	pflag.Value
 	given, replaced bool
@@ -53,12 +53,28 @@ func exclude(cmd *cobra.Command, flag string, others []string, remedy string) {
 	cmd.Flags().Lookup(flag).Annotations = map[string][]string{excludesKey: append([]string{remedy}, others...)}
 }
 
-// rejectConflicts rejects a command line of which a part would be ignored: a flag with several values, or flags that
-// exclude each other.
+// onceKey is the annotation of a flag that is refused with several values.
+const onceKey = "once"
+
+// refuseRepeats makes [rejectConflicts] refuse several values of the flags. Other flags only get a warning, because
+// scripts for earlier releases may rely on their last value.
+func refuseRepeats(cmd *cobra.Command, flags ...string) {
+	for _, flag := range flags {
+		cmd.Flags().Lookup(flag).Annotations = map[string][]string{onceKey: {}}
+	}
+}
+
+// rejectConflicts rejects or reports a command line of which a part would be ignored: a flag with several values, or
+// flags that exclude each other.
 func rejectConflicts(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if v, ok := f.Value.(*singleValue); ok && v.replaced {
-			err = fmt.Errorf("--%s is given more than once, but takes one value: run the command once for each", f.Name)
+			repeated := fmt.Errorf("--%s is given more than once, but takes one value: run the command once for each", f.Name)
+			if _, refused := f.Annotations[onceKey]; refused {
+				err = repeated
+			} else {
+				printf(cmd.ErrOrStderr(), "warning: %v; only %q is used now\n", repeated, v.String())
+			}
 		}
 		if note := f.Annotations[excludesKey]; note != nil {
 			for _, other := range note[1:] {

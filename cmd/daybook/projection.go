@@ -152,6 +152,7 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the pending rebuild, switch or rollback")
 	cmd.Flags().StringVar(&scope.Stream, "stream", "", "rebuild only the row of the stream with this `ID`")
 	cmd.Flags().StringVar(&scope.Tenant, "tenant", "", "rebuild only the rows of the tenant with this `NAME`")
+	refuseRepeats(cmd, "stream", "tenant")
 	exclude(cmd, "cancel", []string{"stream", "tenant", "rate"}, "give --cancel alone, which ends all pending rebuilds of streams and tenants, or else the pending build")
 	exclude(cmd, "rate", []string{"stream", "tenant"}, "leave out --rate, which limits only a rebuild of everything")
 	return cmd

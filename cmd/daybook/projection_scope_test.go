@@ -15,15 +15,33 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
+func TestRepeatedFlagsOfEarlierReleasesKeepTheirLastValue(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"forget ann --tenant a --tenant b":             `only "b" is used`,
+		"deadletter redrive --consumer a --consumer b": `only "b" is used`,
+		"deadletter list --version 1 --version 2":      `only "2" is used`,
+	} {
+		var warnings strings.Builder
+		cmd, args, err := rootCommand(&settings{out: io.Discard, errOut: &warnings}).Find(strings.Fields(line))
+		if err == nil {
+			err = cmd.ParseFlags(args)
+		}
+		if err == nil {
+			err = rejectConflicts(cmd)
+		}
+		if err != nil || !strings.Contains(warnings.String(), want) {
+			t.Errorf("%s: got %v and the warnings %q, want only a warning with %s", line, err, &warnings, want)
+		}
+	}
+}
+
 func TestFlagsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"projection rebuild v --stream a-1 --stream a-2":    "--stream is given more than once",
 		"projection rebuild v --tenant a --tenant b":        "--tenant is given more than once",
-		"forget ann --tenant a --tenant b":                  "--tenant is given more than once",
-		"deadletter redrive --consumer a --consumer b":      "--consumer is given more than once",
-		"deadletter list --version 1 --version 2":           "--version is given more than once",
-		"status --shard a --shard b":                        "--shard is given more than once",
+		"stream delete a-1 --tenant a --tenant b":           "--tenant is given more than once",
 		"projection rebuild v --tenant a --cancel":          "--cancel cannot be combined with --tenant: give --cancel alone",
 		"projection rebuild v --stream a-1 --rate 5":        "--rate cannot be combined with --stream",
 		"projection rebuild v --wait --no-wait":             "--wait cannot be combined with --no-wait",

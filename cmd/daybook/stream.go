@@ -49,6 +49,7 @@ func (s *settings) requireCategories(names ...string) {
 // addStreamTenantFlag adds the flag that [settings.storedStream] applies.
 func addStreamTenantFlag(cmd *cobra.Command) {
 	cmd.Flags().String("tenant", "", "the stream belongs to the tenant with this `NAME`, so its ID needs no tenant")
+	refuseRepeats(cmd, "tenant")
 }
 
 // storedStream returns the stored name of a stream of the tenant that --tenant names. It leaves a name as it is if that
