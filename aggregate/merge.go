@@ -10,7 +10,8 @@ import (
 
 // Unaffected declares that concurrent events of the types in by cannot invalidate a decision that produced an event of
 // type decided. A command that conflicts only with such events is merged: its events are appended after them, with the
-// same IDs, and it is not decided again.
+// same IDs, and it is not decided again. Commands that wait for one aggregate in the same process need no merge; they
+// are decided in turn.
 //
 //	aggregate.Unaffected(deposited, deposited, withdrawn) // a deposit is always valid
 //	aggregate.Unaffected(withdrawn, deposited)            // a withdrawal stays valid after a deposit

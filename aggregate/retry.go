@@ -22,7 +22,8 @@ import (
 // the store supports it, the last retry is [Exclusive], so that other writers cannot starve a command.
 type Retry struct {
 	// Retries is the maximum number of attempts after the first. A merge (see [Unaffected]) counts as an attempt, but
-	// the first merge does not wait. A negative value disables retries. The default is 3.
+	// the first merge does not wait. A decision that is repeated to share a transaction does not count; see [Transact].
+	// A negative value disables both. The default is 3.
 	Retries int
 	// Base is the maximum wait before the first retry, and doubles with each further retry. The actual wait is random
 	// between zero and that maximum, so that conflicting commands spread out. The default is 10 ms.
@@ -64,8 +65,9 @@ func (r Retry) Wait(ctx context.Context, retry int) error {
 }
 
 // Exclusive locks the command's streams while it loads and decides, so that no process can append to them and the
-// command cannot conflict. The lock holds a database connection and makes other writers wait. Use it for heavily
-// contended streams, and for decisions that are expensive to repeat. By default, only the last retry takes the lock.
+// command cannot conflict. The lock holds a database connection and makes other writers wait. Use it for decisions
+// that are expensive to repeat. It slows down a hot stream, because its commands cannot share a transaction. By default,
+// a command takes the lock only for its last retry, or when another process keeps getting ahead of it.
 //
 // Handle locks its stream from the first attempt. Transact does not know its streams in advance, so each retry locks
 // the streams and tags that the previous attempt used. A nested command on a locked stream blocks until its context ends.

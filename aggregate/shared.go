@@ -105,7 +105,7 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 			return outcome, nil, err
 		}
 		if w.markOutdated(waited) || !c.link() {
-			if slow { // it would lose its place in the queues again, so only a lock can help
+			if slow { // it would lose its place in the queues again, so it continues on its own
 				break
 			}
 			if slices.Equal(queued, c.heldQueues) { // deciding in turn has not helped

@@ -146,7 +146,7 @@ func TestCommandsShareATurnUntilItCloses(t *testing.T) {
 		(<-late)()
 		want("all have left", 2, 0)
 
-		time.Sleep(contestLength) // passes without a sign of another writer
+		time.Sleep(contestLength) // advances the fake clock of synctest, without a sign of another writer
 		if table.Contested(cash) {
 			t.Error("the contest has not ended")
 		}
@@ -173,7 +173,7 @@ func TestContestsAreBounded(t *testing.T) {
 		if n := len(table.turns.contests); n != maxContests {
 			t.Errorf("got %d contests, want %d", n, maxContests)
 		}
-		time.Sleep(2 * contestLength) // ends them all
+		time.Sleep(2 * contestLength) // advances the fake clock of synctest past all contests
 		table.Contest(cash)
 		if n := len(table.turns.contests); n != 1 {
 			t.Errorf("got %d contests, want only the new one", n)
