@@ -4,295 +4,317 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/backoff"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/crash"
-	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 const (
 	gatherDelay    = time.Millisecond // lets commands that finish together share a claim and a commit
-	maxClaimPoll   = time.Second
-	shutdownGrace  = time.Second
 	releaseTimeout = 300 * time.Millisecond
+	// clockPoll is how often a simulated clock is read while commands wait. That makes no query.
+	clockPoll = 10 * time.Millisecond
+	// maxClaimed limits the claimed commands in memory, in addition to Config.Workers.
+	maxClaimed = 2000
 )
 
-// claimant runs commands that the [leader] offers. Its claims survive a change of leader.
+// claimant runs the commands that wait in the table. Every dispatcher has one, and its claims outlast any lease term.
 type claimant struct {
-	*workers
-	name string          // identifies this process in the offers that it declines
-	work context.Context // ends shutdownGrace after the shutdown begins
-
-	claims   map[int64]*claim // by position; only the loop changes it, with mu held
-	limiters limiters         // guarded by mu
-
-	// Used by the loop only.
-	canClaim bool
-	lastBusy time.Time
+	*scheduler
+	surveyor
+	nextReport time.Time
 }
 
-// claim is the right to run an offered command for Config.Lease.
-type claim struct {
-	token  string
-	cancel context.CancelFunc
-	expiry *time.Timer // cancels the handler
-	err    error       // why the command stopped without a result; guarded by mu
-	entry  *entry      // nil unless the command was started
+// claimsState is the part of a claimant that scheduler.mu guards.
+type claimsState struct {
+	wake        chan struct{}
+	count       int       // claimed commands in memory
+	changedAt   time.Time // when this process last changed the table, or learned of a change
+	unprotected bool      // the row of a lane lacks a change of its breaker or budget
+	rebase      bool      // due times may be those of a clock that was set back since
+	runErr      error
 }
 
-// claimOffers runs offered commands until ctx ends.
-func (d *Dispatcher) claimOffers(ctx context.Context) {
-	work, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	c := &claimant{workers: newWorkers(d, false), name: service.OwnerName(), work: work, claims: map[int64]*claim{}}
-	c.group.Go(func() {
-		<-ctx.Done()
-		backoff.Wake(c.wake)
-		backoff.Sleep(work, d.latency.Extend(shutdownGrace))
-		abandon()
+// surveySoon makes the claimant look at the table more often for a while. The caller holds mu.
+func (s *scheduler) surveySoon() {
+	s.claims.changedAt = time.Now()
+	backoff.Wake(s.claims.wake)
+}
+
+// claimWaiting runs waiting commands until the scheduler stops, and then waits for all workers.
+func (s *scheduler) claimWaiting() {
+	c := &claimant{scheduler: s}
+	s.group.Go(func() {
+		<-s.held.Done()
+		backoff.Wake(s.claims.wake)
+		backoff.Sleep(s.work, s.latency.Extend(shutdownGrace))
+		s.abandon()
 	})
-	c.group.Go(func() {
-		for backoff.Sleep(work, d.cfg.Lease/4) {
+	s.group.Go(func() {
+		for backoff.Sleep(s.work, s.cfg.Lease/4) {
 			c.renew()
 		}
 	})
+	c.loop()
+	for c.hasLeader() { // it may still pass commands on
+		backoff.SleepOrWake(context.Background(), time.Hour, s.claims.wake)
+	}
+	s.abandon()
+	s.group.Wait()
+	s.timer.Stop()
+	c.releaseAll()
+}
+
+func (c *claimant) hasLeader() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.leading != nil
+}
+
+func (c *claimant) loop() {
 	var delay backoff.Exponential
-	for work.Err() == nil && (ctx.Err() == nil || len(c.claims) > 0) {
-		err := errors.Join(c.claim(ctx), c.finish(), c.release(work))
-		c.reportProgress(work)
-		pause := min(max(time.Since(c.lastBusy)/2, minPoll), maxClaimPoll)
-		if err == nil {
-			delay.Reset()
-		} else {
-			if !delay.Active() && ctx.Err() == nil && !service.Unavailable(err) { // the lease reports outages
-				d.log.Warn("dispatcher: running offered commands failed", "error", err.Error())
-			}
-			pause = delay.Next()
+	for c.work.Err() == nil {
+		pause, err := c.step()
+		c.mu.Lock()
+		err = cmp.Or(err, c.claims.runErr)
+		c.claims.runErr = nil
+		claimed, leading, busy := c.claims.count, c.leading != nil, c.board.Busy() > 0
+		c.mu.Unlock()
+		switch {
+		case c.held.Err() != nil && claimed == 0 && !leading:
+			return
+		case err != nil:
+			c.sleepAfter(err, &delay, claimed > 0 || leading)
+			continue
+		case claimed > 0:
+			pause = min(pause, reportEvery)
 		}
-		if len(c.claims) > 0 {
-			backoff.SleepOrWake(work, min(pause, reportEvery), c.wake)
-			if d.busy.Load() > 0 {
-				backoff.Sleep(work, gatherDelay)
-			}
-		} else {
-			backoff.Sleep(ctx, pause)
+		delay.Reset()
+		backoff.SleepOrWake(c.work, max(pause, time.Microsecond), c.claims.wake)
+		if busy && claimed > 0 {
+			backoff.Sleep(c.work, gatherDelay)
 		}
 	}
-	abandon()
-	c.group.Wait()
-	d.reportUncommitted(c.finished)
-	for _, held := range c.claims {
-		held.err = cmp.Or(held.err, ctx.Err())
-	}
-	releaseCtx, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	_ = c.release(releaseCtx) // otherwise the claims expire
 }
 
-// claim takes offers for the free workers and starts them.
-func (c *claimant) claim(ctx context.Context) (err error) {
-	c.mu.Lock()
-	free := min(c.freeWorkers(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
-	c.mu.Unlock()
-	if free <= 0 || ctx.Err() != nil || c.leaseWorker.Status().State != lease.Standby {
-		return nil
+// sleepAfter reports an error and waits. The lease reports the outages of a dispatcher without work.
+func (c *claimant) sleepAfter(err error, delay *backoff.Exponential, hasWork bool) {
+	if !delay.Active() && c.held.Err() == nil && !service.Unavailable(err) {
+		c.log.Warn("dispatcher: running the waiting commands failed; will retry", "error", err.Error())
 	}
-	if !c.canClaim {
-		if c.canClaim, err = inventory.OfferCommands.Held(ctx, c.conns.Background, c.schema); !c.canClaim {
-			return err
-		}
+	if hasWork && delay.Active() && c.held.Err() == nil {
+		c.trackOutage(err)
+		defer c.trackOutage(nil)
 	}
-	own, _ := c.selectClaims(func(*claim) bool { return true })
-	c.mu.Lock()
-	types := slices.DeleteFunc(c.bus.Types(), c.atLimit)
-	c.mu.Unlock()
-	var positions []int64
-	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
-	read := func(rows pgx.Rows) error {
-		var position int64
-		var token string
-		var expired bool // another process did not release its claim
-		_, err := pgx.ForEachRow(rows, []any{&position, &token, &expired}, func() error {
-			if expired {
-				crash.Watch(c.conns, c.cfg.Lease)
-			}
-			positions, tokens[position] = append(positions, position), token
-			return nil
-		})
-		return err
+	if c.held.Err() == nil {
+		delay.Sleep(c.held)
+	} else {
+		backoff.Sleep(c.work, backoff.DefaultMin)
 	}
-	if err := c.query(c.work, c.conns.Background, read, claimSQL, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
-		return err
+}
+
+// step does the claimant's work, and returns how long the loop may sleep unless it is woken.
+func (c *claimant) step() (pause time.Duration, err error) {
+	if err := c.commit(c.work); err != nil {
+		return 0, err
 	}
-	c.lastBusy = time.Now()
-	events, err := c.readCommands(c.work, byPositionSQL, positions)
-	var entries []*entry
-	if err == nil {
-		entries, err = c.decodeEntries(c.work, events, math.MaxInt64)
+	c.reportProgress(c.work, true, &c.nextReport)
+	if c.held.Err() != nil {
+		return time.Hour, nil
 	}
+	if err := c.survey(); err != nil {
+		return 0, err
+	}
+	pause, err = c.claim()
+	return min(pause, c.untilSurvey()), err
+}
+
+// reader returns the connections for looking at the table. A standby keeps none of the pool Work open.
+func (c *claimant) reader() *pgxpool.Pool {
+	if c.hasLeader() {
+		return c.db
+	}
+	return c.conns.Background
+}
+
+// plan returns what to claim, the positions that are claimed already, and when to plan again.
+func (c *claimant) plan() (wants []queue.Want, held []int64, wait time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, position := range positions {
-		running, cancel := context.WithCancel(c.work)
-		held := &claim{token: tokens[position], cancel: cancel, expiry: time.AfterFunc(time.Until(expires), cancel)}
-		c.claims[position] = held
-		switch i := slices.IndexFunc(entries, func(e *entry) bool { return e.position() == position }); {
-		case err != nil || ctx.Err() != nil:
-			held.err = errors.Join(err, ctx.Err())
-		case i < 0 || entries[i].decodeErr != nil: // a duplicate, or unreadable here: the leader decides
-			held.err = &handover{}
-		case c.freeWorkers() <= 0 || time.Now().After(expires) || c.atLimit(entries[i].command.Type):
-			held.err = context.Canceled
-		default:
-			held.entry = entries[i]
-			if held.entry.limiter = c.limiterFor(&c.limiters, held.entry.command.Type); held.entry.limiter != nil {
-				held.entry.admit()
-			}
-			c.start(running, entries[i], c.executeAndFinalize, func(_ *entry, err error) {
-				held.entry.leaveLimit()
-				held.err = err
-			})
+	if c.claims.count >= c.cfg.Workers+maxClaimed || len(c.slots) == cap(c.slots) { // hung handlers hold slots
+		return nil, nil, reportEvery
+	}
+	wants, wait = c.board.Plan(func(l *fair.Line[*chain]) bool {
+		return c.handles(l.Lane.Type) || l.Kind == queue.Check && c.leading != nil
+	})
+	if c.clock.simulated && wait < fair.Never {
+		wait = min(wait, clockPoll)
+	}
+	if len(wants) == 0 {
+		return nil, nil, wait
+	}
+	return wants, c.claimedPositions(), wait
+}
+
+// claimedPositions returns the positions of the claimed commands in memory. The caller holds mu.
+func (s *scheduler) claimedPositions() (positions []int64) {
+	for e := range s.entries {
+		if e.claimed() {
+			positions = append(positions, e.position())
 		}
 	}
-	return err
+	return positions
 }
 
-// atLimit reports whether the limit of a command type admits no attempt in this process now. The caller holds mu.
-func (c *claimant) atLimit(commandType string) bool {
-	m := c.limiterFor(&c.limiters, commandType)
-	return m != nil && c.admitsIn(m) > 0
-}
-
-// executeAndFinalize runs a command and makes its result irrevocable, because the result is committed ahead of the
-// checkpoint.
-func (c *claimant) executeAndFinalize(ctx context.Context, e *entry) (result, error) {
-	res, err := c.execute(ctx, e)
-	if err != nil || res.irrevocable() {
-		return res, err
+// claim takes commands for the free workers and starts them. It returns when it may want more.
+func (c *claimant) claim() (wait time.Duration, err error) {
+	wants, held, wait := c.plan()
+	if len(wants) == 0 {
+		return wait, nil
 	}
-	return c.finalize(ctx, e.command, res)
-}
-
-// selectClaims returns the positions and tokens of the claims that match. positions is never nil, which would be NULL
-// in SQL.
-func (c *claimant) selectClaims(match func(*claim) bool) (positions []int64, tokens []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	positions = []int64{}
-	for position, held := range c.claims {
-		if match(held) {
-			positions, tokens = append(positions, position), append(tokens, held.token)
+	var rows []queue.Claimed
+	expires := time.Now().Add(c.cfg.Lease)
+	if err := c.transact(c.work, c.reader(), func(b *pgx.Batch) {
+		c.table.Lock(b, c.clock.inTable())
+		c.table.Claim(b, c.identity, wants, held, &rows)
+	}); err != nil {
+		return 0, fmt.Errorf("commands: claim waiting commands: %w", err)
+	}
+	rows = withoutHeld(rows, held)
+	entries, now := make([]*entry, len(rows)), c.clock.now()
+	for i, row := range rows {
+		entries[i] = c.newEntry(row.Event)
+		entries[i].restore(row, now)
+		entries[i].claimedUntil = expires
+		if row.Expired { // another process did not release its claim
+			crash.Watch(c.conns, c.cfg.Lease)
 		}
 	}
-	return positions, tokens
-}
-
-func (c *claimant) forget(positions []int64) {
+	err = c.loadSagaRows(c.work, entries) // after an error, each worker tries again
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, position := range positions {
-		c.claims[position].expiry.Stop()
-		c.claims[position].cancel()
-		delete(c.claims, position)
+	c.noteClaim(wants, rows, now)
+	c.placeClaimed(entries, rows)
+	c.schedule()
+	return 0, err
+}
+
+// withoutHeld removes the commands that this process has from an earlier claim, and those that follow them.
+func withoutHeld(rows []queue.Claimed, held []int64) []queue.Claimed {
+	skip := false
+	return slices.DeleteFunc(rows, func(row queue.Claimed) bool {
+		skip = row.Follows && (skip || row.Expired && slices.Contains(held, row.Position))
+		return skip
+	})
+}
+
+// noteClaim updates the lines after a claim. The caller holds mu.
+func (c *claimant) noteClaim(wants []queue.Want, rows []queue.Claimed, now time.Time) {
+	got := make([]int, len(wants))
+	for _, row := range rows {
+		if !row.Follows {
+			got[row.Want]++
+		}
+	}
+	for i, w := range wants {
+		lane := c.board.Lane(w.Lane)
+		if got[i] < w.Keys {
+			lane.Lines[w.Line].DueAt = time.Time{}
+			c.incomplete = true
+		}
+		if w.Probe > 0 && got[i] > 0 && lane.Open() {
+			lane.ProbeAt = now.Add(w.Probe)
+			lane.AdmitProbe()
+		}
+	}
+	if len(rows) > 0 {
+		c.claims.changedAt = time.Now()
+	}
+}
+
+// placeClaimed passes claimed commands to the scheduler. The caller holds mu.
+func (c *claimant) placeClaimed(entries []*entry, rows []queue.Claimed) {
+	var chains []*chain
+	var current *chain
+	for i, e := range entries {
+		c.remember(e)
+		c.lastPosition = max(c.lastPosition, rows[i].LastPosition)
+		if !rows[i].Follows {
+			current = nil
+		}
+		if rows[i].Finished { // it is a copy, or an earlier leader has finished it
+			e.result = &result{state: bus.OperationRefused, stored: true}
+			e.recorded = true
+			c.finished = append(c.finished, e)
+			continue
+		}
+		if _, final := e.sagaRow.finalResult(); final && !e.sagaReadAt.IsZero() {
+			e.recheck = true
+		}
+		if current = c.extend(current, e); len(current.entries) == 1 {
+			chains = append(chains, current)
+		}
+	}
+	for _, chain := range chains {
+		c.enqueue(chain)
 	}
 }
 
 // renew extends the claims. If a claim cannot be extended, its handler is cancelled when it expires.
 func (c *claimant) renew() {
-	positions, tokens := c.selectClaims(func(*claim) bool { return true })
+	c.mu.Lock()
+	positions := c.claimedPositions()
+	c.mu.Unlock()
 	if len(positions) == 0 {
 		return
 	}
-	var renewed []int64
+	var renewed []queue.Renewed
 	expires := time.Now().Add(c.cfg.Lease)
-	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), renewClaimsSQL, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
+	if err := c.transact(c.work, c.conns.Leases, func(b *pgx.Batch) {
+		c.table.SetClock(b, c.clock.inTable())
+		c.table.Renew(b, c.identity, positions, &renewed)
+	}); err != nil {
 		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
 		return
 	}
+	cancelled := map[int64]bool{}
+	for _, r := range renewed {
+		cancelled[r.Position] = r.Cancelled
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, position := range renewed {
-		if held := c.claims[position]; held != nil {
-			held.expiry.Reset(time.Until(expires))
+	for e := range c.entries {
+		if isCancelled, ok := cancelled[e.position()]; ok && e.claimed() {
+			if e.claimedUntil = expires; isCancelled {
+				c.markCancelled(e)
+			}
 		}
 	}
 }
 
-// finish deletes the offers of finished commands and stores their results in one transaction. The results of
-// claims that were lost count as late returns.
-func (c *claimant) finish() error {
+// releaseAll makes one attempt to store what the workers have left at shutdown. Otherwise the claims expire.
+func (c *claimant) releaseAll() {
 	c.mu.Lock()
-	finished := slices.Clone(c.finished)
+	for chain := range c.chains {
+		c.evict(chain)
+	}
 	c.mu.Unlock()
-	if len(finished) == 0 {
-		return nil
-	}
-	var positions, deleted []int64
-	var tokens []string
-	for _, e := range finished {
-		positions, tokens = append(positions, e.position()), append(tokens, c.claims[e.position()].token)
-	}
-	ctx, cancel := c.latency.WithTimeout(c.work, max(c.cfg.Lease, maxIdleInTx))
+	ctx, cancel := c.latency.WithTimeout(context.WithoutCancel(c.work), releaseTimeout)
 	defer cancel()
-	var plan *commitPlan
-	if err := pgx.BeginTxFunc(ctx, c.db, shortTxOptions(c.cfg.Lease), func(tx pgx.Tx) error {
-		fence, store := &pgx.Batch{}, &pgx.Batch{}
-		fence.Queue(indexPlansSQL)
-		fence.Queue(c.expand(completeClaimsSQL), positions, tokens).Query(collectInto(&deleted))
-		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
-			return err
-		}
-		plan = newCommitPlan(c.Dispatcher, slices.DeleteFunc(slices.Clone(finished), func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
-		plan.Load(store)
-		if err := tx.SendBatch(ctx, store).Close(); err != nil {
-			return err
-		}
-		return plan.Apply(ctx, tx, nil)
-	}); err != nil {
-		return err
+	if err := c.commit(ctx); err != nil && !errors.Is(err, context.Canceled) {
+		c.log.Debug("dispatcher: releasing claims failed", "error", err.Error())
 	}
-	plan.Committed()
-	c.reportUncommitted(slices.DeleteFunc(finished, func(e *entry) bool { return slices.Contains(deleted, e.position()) }))
-	c.forget(positions)
-	c.lastBusy = time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.dropFinished(len(positions))
-	return nil
-}
-
-// release gives up the claims whose commands stopped without a result. If this process cannot read a command, it also
-// declines the offer, so that it does not claim it again. If a command must wait for a retry, release stores its
-// failures and deletes the offer, which returns the command to the leader.
-func (c *claimant) release(ctx context.Context) error {
-	positions, tokens := c.selectClaims(func(held *claim) bool { return held.err != nil })
-	if len(positions) == 0 {
-		return nil
-	}
-	declined, _ := c.selectClaims(func(held *claim) bool {
-		return errors.As(held.err, new(*handover)) || errors.Is(held.err, errPaused) || errors.Is(held.err, errGone)
-	})
-	var returned []int64
-	states := map[*entry]retryState{}
-	for _, position := range positions {
-		if held := c.claims[position]; errors.Is(held.err, errWaits) && held.entry.retry.failures > 0 {
-			returned, states[held.entry] = append(returned, position), held.entry.retry
-		}
-	}
-	c.forget(positions)
-	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) {
-		if len(returned) > 0 {
-			b.Queue(c.expand(completeClaimsSQL), returned, tokens)
-		}
-		b.Queue(c.expand(releaseClaimsSQL), positions, tokens, declined, c.name)
-		if len(returned) > 0 {
-			c.queueRetries(b, states)
-		}
-	})
+	c.reportUncommitted(c.finished)
 }

@@ -20,18 +20,21 @@ import (
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
-// commitPlan holds the writes of one commit: results, their replies, and new offers. It implements consumer.Plan.
+// commitPlan holds the writes of one commit: results, their replies, and changes to the table of waiting commands. It
+// implements consumer.Plan.
 type commitPlan struct {
 	*Dispatcher
 	finished []*entry // sorted by ID, which is the lock order
 	replies  []*entry // the commands that this commit finishes and that need a reply
 	failed   []*entry // the commands that this commit finishes as failed
-	offers   []any    // the arguments of offerSQL, if any
+	retrying []*entry // the commands that begin to wait after a failed attempt
+	// changeTable, if set, adds the statements that need the lock of the table.
+	changeTable func(*pgx.Batch)
 }
 
 // newCommitPlan returns the plan for finished entries. If a command was sent twice, it keeps the first result.
 func newCommitPlan(d *Dispatcher, entries []*entry) *commitPlan {
-	finished := slices.Clone(entries)
+	finished := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return e.recorded })
 	slices.SortStableFunc(finished, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) })
 	return &commitPlan{Dispatcher: d, finished: slices.CompactFunc(finished, func(x, y *entry) bool { return x.command.ID == y.command.ID })}
 }
@@ -46,11 +49,16 @@ func (p *commitPlan) earliestStart(latest time.Time) time.Time {
 	return latest
 }
 
-// Load stores the offers and finishes the operations.
+// addWaiting adds the failed attempts of commands that begin to wait.
+func (p *commitPlan) addWaiting(leaving []*entry) {
+	p.retrying = slices.DeleteFunc(slices.Clone(leaving), func(e *entry) bool { return !e.tried || e.retry.failures == 0 })
+}
+
+// Load updates the operations.
 func (p *commitPlan) Load(batch *pgx.Batch) {
 	batch.Queue(indexPlansSQL)
-	if p.offers != nil {
-		batch.Queue(p.expand(offerSQL), p.offers...)
+	if len(p.retrying) > 0 {
+		p.queueRetries(batch, p.retrying)
 	}
 	if len(p.finished) > 0 {
 		p.cfg.probe(probeRan)
@@ -58,15 +66,16 @@ func (p *commitPlan) Load(batch *pgx.Batch) {
 	}
 }
 
-// Apply keeps the failed commands, and queues the replies on the batch that commits. If last is nil, it sends them at once.
+// Apply keeps the failed commands, and queues the other writes on the batch that commits.
 func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	if err := p.keepFailed(ctx, tx); err != nil {
 		return err
 	}
-	if last != nil {
-		tx = &pgsql.Committing{Tx: tx, Last: last}
+	if p.changeTable != nil { // before the replies, which hold back the readers of the log
+		p.table.Lock(last, p.clock.inTable())
+		p.changeTable(last)
 	}
-	err := p.sendReplies(ctx, tx)
+	err := p.sendReplies(ctx, &pgsql.Committing{Tx: tx, Last: last})
 	p.cfg.probe(probeReplied)
 	return err
 }
@@ -74,6 +83,7 @@ func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) erro
 // Committed wakes the watchers of the operations, and the relay if there are replies.
 func (p *commitPlan) Committed() {
 	notifyWatchers(p.finished...)
+	notifyWatchers(p.retrying...)
 	if len(p.replies) > 0 {
 		p.cfg.Wake()
 	}
@@ -174,11 +184,18 @@ const indexPlansSQL = `SELECT ` + pgsql.GenericPlansSQL + `, ` + pgsql.IndexScan
 
 // sendBatch runs the statements that queue adds in one transaction and one round trip.
 func (d *Dispatcher) sendBatch(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {
+	return d.transact(ctx, db, func(b *pgx.Batch) {
+		b.Queue(indexPlansSQL)
+		queue(b)
+	})
+}
+
+// transact is [Dispatcher.sendBatch] for statements that begin with settings of their own.
+func (d *Dispatcher) transact(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {
 	ctx, cancel := d.latency.WithTimeout(ctx, max(d.cfg.Lease, maxIdleInTx))
 	defer cancel()
 	b := &pgx.Batch{}
 	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
-	b.Queue(indexPlansSQL)
 	queue(b)
 	b.Queue("COMMIT")
 	return db.SendBatch(ctx, b).Close()
@@ -189,12 +206,4 @@ func (d *Dispatcher) expand(sql string) string { return pgsql.Expand(sql, d.sche
 // query runs one statement with sendBatch, and passes its rows to read.
 func (d *Dispatcher) query(ctx context.Context, db *pgxpool.Pool, read func(pgx.Rows) error, sql string, args ...any) error {
 	return d.sendBatch(ctx, db, func(b *pgx.Batch) { b.Queue(d.expand(sql), args...).Query(read) })
-}
-
-// collectInto returns a callback that collects the only column of a query in all.
-func collectInto[T any](all *[]T) func(pgx.Rows) error {
-	return func(rows pgx.Rows) (err error) {
-		*all, err = pgx.CollectRows(rows, pgx.RowTo[T])
-		return err
-	}
 }

@@ -87,8 +87,7 @@ type Config struct {
 	// a RetryClock. daybooktest.StartAt sets it.
 	ExactRetryClock bool
 
-	probe                     func(point string)
-	maxBuffered, maxUnordered int // tests set these to replace the constants
+	probe func(point string)
 }
 
 // Points at which Config.probe is called for tests, in addition to those of packages lease and consumer.

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -98,16 +99,14 @@ type Dispatcher struct {
 	lacksIdempotent atomic.Bool
 	tenants         tenantsql.Gate
 
-	busy      atomic.Int32 // workers in use
+	table     queue.Table
 	reporting atomic.Int32 // late returns that are being stored
 	clock     retryClock
-	leading   atomic.Pointer[leader] // nil without the lease
+	scheduler atomic.Pointer[scheduler] // of the latest call of Run
 
-	blocked         atomic.Pointer[handover] // a command that this leader cannot run
-	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
-	handledTypes    sync.Map                 // registered command types
-	unreadableSince sync.Map                 // registered command type -> time.Time of its first unreadable command
-	ranElsewhere    sync.Map                 // command type that cannot run here -> time.Time of its latest or next attempt in another process
+	handledTypes    sync.Map // registered command types
+	unreadableSince sync.Map // registered command type -> time.Time of its first unreadable command
+	ranElsewhere    sync.Map // command type -> time.Time at which a process last reported that it can run the type
 
 	// Set by Run.
 	conns   *service.Pool
@@ -152,14 +151,14 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	}
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
-		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
+		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b, table: queue.Table{Schema: source.Schema()},
 		slots: make(chan struct{}, cfg.Workers+maxHung),
 		clock: newRetryClock(cfg), retryLoggedAt: map[string]time.Time{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
 	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
-	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
+	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
 	return d, nil
 }
 
@@ -188,8 +187,11 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	d.conns, d.db, d.latency = pool, pool.Work, pool.Latency
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
-	background.Go(func() { d.claimOffers(ctx) })
+	s, stopped := d.newScheduler(ctx)
+	d.scheduler.Store(s)
+	background.Go(s.claimWaiting)
 	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.leaseWorker))
+	stopped()
 	background.Wait()
 	d.finishLateReports(ctx)
 	var hung []string
@@ -207,7 +209,7 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 
 // install checks that the tables exist, and registers the dispatcher as a consumer unless it is already registered.
 func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
-	missing, err := pgsql.MissingTable(ctx, db, d.schema, "consumers", "subscribers", "operations", "saga_commands")
+	missing, err := pgsql.MissingTable(ctx, db, d.schema, "consumers", "subscribers", "operations", "saga_commands", "queued_commands")
 	if err != nil {
 		return fmt.Errorf("commands: run: check the tables: %w", err)
 	}
@@ -233,16 +235,11 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
 	h := d.leaseWorker.Status().Health("dispatcher")
-	if h.State == string(lease.Standby) && h.Reason != "" && d.yieldedFor.Load() != nil {
-		h.State = "degraded"
-	}
-	if l := d.leading.Load(); l != nil && h.State == string(lease.Running) {
-		if reason := l.describeWaiting(); reason != "" {
-			h.State, h.Reason = "degraded", reason
+	if s := d.scheduler.Load(); s != nil && h.State == string(lease.Running) {
+		if reason := s.describeTrouble(); reason != "" {
+			h.State = "degraded"
+			h.Reason = reason
 		}
-	}
-	if blocked := d.blocked.Load(); blocked != nil && h.State == string(lease.Running) {
-		h.State, h.Reason = "degraded", blocked.Error()
 	}
 	if hung := d.calls.Hung(); len(hung) > 0 {
 		h.Reason = service.DescribeHung(hung)

@@ -6,16 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -23,7 +19,7 @@ import (
 // maxSagaRowAge is how long a saga's command may wait before its row is read again.
 const maxSagaRowAge = time.Second
 
-// entry is a command that was read from the outbox.
+// entry is a command that a dispatcher has read from its source, or has claimed from the table of waiting commands.
 type entry struct {
 	event     eventstore.RecordedEvent
 	command   bus.Command
@@ -31,9 +27,7 @@ type entry struct {
 	resumed   bool   // the last attempt was refused for a tenant, and did not count
 	decodeErr error  // why the command cannot be decoded
 	progress  progress
-	unordered bool       // it has no target, or it is a saga's call
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
-	limiter   *limiter   // nil if its type has no limit
 	late      bool       // it is the copy that stores a [lateReturn]
 
 	// For a saga's command: its row, and the row of the command that it undoes. A missing row is nil.
@@ -41,39 +35,105 @@ type entry struct {
 	sagaRow, undoneRow *sagaRow
 	sagaReadAt         time.Time
 
-	// Guarded by workers.mu. While the command runs, its worker owns budget, offer and retry.
-	began  time.Time // zero until the command starts
-	result *result   // nil until the command finishes
-	key    *keyQueue
-	share  *fair.Share // nil unless a leader has buffered a tenant's command
-	undos  []*keyQueue // keys whose first command undoes this one
+	// Guarded by scheduler.mu.
+	chain        *chain
+	claimedUntil time.Time          // by this process's clock; zero unless the command has a row that this process has claimed
+	toClaim      bool               // it runs, and the leader's next commit gives it such a row
+	stop         context.CancelFunc // set while it has a worker
+	tried        bool               // it has had a worker
+	inCheck      bool               // its row was in the line queue.Check when it was claimed
+	recheck      bool               // it may be over, so its next turn waits for neither a delay nor a limit
+	cancelled    bool               // by an operator
+	handover     *handover          // why it cannot run here
+	pause        time.Duration      // before its next turn, although no attempt has failed
+	began        time.Time          // zero until the command starts
+	result       *result            // nil until the command finishes
+	recorded     bool               // its result needs no operation
+
+	// While the command has a worker, that owns these.
 	budget timeBudget
-	offer  offer
 	retry  retryState
-	// admitted means that the limiter has allowed this run. Without it, a limited command can be settled but not executed.
-	admitted bool
-	// recheck means that the command's saga step may be over, so the next run waits for neither a delay nor a limit.
-	recheck bool
+	turn   turn
 	// copyResult is the success of an earlier copy of a saga's command, which may not be committed yet.
 	copyResult *result
 
 	reportedRunning, retryLogged, failureLogged bool
 }
 
+// turn describes what a command may do with its worker.
+type turn struct {
+	lane *fair.Lane[*chain]
+	// admitted means that its handler may be called. Otherwise it can only be settled.
+	admitted bool
+	// limited means that each attempt needs a turn of its own.
+	limited bool
+	// claimed and cancelled are the entry's state at the start.
+	claimed, cancelled bool
+	// answered is set if the handler has succeeded or refused.
+	answered bool
+}
+
+// claimed reports whether the command has a row that this process has claimed. The caller holds scheduler.mu.
+func (e *entry) claimed() bool { return !e.claimedUntil.IsZero() }
+
+func (e *entry) lane() queue.Lane { return queue.Lane{Type: e.command.Type, Tenant: e.tenant} }
+
 func (e *entry) position() int64 { return e.event.Position.Ordinal() }
 
 // scope returns the stored scope of the command's key and operation.
 func (e *entry) scope() string { return tenancy.Scope(e.tenant, wire.ScopeOf(e.command)) }
 
-// urgency returns the command's priority, where 0 is the most urgent.
-func (e *entry) urgency() int {
-	switch e.command.Class {
-	case admission.Operator, admission.Critical:
-		return 0
-	case admission.Normal:
-		return 1
+// line returns the line in which the command waits. The caller holds scheduler.mu.
+func (e *entry) line() queue.Line {
+	switch class := e.command.Class; {
+	case e.recheck || e.cancelled || e.decodeErr != nil || e.command.PastDeadline(time.Now()):
+		return queue.Check
+	case e.retry.failures > 0:
+		return queue.Retry
+	case class == admission.Operator || class == admission.Critical:
+		return queue.Urgent
+	case class == admission.Normal:
+		return queue.Normal
 	}
-	return 2
+	return queue.Bulk
+}
+
+// delay returns how long the command must wait before its next turn. The caller holds scheduler.mu.
+func (e *entry) delay(now time.Time) time.Duration {
+	if e.line() == queue.Check || e.retry.failures == 0 {
+		return e.pause
+	}
+	return max(e.retry.due.Sub(now), e.pause)
+}
+
+// state returns what the table stores of the command's wait. The caller holds scheduler.mu.
+func (e *entry) state(now time.Time) queue.State {
+	state := queue.State{
+		Position: e.position(), Line: e.line(), Delay: e.delay(now), Failures: e.retry.failures, Spent: e.retry.spent, UsedUp: e.retry.usedUp,
+		Hung: e.budget.stored(), Cancelled: e.cancelled,
+	}
+	if e.retry.failures > 0 {
+		state.Failing = now.Sub(e.retry.since)
+	}
+	if e.handover != nil {
+		state.HandoverUntil = e.handover.until
+		state.Declined = !e.handover.unknownType
+	}
+	return state
+}
+
+// restore reverses [entry.state] for a command that was claimed.
+func (e *entry) restore(c queue.Claimed, now time.Time) {
+	e.inCheck = c.Line == queue.Check
+	e.recheck = e.inCheck
+	e.cancelled = c.Cancelled
+	if c.Failures > 0 {
+		e.retry = retryState{failures: c.Failures, since: now.Add(-c.Failing), due: now, reason: c.Reason, spent: c.Spent, usedUp: c.UsedUp}
+		e.retryLogged = true
+	}
+	if c.Hung.Through != 0 {
+		e.budget = timeBudget{timeout: c.Hung.Left, hung: true, through: c.Hung.Through}
+	}
 }
 
 // timeBudget is the time that the next command of a target may take. Each command gets the full Config.Timeout until
@@ -93,17 +153,30 @@ func (b timeBudget) after(res result, took time.Duration) timeBudget {
 	return b
 }
 
+// stored returns the budget as the table has it.
+func (b timeBudget) stored() queue.Hung {
+	if !b.hung {
+		return queue.Hung{}
+	}
+	return queue.Hung{Through: b.through, Left: b.timeout}
+}
+
+func (d *Dispatcher) newEntry(event eventstore.RecordedEvent) *entry {
+	e := &entry{
+		event: event, tenant: tenancy.Of(&event.EventData), policy: wire.RetryOf(event),
+		fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout},
+	}
+	e.command, e.decodeErr = wire.Decode(event)
+	return e
+}
+
 // decodeEntries decodes commands and loads their saga rows. It omits finished commands and restores failed attempts,
 // but checks for both only up to the position horizon.
 func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
 	entries := make([]*entry, len(events))
 	var ids []string
 	for i, event := range events {
-		e := &entry{event: event, fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
-		e.command, e.decodeErr = wire.Decode(event)
-		e.unordered = event.Version == 0 && (e.command.Target == "" || d.bus.RouteInfo(event.Type).Call)
-		e.policy, e.tenant = wire.RetryOf(event), tenancy.Of(&event.EventData)
-		if entries[i] = e; e.position() <= horizon {
+		if entries[i] = d.newEntry(event); entries[i].position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}
 	}
@@ -117,40 +190,3 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 	}
 	return entries, d.loadSagaRows(ctx, entries)
 }
-
-// readCommands runs a query that selects commandColumns.
-func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
-	err = d.query(ctx, d.db, func(rows pgx.Rows) (err error) {
-		events, _, err = eventlog.Collect(rows, 0)
-		return err
-	}, sql, args...)
-	if err != nil {
-		return nil, fmt.Errorf("commands: read the outbox: %w", err)
-	}
-	return events, nil
-}
-
-var (
-	commandColumns = `e.first_position, 0::bigint, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, '', e.key, e.type,
-       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
-
-	byPositionSQL = `
-SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
-       LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
-
-	// These queries return nothing if commands in the range may have been cleaned.
-	byKeySQL         = rangeStart + `o.partition = $1::int AND o.key = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
-	byTypeSQL        = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
-	withoutTargetSQL = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant) AND ` + tenantsql.TrimKeySQL("o.tenant", "o.key") + ` = o.id::text` + rangeEnd
-	byTenantSQL      = rangeStart + `o.tenant = $7 AND o.first_position BETWEEN ($1::bigint[])[o.partition + 1] AND ($2::bigint[])[o.partition + 1]` + rangeEnd
-
-	rangeStart = `
-SELECT ` + commandColumns + ` FROM (
-  SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.first_position ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
-    FROM (SELECT * FROM {schema}.outbox o
-           WHERE o.topic = 'commands' AND `
-	rangeEnd = ` AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
-           ORDER BY o.first_position LIMIT $5) e) e
- WHERE coalesce(e.bytes_before, 0) < $6 AND NOT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $3)
- ORDER BY e.first_position`
-)

@@ -54,12 +54,11 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	if err := d.checkTenant(ctx, e, e.retry.failures > 0); err != nil {
 		return result{}, err
 	}
+	if e.turn.cancelled {
+		return d.cancel(ctx, e)
+	}
 	if e.decodeErr != nil {
-		res := result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
-		if e.event.Version > 0 { // a misrouted event
-			return res, nil
-		}
-		return d.finalize(ctx, e.command, res) // another process may have decoded and run it
+		return d.finalize(ctx, e.command, invalidResult(e)) // another process may have decoded and run it
 	}
 	resent := e.sagaRow != nil && e.sagaRow.resent // another copy may have just succeeded
 	if e.fromSaga && (resent || time.Since(e.sagaReadAt) > maxSagaRowAge) {
@@ -78,6 +77,11 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	return d.runAttempts(ctx, e, e.budget.timeout)
 }
 
+// invalidResult returns the result of a command that cannot be decoded.
+func invalidResult(e *entry) result {
+	return result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
+}
+
 // runAttempts dispatches a command until it has a result, with the timeout limit. It returns an error if ctx ends, or if
 // the command must wait or be handed over to newer code.
 func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration) (result, error) {
@@ -92,9 +96,9 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 	}
 	var delay, outages backoff.Exponential
 	deadline := time.Now().Add(limit - e.retry.spent)
-	for admitted := e.admitted; ctx.Err() == nil; admitted = false {
+	for admitted := e.turn.admitted; ctx.Err() == nil; admitted = admitted && !e.turn.limited {
 		late := c.PastDeadline(time.Now())
-		if e.limiter != nil && !admitted && !late {
+		if !admitted && !late {
 			return result{}, errWaits
 		}
 		reply, err := d.callHandler(ctx, c, e, time.Until(deadline))
@@ -112,6 +116,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			}
 		}
 		res, final := classify(reply, err)
+		e.turn.answered = final && !late && !res.handlerSkipped && (res.state == bus.OperationDone || res.state == bus.OperationRefused)
 		panicked := res.state == bus.OperationFailed && res.code == CodePanic
 		if final && !(panicked && e.fromSaga) { // a saga's command is retried after a panic, so that a rollback saves its instance
 			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed

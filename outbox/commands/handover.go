@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -64,42 +61,6 @@ func (d *Dispatcher) handles(commandType string) bool {
 	return known
 }
 
-// reviewHandovers releases the commands whose wait is over, and reports the others to Health. A leader that cannot
-// offer them gives up the lease instead.
-func (l *leader) reviewHandovers() {
-	now := time.Now()
-	if now.Before(l.nextReview) {
-		return
-	}
-	l.nextReview = now.Add(reportEvery)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var first *handover
-	types := sync.OnceValue(l.bus.Types)
-	for _, e := range l.offered {
-		h := e.offer.handover
-		if h == nil || e.offer.claimed {
-			continue
-		}
-		if l.canOffer && (now.After(h.until) || e.command.PastDeadline(now) || h.unknownType && slices.Contains(types(), e.command.Type)) {
-			e.offer.handover = nil // its worker checks again, by the database's clock
-			continue
-		}
-		if !l.expectsClaim(e, now) {
-			first = cmp.Or(first, h)
-		}
-		if !l.yielding && !l.canOffer {
-			l.yielding = true
-			l.yieldedFor.Store(h)
-			backoff.Wake(l.wake)
-		}
-	}
-	if l.blocked.Swap(first) == nil && first != nil {
-		l.log.Warn("dispatcher waits for a handler", "reason", first.Error())
-	}
-	l.schedule()
-}
-
 // handoverFor returns the reason why e must wait for another process, or nil if it can run here.
 func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
 	c, reason := e.command, ""
@@ -118,14 +79,6 @@ func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
 		return nil
 	}
 	return &handover{command: c, until: d.waitStart(c.Type, e.event.RecordedAt).Add(d.cfg.WaitForHandler), reason: reason, unknownType: !registered}
-}
-
-// extendHandovers records that another process has taken e, whose next attempt may follow after delay. If e cannot run
-// here, the wait of its type starts again, so that commands do not fail while they wait for a limit or a retry.
-func (l *leader) extendHandovers(e *entry, delay time.Duration) {
-	if e.offer.handover != nil {
-		l.ranElsewhere.Store(e.command.Type, l.waitStart(e.command.Type, time.Now().Add(max(delay, 0))))
-	}
 }
 
 // waitStart returns since, or the time in ranElsewhere if that is later.
@@ -156,37 +109,18 @@ func (d *Dispatcher) unreadableStart(e *entry) time.Time {
 	return d.waitStart(e.command.Type, since)
 }
 
-// handOverIfWaiting returns h, or nil if the wait is over.
+// handOverIfWaiting returns h, or nil once the command has finished, has waited long enough, has reached its deadline, or
+// has a handler in this process.
 func (d *Dispatcher) handOverIfWaiting(ctx context.Context, h *handover) error {
-	reason, err := d.waitReason(ctx, d.db, h)
-	if reason == "" {
-		return err
-	}
-	return h
-}
-
-// standbyReason returns why this process must not take the lease, or "" if it may.
-func (d *Dispatcher) standbyReason(ctx context.Context, db pgsql.Conn) (reason string, err error) {
-	if h := d.yieldedFor.Load(); h != nil {
-		if reason, err = d.waitReason(ctx, db, h); reason == "" && err == nil {
-			d.yieldedFor.Store(nil)
-		}
-	}
-	return reason, err
-}
-
-// waitReason returns why the command of h is still waiting. It returns "" once the command has finished, has waited
-// long enough, has reached its deadline, or has a handler in this process.
-func (d *Dispatcher) waitReason(ctx context.Context, db pgsql.DB, h *handover) (string, error) {
 	c := h.command
 	var waits bool
-	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, wire.DeadlineOf(c)).Scan(&waits); err != nil {
-		return "", fmt.Errorf("commands: check command %s: %w", c.ID, err)
+	if err := d.db.QueryRow(ctx, d.expand(waitsSQL), c.ID.String(), h.until, wire.DeadlineOf(c)).Scan(&waits); err != nil {
+		return fmt.Errorf("commands: check command %s: %w", c.ID, err)
 	}
 	if !waits || h.unknownType && d.handles(c.Type) {
-		return "", nil
+		return nil
 	}
-	return h.Error(), nil
+	return h
 }
 
 const waitsSQL = `

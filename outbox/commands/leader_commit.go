@@ -1,101 +1,145 @@
 package commands
 
 import (
-	"context"
 	"slices"
 	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
-// checkpoint returns the progress that can be committed with the results. The last commits of a lease term advance each
-// partition separately, so that the next leader reads fewer finished commands again. The caller holds mu.
-func (l *leader) checkpoint() lease.Progress {
-	return l.term.Before(l.read, l.queues.unfinished(), l.stopping())
+// commitEvery spaces the commits during a backlog, so that each stores more results.
+const commitEvery = 4 * time.Millisecond
+
+// leaderCommit is what one commit of the leader stores.
+type leaderCommit struct {
+	finished, leaving []*entry
+	toClaim           []*entry // they run, and get claimed rows
+	additions         []queue.Addition
+	interrupts        []uuid.UUID
+	handedOver        int
+	number, floor     int64
+	to, read          lease.Progress
 }
 
-// protectResults ensures that no rerun can change a result that is about to be committed. A dispatcher of release
-// 5f22733 that was never stopped would rerun finished commands after the checkpoint. For each result that is not
-// irrevocable, protectResults advances its partition's checkpoint past the command if it can, and otherwise starts a
-// worker to finalize the result. It returns the new checkpoint. The caller holds mu.
-func (l *leader) protectResults(to lease.Progress) lease.Progress {
-	l.finished = slices.DeleteFunc(l.finished, func(e *entry) bool {
-		res := *e.result
-		if res.irrevocable() || isCovered(to, e) {
-			return false
-		}
-		if isCovered(l.term.Before(l.read, l.queues.unfinished(), true), e) {
-			to = to.Raise(l.term.Last+1, eventstore.Position{}, []eventstore.Mark{{Partition: e.event.Partition, Position: e.event.Position}})
-			return false
-		}
-		e.result = nil
-		l.start(l.work, e, func(ctx context.Context, e *entry) (result, error) { return l.finalize(ctx, e.command, res) }, l.handleReturn)
-		return true
-	})
-	return to
-}
-
-func isCovered(p lease.Progress, e *entry) bool {
-	return !e.event.Position.After(p.At(e.event.Partition))
-}
-
-// commit stores the results, their replies, new offers and the checkpoint in one transaction.
-func (l *leader) commit() error {
-	began := time.Now()
+// prepareCommit collects the next commit. It reports false if that should wait for more results.
+func (l *leader) prepareCommit() (c leaderCommit, ok bool) {
 	l.mu.Lock()
-	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)+l.queues.waiting()+len(l.queues.paused)
-	if backlog && len(l.queues.shares.All) > 1 { // a quiet tenant does not wait for the results of others
-		backlog = !slices.ContainsFunc(l.finished, func(e *entry) bool { return e.share.Quiet(1) })
+	defer l.mu.Unlock()
+	c.finished, c.leaving = l.take(false)
+	stopping, running := l.held.Err() != nil, l.countRunning()
+	backlog := running > 0 && l.buffered > running+len(c.finished)+len(c.leaving)
+	if n := len(c.finished); backlog && !stopping && n > 0 && n < l.cfg.BatchSize/2 && time.Since(l.lastCommit) < commitEvery {
+		return c, false
 	}
-	if n := len(l.finished); backlog && !stopping && len(l.running) > 0 && n > 0 && n < l.cfg.BatchSize/2 && began.Sub(l.lastCommit) < commitEvery {
-		l.mu.Unlock()
-		return nil
+	now := l.clock.now()
+	var unfinished []eventstore.Mark
+	for e := range l.entries {
+		switch {
+		case e.claimed() || e.result != nil:
+		case e.chain == nil || e.toClaim:
+			running := e.chain != nil
+			addition := queue.Addition{Key: e.event.PartitionKey, Tenant: e.tenant, Deadline: e.command.Deadline, Running: running}
+			if running { // its worker owns the rest of its state
+				addition.State = queue.State{Position: e.position(), Line: queue.Normal, Cancelled: e.cancelled}
+				c.toClaim = append(c.toClaim, e)
+			} else {
+				addition.State = e.state(now)
+			}
+			c.additions = append(c.additions, addition)
+			l.floor = min(l.floor, e.position())
+		default:
+			unfinished = append(unfinished, eventstore.Mark{Partition: e.event.Partition, Position: e.event.Position})
+		}
 	}
-	to, read := l.protectResults(l.checkpoint()), l.read
-	finished, offers, handedOver := slices.Clone(l.finished), l.newOffers(), l.handedOver
-	plan := newCommitPlan(l.Dispatcher, finished)
-	plan.offers = l.offerArgs(offers)
-	l.mu.Unlock()
+	l.commits++
+	c.number = l.commits
+	c.floor = l.floor
+	c.interrupts = slices.Clone(l.interrupts)
+	c.handedOver = l.handedOver
+	c.read = l.read
+	// The last commits of a lease term advance each partition separately, so that the next leader reads less again.
+	c.to = l.term.Before(l.read, unfinished, stopping)
+	return c, true
+}
 
-	var err error
+// commit stores the results, their replies, the commands that have to wait and the checkpoint in one transaction. It
+// returns how long it will have nothing to do, unless something happens.
+func (l *leader) commit() (pause time.Duration, err error) {
+	began, beganAt := time.Now(), l.clock.now()
+	c, ok := l.prepareCommit()
+	if !ok {
+		return time.Until(l.lastCommit.Add(commitEvery)), nil
+	}
+	plan, arrivals := newCommitPlan(l.Dispatcher, c.finished), queue.Arrivals{}
+	plan.addWaiting(c.leaving)
+	if len(c.additions)+len(c.interrupts) > 0 {
+		plan.changeTable = func(b *pgx.Batch) {
+			if len(c.additions) > 0 {
+				l.table.Add(b, l.identity, c.floor, c.additions, arrivals)
+			}
+			if len(c.interrupts) > 0 {
+				l.table.Interrupt(b, c.interrupts, arrivals)
+			}
+		}
+	}
 	switch {
-	case len(finished)+len(offers) > 0:
-		err = l.reader.Commit(plan, to)
+	case len(c.finished) > 0 || plan.changeTable != nil:
+		err = l.reader.Commit(plan, c.to)
 		l.lastCommit = time.Now()
-	case l.term.Applied().Covers(to), began.Before(l.nextSkip) && !stopping:
-		return nil
+	case l.term.Applied().Covers(c.to):
+		return time.Hour, nil
+	case began.Before(l.nextSkip) && l.held.Err() == nil:
+		return time.Until(l.nextSkip), nil
 	default:
-		err = l.reader.Skip(to)
+		err = l.reader.Skip(c.to)
 	}
 	l.nextSkip = backoff.NextTick(time.Now(), logtail.IdleTick)
-	if n := len(finished) + l.finishedElsewhere + handedOver; n > 0 && l.cfg.Observer != nil {
-		l.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
-			Consumer: dispatcherName, Version: dispatcherVersion, Events: n, Through: to.Floor(), Duration: time.Since(plan.earliestStart(began)), Err: err,
-		})
-	}
+	l.observe(len(c.finished)+c.handedOver, c.to.Floor(), plan.earliestStart(began), err)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if len(finished) > 0 && !to.Covers(read) {
+	if len(c.finished) > 0 && !c.to.Covers(c.read) {
 		l.cfg.probe(probePartial)
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.finishedElsewhere, l.handedOver = 0, l.handedOver-handedOver
-	l.dropFinished(len(finished))
-	for _, e := range finished {
-		if !e.result.stored && e.key != nil { // see cancelAhead
-			l.queues.remove(e)
-		}
+	l.committed = c.number
+	l.handedOver -= c.handedOver
+	l.interrupts = slices.Delete(l.interrupts, 0, len(c.interrupts))
+	for _, e := range c.toClaim {
+		l.adopt(e, began)
 	}
-	for _, e := range offers {
-		e.offer.stored = true
-	}
+	l.drop(c.finished, c.leaving)
+	l.arrive(arrivals, beganAt)
 	l.schedule()
-	backoff.Wake(l.wake) // a key may need a refill
-	return nil
+	backoff.Wake(l.room)
+	backoff.Wake(l.wake) // the next commit may be due
+	return time.Hour, nil
+}
+
+// adopt passes a command to the claimant, because it has got a claimed row. It may have stopped meanwhile. The caller
+// holds mu.
+func (l *leader) adopt(e *entry, claimedAt time.Time) {
+	l.forget(e)
+	e.toClaim = false
+	e.claimedUntil = claimedAt.Add(l.cfg.Lease)
+	l.remember(e)
+	backoff.Wake(l.claims.wake)
+}
+
+// observe reports a commit of n results.
+func (d *Dispatcher) observe(n int, through eventstore.Position, began time.Time, err error) {
+	if n > 0 && d.cfg.Observer != nil {
+		d.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
+			Consumer: dispatcherName, Version: dispatcherVersion, Events: n, Through: through, Duration: time.Since(began), Err: err,
+		})
+	}
 }

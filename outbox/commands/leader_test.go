@@ -18,10 +18,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// awaitCheckpoint waits until the checkpoint has passed all commands.
+// awaitCheckpoint waits until the checkpoint has passed all commands, and none waits in the table.
 func (f *fixture) awaitCheckpoint() {
 	f.t.Helper()
 	livetest.Until(f.t, f.pool, "the checkpoint passes all commands", "SELECT ("+pgsql.Expand(pendingSinceSQL, "daybook")+") IS NULL")
+	f.awaitRows(0)
 }
 
 // gate blocks the handlers of put for tills whose name starts with "slow".
@@ -85,9 +86,9 @@ func TestSlowCommandDelaysOnlyItsKey(t *testing.T) {
 				s.put(fmt.Sprint(n % 3))
 			}
 			livetest.Until(t, f.pool, "the other keys finish", "SELECT count(*) = 17 FROM daybook.operations WHERE state = 'done'")
-			if !queryValue[bool](f, "SELECT floor < (SELECT min(first_position) FROM daybook.outbox) FROM daybook.segments WHERE consumer = 'commands'") {
-				t.Error("the checkpoint passed an unfinished command")
-			}
+			livetest.Until(t, f.pool, "the checkpoint passes the slow key, which is in the table", `
+				SELECT floor >= (SELECT max(first_position) FROM daybook.outbox) AND (SELECT count(*) FROM daybook.queued_commands) = 17
+				  FROM daybook.segments WHERE consumer = 'commands'`)
 			close(g.open)
 			s.wantAllDone()
 			f.awaitCheckpoint()
@@ -121,27 +122,6 @@ func TestTakeoverSkipsFinishedCommands(t *testing.T) {
 	if n := runs.Load(); n != 1 {
 		t.Errorf("a finished command without a key ran %d times", n)
 	}
-}
-
-// An older release reruns every command after the checkpoint.
-func TestRefusalAheadOfTheCheckpointSurvivesARerun(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	defer close(f.newGate().open)
-	f.run(noExpiry(2))
-	f.send(put{"slow", 1})
-	till := f.samePartitionSuffix("till-")
-	refused, err := f.bus.Prepare(t.Context(), add{till, 2}, bus.IfVersion(eventstore.Exactly(1)))
-	livetest.Check(t, err)
-	_, err = f.queue.Enqueue(t.Context(), refused)
-	livetest.Check(t, err)
-	f.awaitState(refused.ID, bus.OperationRefused)
-	f.awaitState(f.send(add{till, 1}), bus.OperationDone)
-	if _, err := f.bus.Dispatch(t.Context(), refused); err == nil {
-		t.Error("the rerun succeeded")
-	}
-	f.wantNumbers(till, 1)
 }
 
 func TestUndoWaitsForItsRunningCommand(t *testing.T) {
@@ -183,11 +163,8 @@ func TestFailedCommitCancelsNoHandler(t *testing.T) {
 func TestSchedulerStatementsReadByIndex(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.command_offers, daybook.saga_commands")
-	for sql, index := range map[string]string{
-		statusesSQL: "(id = ", offerStatesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
-		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", claimSQL: `("position" = `, withdrawSQL: `("position" = `, completeClaimsSQL: `("position" = `,
-	} {
+	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.saga_commands")
+	for sql, index := range map[string]string{statusesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = "} {
 		f.inTx(func(tx pgx.Tx) error {
 			statement, err := tx.Prepare(t.Context(), "probe", pgsql.Expand(sql, "daybook"))
 			livetest.Check(t, err)

@@ -51,8 +51,6 @@ gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
 
-const notDueSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`
-
 // progressSQL stores the progress of running commands.
 const progressSQL = `
 UPDATE {schema}.operations AS o

@@ -3,29 +3,19 @@ package commands
 import (
 	"context"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
-	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // CodeCancelled means that an operator cancelled the command before it took effect. Its state is failed.
 const CodeCancelled = commandadmin.CodeCancelled
-
-const (
-	// requestPoll is how often the leader looks for operators' requests while it has unfinished commands.
-	requestPoll = time.Second
-	// maxCancelling limits the cancellations that start per poll, because they do not wait for a free worker.
-	maxCancelling = 16
-)
 
 // keepFailed stores the failed commands among those that a commit finishes, so that operators can retry them.
 func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
@@ -63,27 +53,6 @@ func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 	return true, err
 }
 
-// pollRequests serves the requests, and looks for deleted tenants, once the leader has had unfinished commands for requestPoll.
-func (l *leader) pollRequests() {
-	l.mu.Lock()
-	idle := l.queues.count+len(l.queues.shares.All) == 0 || l.stopping()
-	l.mu.Unlock()
-	switch {
-	case idle:
-		l.nextRequests = time.Time{}
-	case l.nextRequests.IsZero():
-		l.nextRequests = time.Now().Add(requestPoll)
-	case time.Now().After(l.nextRequests):
-		if err := l.serveRequests(); err != nil {
-			l.log.Debug("dispatcher: serving requests failed; will retry", "error", err.Error())
-		}
-		if err := l.releaseDeleted(); err != nil {
-			l.log.Debug("dispatcher: looking for deleted tenants failed; will retry", "error", err.Error())
-		}
-		l.nextRequests = time.Now().Add(requestPoll)
-	}
-}
-
 // serveRequests applies the retries and cancellations that operators have asked for. A leader calls it before it reads
 // any command, so a command that was cancelled while no dispatcher ran never starts.
 func (l *leader) serveRequests() (err error) {
@@ -100,87 +69,82 @@ func (l *leader) serveRequests() (err error) {
 		l.servesRequests = false // the privileges may have been revoked
 		return fmt.Errorf("commands: read the requests of operators: %w", err)
 	}
-	var idle []int64
-	var due []commandadmin.Request
-	l.mu.Lock()
-	maps.DeleteFunc(l.cancelled, func(_ uuid.UUID, position int64) bool { return position <= l.term.Applied().Floor().Ordinal() })
-	for _, r := range requests {
-		if r.Cancel {
-			if l.cancelled[r.Command] = r.Position; !l.inProgress(r) && len(idle) < maxCancelling && !slices.Contains(idle, r.Position) {
-				idle = append(idle, r.Position)
-			}
-		}
-		if l.endWait(r) && !r.Cancel {
-			due = append(due, r)
-		}
-	}
-	l.offered = slices.DeleteFunc(l.offered, func(e *entry) bool {
-		withdraw := l.isCancelled(e) && e.offer.stored && !e.offer.claimed
-		if withdraw {
-			l.start(l.work, e, l.withdrawAndExecute, l.handleReturn)
-		}
-		return withdraw
-	})
-	l.schedule()
-	l.mu.Unlock()
-	for _, r := range due {
-		if err := admin.MarkDue(ctx, r); err != nil {
-			return err
-		}
-	}
-	return l.cancelAhead(idle)
-}
-
-// inProgress reports whether a process may be running the command of r, or has just run it. The caller holds mu.
-func (l *leader) inProgress(r commandadmin.Request) bool {
-	return slices.Contains(l.adopted, r.Position) ||
-		slices.ContainsFunc(slices.Concat(slices.Collect(maps.Keys(l.running)), l.offered, l.finished), func(e *entry) bool { return e.command.ID == r.Command })
-}
-
-// endWait makes the command of r due, and reports whether it has failed attempts. If it is running, its next wait is
-// skipped. The caller holds mu.
-func (l *leader) endWait(r commandadmin.Request) bool {
-	for e := range l.queues.retrying {
-		if e.command.ID == r.Command {
-			if e.recheck = true; e.key.line != &l.queues.ready && l.queues.unlist(e.key) {
-				l.queues.enqueue(e.key)
-			}
-			return true
-		}
-	}
-	return false
-}
-
-// cancelAhead cancels commands without waiting for their turn. Their entries stay in the queues, where l.cancelled keeps
-// them from running, and the results of those entries are dropped as duplicates.
-func (l *leader) cancelAhead(positions []int64) error {
-	if len(positions) == 0 {
+	l.noteCancellations(requests)
+	if len(requests) == 0 {
 		return nil
 	}
-	events, err := l.readCommands(l.work, byPositionSQL, positions)
-	if err != nil {
-		return err
+	var cancelled, retried, hurried []string
+	var cancelledThrough, retriedThrough []int64
+	for _, r := range requests {
+		if r.Cancel {
+			cancelled = append(cancelled, r.Command.String())
+			cancelledThrough = append(cancelledThrough, r.Position)
+		} else {
+			retried = append(retried, r.Command.String())
+			retriedThrough = append(retriedThrough, r.Position)
+		}
 	}
-	copies, err := l.decodeEntries(l.work, events, math.MaxInt64)
+	if err := l.transact(ctx, l.db, func(b *pgx.Batch) {
+		l.table.Lock(b, l.clock.inTable())
+		l.table.Cancel(b, cancelled, cancelledThrough, queue.Arrivals{})
+		l.table.Hurry(b, retried, retriedThrough, &hurried)
+	}); err != nil {
+		return fmt.Errorf("commands: apply the requests of operators: %w", err)
+	}
+	l.mu.Lock()
+	l.surveySoon()
+	l.mu.Unlock()
+	for _, r := range requests {
+		if !r.Cancel && slices.Contains(hurried, r.Command.String()) {
+			if err := admin.MarkDue(ctx, r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// noteCancellations marks the cancelled commands that are in memory, and remembers the others until they are read.
+func (l *leader) noteCancellations(requests []commandadmin.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := 0; err == nil && i < len(copies); i++ {
-		l.start(l.work, copies[i], l.cancel, func(*entry, error) {}) // after an error, the request is still waiting
+	clear(l.cancelled)
+	for _, r := range requests {
+		if r.Cancel {
+			l.cancelled[r.Command] = max(l.cancelled[r.Command], r.Position)
+		}
 	}
-	return err
+	if len(l.cancelled) == 0 {
+		return
+	}
+	for e := range l.entries {
+		if l.isCancelled(e) {
+			l.markCancelled(e)
+		}
+	}
 }
 
 // isCancelled reports whether an operator has asked to cancel e. The caller holds mu.
 func (l *leader) isCancelled(e *entry) bool { return e.position() <= l.cancelled[e.command.ID] }
 
+// markCancelled keeps a command in memory from starting. In the table, it does not wait for its turn. The caller holds mu.
+func (s *scheduler) markCancelled(e *entry) {
+	if e.cancelled || e.result != nil {
+		return
+	}
+	if e.cancelled = true; e.chain != nil {
+		s.evict(e.chain)
+	}
+}
+
 // cancel settles a command without executing it. If the command has already taken effect, that is its result.
-func (l *leader) cancel(ctx context.Context, e *entry) (result, error) {
-	s, err := l.settle(ctx, e.command)
+func (d *Dispatcher) cancel(ctx context.Context, e *entry) (result, error) {
+	s, err := d.settle(ctx, e.command)
 	switch found := s.result; {
 	case err != nil:
 		return result{}, err
 	case !s.ok || found.code == CodePanic:
-		return l.finalize(ctx, e.command, result{
+		return d.finalize(ctx, e.command, result{
 			state: bus.OperationFailed, code: CodeExhausted, reason: "an operator asked to cancel the command, but its idempotency key could not be checked",
 		})
 	case found.state == bus.OperationDone || found.stored && found.state == bus.OperationRefused:

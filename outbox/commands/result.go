@@ -84,9 +84,6 @@ type result struct {
 	finalized bool
 }
 
-// irrevocable reports whether a rerun of the command would have no effect.
-func (res result) irrevocable() bool { return res.stored || res.finalized }
-
 // classify converts the return values of a dispatch into a result. It reports false if the error may be transient.
 func classify(reply bus.Reply, err error) (result, bool) {
 	withCode := func(state bus.OperationState, code string) (result, bool) {

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/retryclock"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -19,8 +20,8 @@ import (
 const (
 	// The delay before a retry under Config.RetryFor doubles between these limits.
 	minRetryDelay, maxRetryDelay = 250 * time.Millisecond, 30 * time.Second
-	// maxHold limits the retries under a step's policy, because the checkpoint and the removal of idempotency keys wait
-	// for the command. The saga continues with the attempts that are left.
+	// maxHold limits the retries under a step's policy, because the removal of idempotency keys waits for the command.
+	// The saga continues with the attempts that are left.
 	maxHold = time.Hour
 )
 
@@ -55,14 +56,16 @@ func (d *Dispatcher) outlastsOutages(e *entry) bool {
 // the command's deadline, so it only tried to store the expiry.
 func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verdict {
 	r, now := &e.retry, d.clock.now()
+	requested, hasDelay := errors.AsType[*sentinel.RetryAfter](err)
+	hasDelay = hasDelay && !late
+	// A handler that names a delay sets the pace itself, and its error need not be a fault.
+	restricted := !late && canHeal(err) && !hasDelay && !d.scheduler.Load().recordFailure(e)
 	r.failures++
 	r.since, r.due, r.reason = cmp.Or(r.since, now), now, safetext.Truncate(err.Error(), maxReason)
 	patient := d.outlastsOutages(e) && !late && canHeal(err)
 	// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
-	// a server that is shutting down may still answer the ping.
-	atOnce := r.failures == 1 && !consumer.IsOutage(err)
-	requested, hasDelay := errors.AsType[*sentinel.RetryAfter](err)
-	hasDelay = hasDelay && !late
+	// a server that is shutting down may still answer the ping. So does that of a call, which stores no refusal.
+	atOnce := r.failures == 1 && !consumer.IsOutage(err) && !d.bus.RouteInfo(e.command.Type).Call
 
 	usedUp := r.failures >= d.cfg.Attempts
 	switch p := e.policy; {
@@ -88,7 +91,7 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verd
 		return giveUp
 	case hasDelay, timedOut, patient && !atOnce:
 		return retryLater
-	case e.limiter != nil && !late: // every attempt needs the limit's permission
+	case restricted, e.turn.limited && !late: // the attempt needs a turn of its own
 		if r.due = now; !atOnce {
 			r.due = now.Add(backoff.Nth(max(r.failures-1, 1)))
 		}
@@ -119,6 +122,17 @@ type retryClock struct {
 	now       func() time.Time
 	simulated bool // a test may advance it at any time
 	exact     bool // only a test advances it
+}
+
+// inTable returns the clock for the table of waiting commands.
+func (c retryClock) inTable() queue.Clock {
+	switch {
+	case c.exact:
+		return queue.Clock{At: c.now()}
+	case c.simulated:
+		return queue.Clock{Ahead: max(time.Until(c.now()), 0)}
+	}
+	return queue.Clock{}
 }
 
 func newRetryClock(cfg Config) retryClock {

@@ -3,8 +3,6 @@ package commands
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -53,58 +51,11 @@ func (d *Dispatcher) logRetry(e *entry) {
 	}
 }
 
-// describeWaiting returns the reason why waiting commands degrade the dispatcher's health, or "".
-func (l *leader) describeWaiting() (reason string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var oldest *entry
-	retrying := l.queues.retrying
-	for e, r := range retrying {
-		if oldest == nil || r.since.Before(retrying[oldest].since) {
-			oldest = e
-		}
-	}
-	if r := retrying[oldest]; oldest != nil {
-		reason = fmt.Sprintf("commands being retried: %d; the oldest, %q %s, failed in attempt %d: %s",
-			len(retrying), oldest.command.Type, oldest.command.ID, r.failures, personal.LoggableRetry(oldest.event.Data, r.reason))
-	}
-	if l.queues.full() && l.queues.waiting() > 0 {
-		const paused = "reading is paused, because the buffer is full of commands that wait for a retry or a limit"
-		if reason == "" {
-			return paused
-		}
-		return paused + "; " + reason
-	}
-	return reason
-}
-
-// storeRetries stores the new failures of waiting commands, at most once per reportEvery unless the lease term is
-// ending. It tries again after an error. Until then, a new leader would count fewer attempts.
-func (l *leader) storeRetries() {
-	l.mu.Lock()
-	if len(l.unstored) == 0 || time.Now().Before(l.nextStore) && !l.stopping() {
-		l.mu.Unlock()
-		return
-	}
-	states := maps.Clone(l.unstored)
-	l.mu.Unlock()
-	if err := l.sendBatch(l.work, l.db, func(b *pgx.Batch) { l.queueRetries(b, states) }); err != nil {
-		l.log.Debug("dispatcher: storing retries failed", "error", err.Error())
-		l.nextStore = time.Now().Add(time.Second)
-		return
-	}
-	if !l.clock.exact { // a test waits for each failure to be stored before it advances the clock
-		l.nextStore = time.Now().Add(reportEvery)
-	}
-	notifyWatchers(slices.Collect(maps.Keys(states))...)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.DeleteFunc(l.unstored, func(e *entry, r retryState) bool { return r.failures == states[e].failures })
-}
-
-// queueRetries adds the statement that stores states to b. Times travel as durations, because clocks differ.
-func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
-	entries := slices.SortedFunc(maps.Keys(states), func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) }) // the lock order
+// queueRetries adds the statement that shows the failed attempts of waiting commands in their operations. Times travel
+// as durations, because clocks differ.
+func (d *Dispatcher) queueRetries(b *pgx.Batch, waiting []*entry) {
+	entries := slices.Clone(waiting)
+	slices.SortFunc(entries, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) }) // the lock order
 	var ids, scopes, types, reasons []string
 	var deadlines []*time.Time
 	var accepted []time.Time
@@ -113,7 +64,7 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
 	now := d.clock.now()
 	entries = slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID })
 	for _, e := range entries {
-		c, r := e.command, states[e]
+		c, r := e.command, e.retry
 		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, e.scope()), append(types, c.Type), append(reasons, r.reason)
 		deadlines, accepted, failures = append(deadlines, wire.DeadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -125,6 +126,9 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 		return *e.copyResult, nil
 	}
 	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
+		if err := d.awaitUndone(ctx, e); err != nil {
+			return result{}, err
+		}
 		status, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
 		switch {
 		case err != nil:
@@ -153,6 +157,27 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 			return res, context.Cause(ctx)
 		}
 	}
+}
+
+// undoPoll is how often an undo checks whether the command that it undoes still runs.
+const undoPoll = 200 * time.Millisecond
+
+// errUndoWaits is the error of an undo whose original command is running. That handler may have external effects.
+var errUndoWaits = errors.New("commands: the undo waits for the command that it undoes")
+
+// awaitUndone returns errUndoWaits if a dispatcher may be running the command that e undoes. One that claims the command
+// later finds its step over. If the command is unfinished when the leader reads the undo, both go to the table.
+func (d *Dispatcher) awaitUndone(ctx context.Context, e *entry) error {
+	if !e.turn.claimed || e.undoneRow == nil || e.command.Target != "" && e.command.Target == e.undoneRow.command.Target {
+		return nil
+	}
+	var running bool
+	if err := d.sendBatch(ctx, d.db, func(b *pgx.Batch) { d.table.Running(b, e.command.Undoes, &running) }); err != nil {
+		return fmt.Errorf("commands: check the command that %s undoes: %w", e.command.ID, err)
+	} else if running {
+		return errUndoWaits
+	}
+	return nil
 }
 
 // settleUndone cancels the command that undo compensates, unless it has already taken effect. Afterwards neither a late

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -19,7 +18,7 @@ import (
 // errReturned is the error of a command that goes back to its saga.
 var errReturned = errors.New("commands: the command waits for its version of the saga")
 
-// returnedResult gives a command back to its saga, which stores it without holding the checkpoint. The command is not
+// returnedResult gives a command back to its saga, which stores it. The command is not
 // cancelled, because the saga sends it again with the same ID. Until then, the saga's row prevents a rerun.
 func returnedResult(e *entry) result {
 	reason := fmt.Sprintf("no handler for command %q: its saga sends it again when a process has its version", e.command.Type)
@@ -70,13 +69,4 @@ func (d *Dispatcher) awaitSagaVersion(ctx context.Context, e *entry) error {
 		return err
 	}
 	return errReturned
-}
-
-// claimGrace is how long other processes may take to claim a saga's command before its wait is reported.
-const claimGrace = 3 * time.Second
-
-// expectsClaim reports whether a saga's command has waited too briefly to be reported. During a rolling deploy, other
-// processes claim such commands all the time.
-func (l *leader) expectsClaim(e *entry, now time.Time) bool {
-	return e.fromSaga && now.Sub(l.waitStart(e.command.Type, e.offer.since)) < claimGrace
 }

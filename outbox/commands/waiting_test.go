@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // Commands of these types have no target.
@@ -130,10 +130,10 @@ func TestBacklogOfOneTypeLeavesRoomForOthers(t *testing.T) {
 		}
 		return Enqueue(t.Context(), tx, all...)
 	})
-	cfg := Config{BatchSize: 10, RetryFor: 1000 * time.Hour, RetryClock: clock.now, maxBuffered: 50, maxUnordered: 10}
+	cfg := Config{BatchSize: 10, RetryFor: 1000 * time.Hour, RetryClock: clock.now}
 	stop := f.start(f.dispatcher(nil, cfg))
 	f.awaitState(f.send(add{"other", 1}), bus.OperationDone)
-	if err := stop(); err != nil { // the checkpoint must not pass the unread commands
+	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
 	f.run(cfg)
@@ -151,23 +151,8 @@ func TestBacklogOfOneTypeLeavesRoomForOthers(t *testing.T) {
 	}
 }
 
-func TestHealthReportsABufferFullOfWaitingCommands(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
-	f.failWith(bus.RetryAfter(time.Hour, errDown))
-	d := f.dispatcher(nil, Config{maxBuffered: 4})
-	f.start(d)
-	for n := range 4 {
-		f.send(anything{fmt.Sprint(n)})
-	}
-	livetest.Eventually(t, "Health reports the pause", func() bool {
-		h := d.Health(t.Context())
-		return h.State == "degraded" && strings.Contains(h.Reason, "reading is paused")
-	})
-}
-
-// A call and its undo have one target but different types, so the undo can be buffered first.
-func TestUndoOvertakesAnUnreadCall(t *testing.T) {
+// An undo ends the wait of its call, which is then refused.
+func TestUndoEndsTheWaitOfItsCall(t *testing.T) {
 	t.Parallel()
 	f, clock := newSagaFixture(t), new(testClock)
 	var up atomic.Bool
@@ -188,9 +173,9 @@ func TestUndoOvertakesAnUnreadCall(t *testing.T) {
 		calls[n].Data, err = eventstore.Msgpack.Marshal(charge{n})
 		livetest.Check(t, err)
 	}
-	f.run(Config{RetryFor: 1000 * time.Hour, RetryClock: clock.now, maxUnordered: 1})
+	f.run(Config{RetryFor: 1000 * time.Hour, RetryClock: clock.now})
 	f.insertAndEnqueue(calls...)
-	f.awaitFailures(calls[0].ID, 1)
+	f.awaitFailures(calls[4].ID, 1)
 	undo := f.newUndo(calls[4], "4")
 	f.closeSteps(calls[4])
 	f.insertAndEnqueue(undo)
@@ -226,7 +211,7 @@ func TestClaimantRunsALimitedTypeThatTheLeaderLacks(t *testing.T) {
 	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
 	livetest.Check(t, err)
 	f.start(old)
-	livetest.Eventually(t, "the old process leads", func() bool { return old.leading.Load() != nil })
+	livetest.Eventually(t, "the old process leads", func() bool { return old.leaseWorker.Status().State == lease.Running })
 	f.run(Config{})
 	var ids []uuid.UUID
 	for n := range 5 {
@@ -294,6 +279,6 @@ func TestWaitingCommandsCostNoStatements(t *testing.T) {
 		waiting.Store(0)
 		time.Sleep(time.Second) // the period that is measured
 		t.Logf("%d statements when idle, %d with waiting commands", idle.Load(), waiting.Load())
-		return idle.Load() > 0 && waiting.Load() <= idle.Load()+int64(time.Second/requestPoll) // the leader polls for requests
+		return idle.Load() > 0 && waiting.Load() <= idle.Load()+16 // the leader makes one poll and one survey
 	})
 }

@@ -3,203 +3,167 @@ package commands
 import (
 	"context"
 	"errors"
-	"math"
-	"slices"
-	"sync"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/queue"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
-// reportEvery is how often the progress of running commands is stored.
-const reportEvery = 50 * time.Millisecond
+// errorPause is how long a command waits after the dispatcher itself has failed at it.
+const errorPause = 250 * time.Millisecond
 
-// workers runs commands for a [leader] or [claimant], and collects the results for its loop to commit.
-type workers struct {
-	*Dispatcher
-	group      sync.WaitGroup
-	wake       chan struct{} // wakes the loop
-	nextReport time.Time
-	// leading is set for a leader. A claimant reports results to the leader through their operations, so it needs them all.
-	leading bool
-
-	mu          sync.Mutex
-	running     map[*entry]struct{}
-	finished    []*entry // not committed yet
-	resultBytes int      // total size of the values in finished
-	handedOver  int      // results that their sagas have committed since the last observation
-}
-
-func newWorkers(d *Dispatcher, leading bool) *workers {
-	return &workers{Dispatcher: d, leading: leading, wake: make(chan struct{}, 1), running: map[*entry]struct{}{}}
-}
-
-// freeWorkers returns the number of commands that may start. The caller holds mu.
-func (w *workers) freeWorkers() int {
-	if len(w.finished) >= w.cfg.BatchSize || w.resultBytes >= pagesize.Bytes {
-		return 0
+// start gives the first command of a chain a worker. The caller holds mu.
+func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
+	var ctx context.Context
+	ctx, e.stop = context.WithCancel(s.work)
+	s.running[e] = struct{}{}
+	e.chain.since = time.Now()
+	e.tried = true
+	e.turn = turn{
+		lane: ticket.Line.Lane, admitted: ticket.Line.Kind != queue.Check, limited: ticket.Limited, claimed: e.claimed(), cancelled: e.cancelled,
 	}
-	return w.cfg.Workers - int(w.busy.Load())
-}
-
-// start calls run on a new goroutine, and then done with mu held. The caller holds mu.
-func (w *workers) start(ctx context.Context, e *entry, run func(context.Context, *entry) (result, error), done func(*entry, error)) {
-	w.running[e] = struct{}{}
-	w.busy.Add(1)
-	e.share.Start()
-	if e.decodeErr == nil && e.began.IsZero() {
-		e.began = time.Now()
+	if e.recheck {
+		e.sagaReadAt = time.Time{}
 	}
-	w.group.Go(func() {
-		ctx := tenancy.AsWorker(ctx, e.tenant)
-		res, err := run(context.WithValue(ctx, progressKey{}, &e.progress), e)
+	e.recheck = false
+	if !e.budget.hung {
+		e.budget.through = s.lastPosition
+	}
+	if e.decodeErr == nil {
+		e.began = e.chain.since
+	}
+	s.group.Go(func() {
+		res, recorded, err := s.runTurn(tenancy.AsWorker(ctx, e.tenant), e)
+		interrupted := ctx.Err() != nil
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		e.stop()
+		e.stop = nil
+		delete(s.running, e)
+		s.board.Finish(ticket)
+		s.wakeOwner(e)
+		if e.turn.answered {
+			s.recordSuccess(e)
+		}
 		if err == nil {
-			err = w.makeStorable(ctx, e, &res)
+			s.finish(e, res, recorded)
+		} else {
+			s.postpone(e, err, interrupted)
 		}
-		if err == nil && res.state == bus.OperationFailed && !e.failureLogged {
-			e.failureLogged = true
-			instrument.From(ctx).QueueFailure(e.command.Type)
-			w.log.Warn("a command failed", e.logAttributes("code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))...)
+		s.schedule()
+		if s.board.Starved {
+			backoff.Wake(s.claims.wake)
 		}
-		// After a crash the result goes to the reply consumer, which can isolate a reaction that kills the process.
-		committed := err == nil && w.leading && !crash.Watched(w.conns) && w.handResultToSaga(ctx, e, res)
-		if w.leading && errors.Is(err, errGone) { // nothing may be stored for it
-			res, err, committed = result{state: bus.OperationRefused, stored: true}, nil, true
-		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		e.share.Stop()
-		delete(w.running, e)
-		w.busy.Add(-1)
-		switch {
-		case committed:
-			e.result = &res
-			w.handedOver++
-		case err == nil:
-			e.result, w.finished = &res, append(w.finished, e)
-			w.resultBytes += len(res.value)
-		default:
-			e.began = time.Time{}
-		}
-		done(e, err)
-		backoff.Wake(w.wake)
 	})
 }
 
-// dropFinished forgets the first n finished commands. The caller holds mu.
-func (w *workers) dropFinished(n int) {
-	for _, e := range w.finished[:n] {
-		w.resultBytes -= len(e.result.value)
+// runTurn runs a command on its worker. recorded means that the result needs no operation.
+func (s *scheduler) runTurn(ctx context.Context, e *entry) (res result, recorded bool, err error) {
+	res, err = s.execute(context.WithValue(ctx, progressKey{}, &e.progress), e)
+	if err == nil {
+		err = s.makeStorable(ctx, e, &res)
 	}
-	w.finished = slices.Delete(w.finished, 0, n)
+	if errors.Is(err, errGone) { // nothing may be stored for it
+		return result{state: bus.OperationRefused, stored: true}, true, nil
+	} else if err != nil {
+		return result{}, false, err
+	}
+	s.logFailure(ctx, e, res)
+	// After a crash the result goes to the reply consumer, which can isolate a reaction that kills the process.
+	return res, !crash.Watched(s.conns) && s.handResultToSaga(ctx, e, res), nil
 }
 
-// Progress reports the progress of the command that is being handled under ctx. fraction is clamped to the range 0 to
-// 1, and note is truncated to 1,000 bytes. Watchers of the operation see the latest values within about 100 ms.
-//
-// Progress only writes to memory, so it is cheap to call. It does nothing unless a [Dispatcher] is running the command.
-func Progress(ctx context.Context, fraction float64, note string) {
-	p, ok := ctx.Value(progressKey{}).(*progress)
-	if !ok {
+func (d *Dispatcher) logFailure(ctx context.Context, e *entry, res result) {
+	if res.state == bus.OperationFailed && !e.failureLogged {
+		e.failureLogged = true
+		instrument.From(ctx).QueueFailure(e.command.Type)
+		d.log.Warn("a command failed", e.logAttributes("code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))...)
+	}
+}
+
+// finish passes a result to the next commit. The caller holds mu.
+func (s *scheduler) finish(e *entry, res result, recorded bool) {
+	e.result = &res
+	e.recorded = recorded
+	e.budget = e.budget.after(res, time.Since(e.chain.since))
+	if res.stored { // any other result could change in a rerun, so its key waits for the commit
+		s.advance(e)
+	}
+	if recorded && res.stored && !e.claimed() && !e.toClaim {
+		s.leading.handedOver++
+		s.forget(e)
 		return
 	}
-	if math.IsNaN(fraction) {
-		fraction = 0
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), safetext.Truncate(note, maxNote), true
+	s.finished = append(s.finished, e)
+	s.resultBytes += len(res.value)
 }
 
-// progressKey is the context key of a *progress. The pointer must travel in the context, because the bus and its
-// middleware lie between the dispatcher and the user's handler.
-type progressKey struct{}
-
-// progress holds the values of a handler's latest call of Progress.
-type progress struct {
-	mu       sync.Mutex
-	fraction float64
-	note     string
-	changed  bool
-}
-
-// take returns the latest values, and reports whether they have changed since the previous call.
-func (p *progress) take() (fraction float64, note string, changed bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	changed, p.changed = p.changed, false
-	return p.fraction, p.note, changed
-}
-
-// markChanged makes take report a change again, after its values could not be stored.
-func (p *progress) markChanged() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.changed = true
-}
-
-func (p *progress) last() (fraction float64, note string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.fraction, p.note
-}
-
-type progressReport struct {
-	*entry
-	fraction float64
-	note     string
-	changed  bool // the handler has reported new values
-	age      time.Duration
-}
-
-// reportProgress stores the progress of running commands, at most once per reportEvery. It retries after a failure.
-func (w *workers) reportProgress(ctx context.Context) {
-	if time.Now().Before(w.nextReport) {
+// postpone lets a command wait that has stopped with err. The caller holds mu.
+func (s *scheduler) postpone(e *entry, err error, interrupted bool) {
+	c := e.chain
+	e.began = time.Time{}
+	h, handedOver := errors.AsType[*handover](err)
+	switch {
+	case errors.Is(err, errWaits) && !e.toClaim:
+		s.enqueue(c)
 		return
+	case errors.Is(err, errWaits), interrupted:
+	case errors.Is(err, errPaused):
+		e.turn.lane.Suspended = true
+	case errors.Is(err, errUndoWaits):
+		e.pause = undoPoll
+	case handedOver:
+		e.handover = h
+		s.trouble.noteHandover(e, h)
+	case e.claimed():
+		e.pause = errorPause
+		s.claims.runErr = err
+	default:
+		e.pause = errorPause
+		s.leading.runErr = err
 	}
-	w.nextReport = time.Now().Add(reportEvery)
-	var running []progressReport
-	w.mu.Lock()
-	for e := range w.running {
-		r := progressReport{entry: e, age: time.Since(e.began)}
-		if r.fraction, r.note, r.changed = e.progress.take(); e.decodeErr == nil && (r.changed || !e.reportedRunning && r.age >= reportEvery) {
-			running = append(running, r)
-		}
+	s.evict(c)
+}
+
+// recordFailure counts a failed attempt against the breaker and the budget of its lane. It reports whether they admit
+// another attempt on the same worker.
+func (s *scheduler) recordFailure(e *entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lane, now := e.turn.lane, s.clock.now()
+	if lane.Fail(e.event.PartitionKey, e.retry.failures == 0, now) {
+		s.log.Warn("commands keep failing, so their circuit breaker has opened: one is tried per second until one succeeds", laneAttributes(lane.Lane)...)
 	}
-	w.mu.Unlock()
-	if len(running) == 0 {
-		return
+	s.protectionChanged(lane)
+	return lane.AdmitsRetry(now) && !s.board.Paused[lane.Type]
+}
+
+// recordSuccess reverses [scheduler.recordFailure]. The caller holds mu.
+func (s *scheduler) recordSuccess(e *entry) {
+	lane := e.turn.lane
+	if lane.Open() {
+		s.log.Info("a command has succeeded, so its circuit breaker has closed", laneAttributes(lane.Lane)...)
 	}
-	err := w.sendBatch(ctx, w.db, func(b *pgx.Batch) { b.Queue(w.sql.progress, progressArgs(running)...) })
-	if err != nil {
-		w.log.Debug("dispatcher: storing progress failed", "error", err.Error())
-	}
-	for _, r := range running {
-		if err == nil {
-			r.reportedRunning = true
-			notifyWatchers(r.entry)
-		} else if r.changed {
-			r.progress.markChanged()
-		}
+	lane.Succeed(e.retry.failures == 0, s.clock.now())
+	s.protectionChanged(lane)
+}
+
+func (s *scheduler) protectionChanged(lane *fair.Lane[*chain]) {
+	if lane.Changed {
+		s.claims.unprotected = true
+		backoff.Wake(s.claims.wake)
 	}
 }
 
-func progressArgs(running []progressReport) []any {
-	var ids, notes []string
-	var fractions []float32
-	var ages []float64
-	for _, r := range running {
-		ids, notes = append(ids, r.command.ID.String()), append(notes, r.note)
-		fractions, ages = append(fractions, float32(r.fraction)), append(ages, r.age.Seconds())
+func laneAttributes(lane queue.Lane) []any {
+	if lane.Tenant == "" {
+		return []any{"type", lane.Type}
 	}
-	return []any{ids, fractions, notes, ages}
+	return []any{"type", lane.Type, "tenant", lane.Tenant}
 }

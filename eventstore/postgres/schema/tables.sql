@@ -41,6 +41,17 @@ CREATE INDEX command_actions_history ON {schema}.command_actions (at);
 CREATE INDEX command_actions_of ON {schema}.command_actions (command);
 CREATE INDEX command_actions_waiting ON {schema}.command_actions ("position") WHERE result = ''::text;
 
+-- A lane is the commands of one type and tenant. It has a row at least while one of its commands has a due_at.
+CREATE TABLE {schema}.command_lanes (
+  type         text COLLATE "C" NOT NULL,
+  owner        text COLLATE "C" NOT NULL,
+  opened_at    timestamptz,  -- NULL unless the circuit breaker is open
+  probe_at     timestamptz,  -- when the open breaker admits the next attempt
+  recovered_at timestamptz,  -- when the breaker closed after an outage
+  retries_at   timestamptz,  -- when the retry budget admits retries again
+  PRIMARY KEY (type, owner)
+);
+
 CREATE TABLE {schema}.command_offers (
   position   bigint NOT NULL,  -- of the command in the outbox
   type       text COLLATE "C" NOT NULL,
@@ -52,6 +63,13 @@ CREATE TABLE {schema}.command_offers (
   PRIMARY KEY ("position")
 ) WITH (fillfactor=50, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 CREATE INDEX command_offers_rank ON {schema}.command_offers (rank);
+
+CREATE TABLE {schema}.command_types (
+  type       text COLLATE "C" NOT NULL,
+  paused_at  timestamptz,  -- NULL unless an operator has paused the type
+  handled_at timestamptz,  -- when a dispatcher last reported that it can run the waiting commands
+  PRIMARY KEY (type)
+);
 
 -- Consumers of the log: projections, later sagas and relays.
 CREATE TABLE {schema}.consumers (
@@ -603,6 +621,50 @@ CREATE TABLE {schema}.projection_versions (
   CONSTRAINT projection_versions_throttle_check CHECK (throttle >= 0)
 ) WITH (fillfactor=50);
 CREATE UNIQUE INDEX projection_active ON {schema}.projection_versions (consumer) WHERE role = 'active'::text;
+
+-- A copy of the outbox message, with the state of its wait. The latest error is in the table operations, where an
+-- erasure redacts it.
+CREATE TABLE {schema}.queued_commands (
+  position       bigint NOT NULL,  -- in the outbox
+  id             uuid NOT NULL,
+  recorded_at    timestamptz NOT NULL,
+  changed_at     timestamptz NOT NULL,  -- when the wait began, by the clock that due_at uses
+  due_at         timestamptz,  -- when it may be claimed; NULL while it waits for an earlier command
+  deadline       timestamptz,
+  claim          uuid,  -- the dispatcher that runs it
+  claimed_until  timestamptz,
+  failing_since  timestamptz,
+  handover_until timestamptz,  -- the end of its wait for a process with other code
+  hung_through   bigint NOT NULL,  -- if not 0, the commands of its key up to this position share time_left
+  time_left      interval NOT NULL,
+  spent          interval NOT NULL,  -- of a timeout that its attempts share
+  failures       integer NOT NULL,
+  partition      integer NOT NULL,
+  schema_version integer NOT NULL,
+  flags          integer NOT NULL,
+  line           smallint NOT NULL,  -- 0 urgent, 1 normal, 2 bulk, 3 retry, 4 to be checked without a call of its handler
+  behind         boolean NOT NULL,  -- an earlier command of its key is in this table
+  used_up        boolean NOT NULL,  -- it fails when it is due
+  cancelled      boolean NOT NULL,  -- by an operator
+  declined       uuid[] NOT NULL,  -- the dispatchers that cannot run it
+  owner          text COLLATE "C" NOT NULL,  -- the tenant; '' in a store without tenants
+  key            text COLLATE "C" NOT NULL,
+  type           text COLLATE "C" NOT NULL,
+  content_type   text COLLATE "C" NOT NULL,
+  tenant         text COLLATE "C" NOT NULL,
+  correlation_id text COLLATE "C" NOT NULL,
+  causation_id   text COLLATE "C" NOT NULL,
+  actor          text COLLATE "C" NOT NULL,
+  headers        bytea NOT NULL,
+  data           bytea NOT NULL,
+  PRIMARY KEY ("position")
+) WITH (fillfactor=80, autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=1000);
+CREATE INDEX queued_commands_deadline ON {schema}.queued_commands (deadline) WHERE deadline IS NOT NULL AND due_at IS NOT NULL AND line <> 4;
+CREATE INDEX queued_commands_due ON {schema}.queued_commands (type, owner, line, due_at, "position") WHERE due_at IS NOT NULL;
+CREATE INDEX queued_commands_failing ON {schema}.queued_commands (failing_since) WHERE failing_since IS NOT NULL;
+CREATE INDEX queued_commands_handover ON {schema}.queued_commands (type, handover_until) WHERE handover_until IS NOT NULL;
+CREATE INDEX queued_commands_id ON {schema}.queued_commands (id);
+CREATE INDEX queued_commands_key ON {schema}.queued_commands (key, "position");
 
 CREATE TABLE {schema}.ranges (
   first_position bigint NOT NULL,

@@ -72,10 +72,8 @@ var tableRules = map[string]tableRule{
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
-	"outbox/commands": {
-		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
-		reads:   "outbox outbox_topics outcomes saga_commands saga_names sagas store",
-	},
+	"internal/worker/queue":       {reads: "command_offers operations outbox"},
+	"outbox/commands":             {reads: "outbox outcomes queued_commands saga_commands saga_names sagas store"},
 	"outbox/deadletter":           {reads: "letter_actions letters redrive_items redrives saga_names"},
 	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},
 	"projection/internal/watch":   {reads: "consumers parked projection_pending projection_versions segments streams"},

@@ -241,8 +241,8 @@ func TestHandlerThatOutlastsItsLeaseIsUndoneAgain(t *testing.T) {
 		cancel struct{}
 	)
 	for role, expire := range map[string]string{
-		"leader":   "UPDATE daybook.segments SET expires_at = now() WHERE consumer = 'commands'",
-		"claimant": "UPDATE daybook.command_offers SET expires_at = now()",
+		"leader":   "UPDATE daybook.segments SET expires_at = now() WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()",
+		"claimant": "UPDATE daybook.queued_commands SET claimed_until = now()",
 	} {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()

@@ -1,6 +1,9 @@
 package schema
 
-const resultsAreRemoved = "Forget removes the untagged results that concern the subject"
+const (
+	queueOwner        = "internal/worker/queue"
+	resultsAreRemoved = "Forget removes the untagged results that concern the subject"
+)
 
 // commandTables hold the outcomes of commands, and the state of asynchronous ones.
 var commandTables = []Table{
@@ -29,6 +32,29 @@ var commandTables = []Table{
 			Move:         {Copied, "once they have finished, and without their tokens"},
 			Adoption:     {NotCopied, "the ID of an operation depends on its tenant"},
 		},
+	},
+	{
+		Name: "queued_commands", Owner: queueOwner, Since: 45, Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Payload: "data", Identifier: "owner key tenant", Metadata: requestMetadata, Label: "type content_type"},
+		Search:     &Search{Kind: commandKind},
+		Treatments: Treatments{
+			Forget:       shredded,
+			DeleteStream: {Awaited, "a deletion is refused while a command for the stream is unfinished"},
+			DeleteTenant: deleted,
+			Move:         {Action: Awaited},
+		},
+	},
+	{
+		Name: "command_lanes", Owner: queueOwner, Since: 45, Worker: readWrite,
+		TenantRows: "owner = $1",
+		Columns:    Columns{Identifier: "owner", Label: "type"},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: {NotCopied, "the target's circuit breakers learn again"}},
+	},
+	{
+		Name: "command_types", Owner: queueOwner, Since: 45, Worker: readWrite,
+		Shared:  "a pause applies to all tenants",
+		Columns: Columns{Label: "type"},
 	},
 	{
 		Name: "command_offers", Owner: "outbox/commands", Worker: readWrite,

@@ -45,7 +45,8 @@ func CheckpointSQL(name, version string) string {
 	return "(SELECT min(own.floor) FROM {schema}.segments own WHERE " + ownRows(name, version) + ")"
 }
 
-// DispatcherCheckpointSQL is [CheckpointSQL] for the dispatcher. Every command up to it has finished.
+// DispatcherCheckpointSQL is [CheckpointSQL] for the dispatcher. Every command up to it has finished, or waits in
+// the table of package queue.
 const DispatcherCheckpointSQL = `(SELECT min(own.floor) FROM {schema}.segments own WHERE own.consumer = 'commands' AND own.version = 1)`
 
 // SegmentCheckpointsSQL selects each partition of a consumer with the checkpoint of its segment, as floor.

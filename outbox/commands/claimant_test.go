@@ -12,13 +12,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-func (f *fixture) awaitOffers(n int) {
+func (f *fixture) awaitRows(n int) {
 	f.t.Helper()
-	livetest.Until(f.t, f.pool, "the expected number of offers exists", fmt.Sprintf("SELECT count(*) = %d FROM daybook.command_offers", n))
+	livetest.Until(f.t, f.pool, "the expected number of commands is in the table", fmt.Sprintf("SELECT count(*) = %d FROM daybook.queued_commands", n))
 }
 
-// startOffering runs a leader that has no handler for put and keeps its lease.
-func (f *fixture) startOffering() (stop func() error) {
+// startWithoutPut runs a leader that has no handler for put and keeps its lease.
+func (f *fixture) startWithoutPut() (stop func() error) {
 	b := bus.New(bus.Config{}, bus.Idempotent(f.store))
 	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
@@ -43,7 +43,7 @@ func TestCommandsSpreadOverDispatchers(t *testing.T) {
 	close(g.open)
 	s.wantAllDone()
 	f.awaitCheckpoint()
-	f.awaitOffers(0)
+	f.awaitRows(0)
 	if n := g.entered.Load(); n != 42 {
 		t.Errorf("42 commands ran %d times", n)
 	}
@@ -72,11 +72,11 @@ func TestUnorderedCommandsRunOnAnyFreeWorker(t *testing.T) {
 func TestUnknownCommandDelaysOnlyItsKey(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.startOffering()
+	f.startWithoutPut()
 	f.send(put{"a", 1})
 	behind := f.send(add{"a", 2})
 	f.awaitState(f.send(add{"b", 1}), bus.OperationDone)
-	f.awaitOffers(1)
+	f.awaitRows(2)
 	f.wantNumbers("a", 0)
 	f.run(Config{})
 	f.awaitState(behind, bus.OperationDone)
@@ -88,10 +88,10 @@ func TestClaimOutlastsItsLeader(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	g := f.newGate()
-	stop := f.startOffering()
+	stop := f.startWithoutPut()
 	f.send(put{"slow", 1})
 	behind := f.send(add{"slow", 2})
-	f.awaitOffers(1)
+	f.awaitRows(2)
 	f.run(noExpiry(2))
 	g.awaitWaiting(1)
 	livetest.Check(t, stop())
@@ -109,15 +109,15 @@ func TestLostClaimCancelsItsHandler(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	g := f.newGate()
-	f.startOffering()
+	f.startWithoutPut()
 	f.send(put{"slow", 1})
-	f.awaitOffers(1)
+	f.awaitRows(1)
 	f.run(Config{Lease: time.Second, Timeout: time.Hour})
 	g.awaitWaiting(1)
 	f.exec("CREATE TABLE seen (token uuid, expires_at timestamptz)")
-	livetest.Until(t, f.pool, "the claim is renewed", `WITH noted AS (INSERT INTO seen SELECT token, expires_at FROM daybook.command_offers)
+	livetest.Until(t, f.pool, "the claim is renewed", `WITH noted AS (INSERT INTO seen SELECT claim, claimed_until FROM daybook.queued_commands)
 		SELECT EXISTS (SELECT FROM seen a JOIN seen b USING (token) WHERE a.expires_at < b.expires_at)`)
-	f.exec("UPDATE daybook.command_offers SET token = gen_random_uuid(), expires_at = now() + interval '1 hour'")
+	f.exec("UPDATE daybook.queued_commands SET claim = gen_random_uuid(), claimed_until = now() + interval '1 hour'")
 	g.awaitWaiting(0)
 	f.wantNumbers("slow", 0)
 }
@@ -132,11 +132,11 @@ func TestKilledOrFrozenClaimant(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t)
 			s := newSender(f)
-			f.startOffering()
+			f.startWithoutPut()
 			for n := range 6 {
 				s.put(fmt.Sprint(n % 3))
 			}
-			f.awaitOffers(3)
+			f.awaitRows(6)
 			p := f.spawn(t, c.point+":1:"+c.how, "1s 20")
 			if c.how == "kill" {
 				p.Wait()
@@ -153,16 +153,4 @@ func TestKilledOrFrozenClaimant(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestWithoutOffersTheLeaseIsHandedOver(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	f.exec("DROP TABLE daybook.command_offers")
-	f.startOffering()
-	id := f.send(put{"a", 1})
-	livetest.Until(t, f.pool, "the lease is released", "SELECT owner = '' FROM daybook.segments")
-	f.run(Config{})
-	f.awaitState(id, bus.OperationDone)
 }

@@ -1,0 +1,192 @@
+package queue
+
+import (
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// Claimant is a running dispatcher.
+type Claimant struct {
+	ID uuid.UUID
+	// Lease is how long its claims last unless it renews them.
+	Lease time.Duration
+}
+
+// Want asks for the commands that are due in a line.
+type Want struct {
+	LineOf
+	From Cursor
+	// Keys is the number of keys whose first commands are claimed. Each comes with up to Followers later ones.
+	Keys, Followers int
+	// Probe, if positive, asks for an attempt through an open circuit breaker, and delays the next one by that time.
+	Probe time.Duration
+	// Newest claims from the end of the line.
+	Newest bool
+}
+
+// Claimed is a command that a dispatcher has claimed.
+type Claimed struct {
+	Event eventstore.RecordedEvent
+	State
+	// Follows is set if the command is next in the key of the one before it. Otherwise Want is its index in the request.
+	Follows bool
+	Want    int
+	// Expired means that the previous claim was not released.
+	Expired bool
+	// Finished means that its operation has finished, and Reason is the latest error of one that has not.
+	Finished bool
+	Reason   string
+	// LastPosition is the highest position that the log has given out.
+	LastPosition int64
+}
+
+// Claim claims commands, about one page of bytes at most, and adds them to into. It skips the positions in held.
+func (t Table) Claim(b *pgx.Batch, by Claimant, wants []Want, held []int64, into *[]Claimed) {
+	for _, newest := range []bool{false, true} {
+		var types, tenants []string
+		var lines []int16
+		var from []time.Time
+		var indexes, keys, followers []int32
+		var probes []int64
+		for i, w := range wants {
+			if w.Newest != newest {
+				continue
+			}
+			indexes = append(indexes, int32(i))
+			types = append(types, w.Type)
+			tenants = append(tenants, w.Tenant)
+			lines = append(lines, int16(w.Line))
+			from = append(from, w.From)
+			keys = append(keys, int32(w.Keys))
+			followers = append(followers, int32(w.Followers))
+			probes = append(probes, w.Probe.Microseconds())
+		}
+		sql := claimSQL
+		if newest {
+			sql = claimNewestSQL
+		}
+		if len(indexes) > 0 {
+			args := []any{by.ID.String(), by.Lease.Microseconds(), append([]int64{}, held...), pagesize.Bytes, indexes, types, tenants, lines, from, keys, followers, probes}
+			b.Queue(t.sql(sql), args...).Query(func(rows pgx.Rows) error { return collectClaimed(rows, into) })
+		}
+	}
+}
+
+func collectClaimed(rows pgx.Rows, into *[]Claimed) (err error) {
+	var decoder eventlog.Decoder
+	for rows.Next() {
+		var c Claimed
+		var failing, spent, left int64
+		c.Event, err = decoder.Event(rows, &c.Want, &c.Follows, &c.Expired, &c.Line, &c.Failures, &failing, &spent, &c.UsedUp,
+			&c.Hung.Through, &left, &c.Cancelled, &c.Finished, &c.Reason, &c.LastPosition)
+		if err != nil {
+			return err
+		}
+		c.Position = c.Event.Position.Ordinal()
+		c.Failing = fromMicros(failing)
+		c.Spent = fromMicros(spent)
+		c.Hung.Left = fromMicros(left)
+		*into = append(*into, c)
+	}
+	return rows.Err()
+}
+
+const (
+	// claimableSQL is true if the dispatcher $1 may claim the row q when it is due. A dispatcher of release b12a9cb
+	// keeps its claims in command_offers.
+	claimableSQL = `NOT ` + ClaimedSQL + ` AND (q.line = 4 OR $1::uuid <> ALL (q.declined))
+     AND (SELECT o.expires_at > clock_timestamp() FROM {schema}.command_offers o WHERE o.position = q.position) IS NOT TRUE`
+
+	// MessageColumns are the columns of the row q, as eventlog.Collect reads them.
+	MessageColumns = `q.position, 0::bigint, q.recorded_at, q.id, q.partition, q.schema_version, q.flags, '', q.key, q.type,
+       q.content_type, q.tenant, q.correlation_id, q.causation_id, q.actor, q.headers, q.data`
+
+	firstDueSQL = `ORDER BY q.due_at, q.position`
+)
+
+var (
+	runningSQL = `(` + registry.StateSQL("'commands'", "1") + ` = 'running')`
+
+	claimSQL = `
+WITH wanted AS MATERIALIZED (
+  SELECT * FROM unnest($5::int[], $6::text[], $7::text[], $8::smallint[], $9::timestamptz[], $10::int[], $11::int[], $12::bigint[])
+                w(n, type, owner, line, since, keys, followers, probe)
+   WHERE ` + runningSQL + ` AND (w.line = 4 OR (SELECT t.paused_at FROM {schema}.command_types t WHERE t.type = w.type) IS NULL
+     AND (SELECT (l.probe_at IS NULL OR w.probe > 0 AND l.probe_at <= ` + nowSQL + `)
+                 AND (w.line <> 3 OR w.probe > 0 OR l.retries_at IS NULL OR l.retries_at <= ` + nowSQL + `)
+            FROM {schema}.command_lanes l WHERE l.type = w.type AND l.owner = w.owner))),
+heads AS MATERIALIZED (
+  SELECT w.n, w.followers, q.* FROM wanted w, LATERAL (
+    SELECT q.position, q.key, q.due_at, q.claim IS NOT NULL AS expired, octet_length(q.data) + octet_length(q.headers) AS size FROM {schema}.queued_commands q
+     WHERE q.type = w.type AND q.owner = w.owner AND q.line = w.line AND q.due_at BETWEEN w.since AND ` + nowSQL + `
+       AND ` + claimableSQL + ` AND q.position <> ALL ($3::bigint[])
+     ` + firstDueSQL + ` LIMIT w.keys) q),
+probed AS (
+  UPDATE {schema}.command_lanes l SET probe_at = ` + nowSQL + ` + ` + intervalSQL("w.probe") + ` FROM wanted w
+   WHERE w.probe > 0 AND l.type = w.type AND l.owner = w.owner AND l.probe_at IS NOT NULL AND w.n IN (SELECT h.n FROM heads h)),
+chosen AS MATERIALIZED (
+  SELECT * FROM (
+    SELECT c.*, sum(c.size) OVER (ORDER BY c.follows, c.position) - c.size AS bytes_before FROM (
+      SELECT h.n, h.due_at, h.position AS head, h.position, false AS follows, h.expired, h.size FROM heads h
+      UNION ALL
+      SELECT h.n, h.due_at, h.position, q.position, true, q.expired, q.size FROM heads h, LATERAL (
+        SELECT q.position, q.claim IS NOT NULL AS expired, octet_length(q.data) + octet_length(q.headers) AS size FROM {schema}.queued_commands q
+         WHERE NOT q.cancelled AND ` + afterSQL("h.key", "h.position") + ` LIMIT h.followers) q) c) c
+   WHERE c.bytes_before < $4::bigint),
+claimed AS (
+  UPDATE {schema}.queued_commands q SET claim = $1::uuid, claimed_until = clock_timestamp() + ` + intervalSQL("$2::bigint") + `
+   WHERE q.position = ANY (ARRAY(SELECT c.position FROM chosen c)) RETURNING q.position)
+SELECT c.n, c.follows, c.expired, q.line, q.failures, coalesce(` + microsSQL(nowSQL+" - q.failing_since") + `, 0), ` + microsSQL("q.spent") + `, q.used_up,
+       q.hung_through, ` + microsSQL("q.time_left") + `, q.cancelled, o.finished_at IS NOT NULL, CASE WHEN q.failures > 0 THEN coalesce(o.reason, '') ELSE '' END,
+       (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)), ` + MessageColumns + `
+  FROM chosen c CROSS JOIN LATERAL (SELECT * FROM {schema}.queued_commands q WHERE q.position = c.position LIMIT 1) q
+  LEFT JOIN LATERAL (SELECT o.finished_at, o.reason FROM {schema}.operations o WHERE o.id = q.id LIMIT 1) o ON true
+ WHERE (c.position IN (SELECT position FROM claimed)) IS TRUE
+ ORDER BY c.n, c.due_at, c.head, c.position`
+
+	claimNewestSQL = strings.Replace(claimSQL, firstDueSQL, `ORDER BY q.due_at DESC, q.position DESC`, 1)
+)
+
+// Renewed describes a command whose claim was renewed.
+type Renewed struct {
+	Position  int64
+	Cancelled bool
+}
+
+// Renew extends claims. It waits for no lock, so it may miss some.
+func (t Table) Renew(b *pgx.Batch, by Claimant, positions []int64, into *[]Renewed) {
+	b.Queue(t.sql(renewSQL), by.ID.String(), by.Lease.Microseconds(), positions).Query(func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Renewed])
+		return err
+	})
+}
+
+// renewSQL also moves the commands to the end of their lines, where they hold back no cursor.
+var renewSQL = `
+UPDATE {schema}.queued_commands q SET claimed_until = clock_timestamp() + ` + intervalSQL("$2::bigint") + `,
+       due_at = CASE WHEN q.due_at IS NOT NULL THEN greatest(q.due_at, ` + nowSQL + `) END
+ WHERE q.position = ANY (ARRAY(SELECT q.position FROM {schema}.queued_commands q WHERE q.position = ANY ($3::bigint[]) AND q.claim = $1::uuid FOR UPDATE SKIP LOCKED))
+RETURNING q.position, q.cancelled`
+
+// Held finds which of the positions a dispatcher still has claimed.
+func (t Table) Held(b *pgx.Batch, by Claimant, positions []int64, into *[]int64) {
+	const sql = `SELECT q.position FROM {schema}.queued_commands q WHERE q.position = ANY ($2::bigint[]) AND q.claim = $1::uuid`
+	b.Queue(t.sql(sql), by.ID.String(), positions).Query(func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectRows(rows, pgx.RowTo[int64])
+		return err
+	})
+}
+
+// Running finds whether any dispatcher may be running the command with an ID.
+func (t Table) Running(b *pgx.Batch, id uuid.UUID, running *bool) {
+	const sql = `SELECT EXISTS (SELECT FROM {schema}.queued_commands q WHERE q.id = $1::uuid AND ` + ClaimedSQL + `)`
+	b.Queue(t.sql(sql), id.String()).QueryRow(func(row pgx.Row) error { return row.Scan(running) })
+}

@@ -1,0 +1,143 @@
+package queue
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+)
+
+// The dispatcher that holds the lease ends the waits that no claim would end.
+
+// maxSwept bounds the commands that one statement moves, and so the time for which it holds the lock.
+const maxSwept = 2000
+
+var sweptSQL = strconv.Itoa(maxSwept)
+
+// toCheckSQL moves the commands whose positions a query selects to the line Check.
+func toCheckSQL(positions string) string {
+	return `
+WITH changed AS (
+  UPDATE {schema}.queued_commands q SET line = 4, due_at = ` + nowSQL + `, changed_at = ` + nowSQL + ` WHERE q.position = ANY (ARRAY(` + positions + `))
+  RETURNING q.type, q.owner, q.line, q.due_at),` + addLanesSQL
+}
+
+// Expire moves the commands whose deadlines have passed to the line Check.
+func (t Table) Expire(b *pgx.Batch, into Arrivals) { b.Queue(t.sql(expireSQL)).Query(into.collect) }
+
+var expireSQL = toCheckSQL(`
+SELECT q.position FROM {schema}.queued_commands q
+ WHERE q.deadline < now() AND q.due_at IS NOT NULL AND q.line <> 4 AND NOT ` + ClaimedSQL + ` ORDER BY q.deadline LIMIT ` + sweptSQL)
+
+// EndHandovers moves commands to the line Check if they have waited long enough for other code, or if their type is
+// among unknown and they have not begun such a wait. It considers only the given types.
+func (t Table) EndHandovers(b *pgx.Batch, types, unknown []string, into Arrivals) {
+	b.Queue(t.sql(endHandoversSQL), types, append([]string{}, unknown...)).Query(into.collect)
+}
+
+var endHandoversSQL = toCheckSQL(`
+SELECT q.position FROM unnest($1::text[]) u(type), LATERAL (
+  SELECT q.position FROM {schema}.queued_commands q WHERE q.type = u.type AND q.handover_until < now()
+     AND (q.due_at IS NOT NULL AND q.line <> 4 AND NOT ` + ClaimedSQL + `) IS TRUE ORDER BY q.handover_until LIMIT ` + sweptSQL + `) q
+UNION ALL
+SELECT q.position FROM unnest($2::text[]) u(type), LATERAL (
+  SELECT q.position FROM {schema}.queued_commands q WHERE q.type = u.type AND q.due_at <= ` + nowSQL + ` AND q.line <> 4
+     AND q.handover_until IS NULL AND NOT ` + ClaimedSQL + ` LIMIT ` + sweptSQL + `) q`)
+
+// Announce records that a dispatcher can run commands of the types, so that the leader lets them wait for it. It leaves
+// out a type whose oldest handover the dispatcher has declined. The leader announces only types that have handovers.
+func (t Table) Announce(b *pgx.Batch, by Claimant, types []string, leading bool) {
+	b.Queue(t.sql(announceSQL), by.ID.String(), types, leading)
+}
+
+const announceSQL = `
+INSERT INTO {schema}.command_types AS t (type, handled_at)
+SELECT u.type, clock_timestamp() FROM unnest($2::text[]) u(type)
+ WHERE coalesce((SELECT $1::uuid <> ALL (q.declined) FROM {schema}.queued_commands q
+                  WHERE q.type = u.type AND q.handover_until IS NOT NULL ORDER BY q.handover_until LIMIT 1), NOT $3::boolean)
+ ORDER BY 1 ON CONFLICT (type) DO UPDATE SET handled_at = excluded.handled_at`
+
+// DropTenants removes the commands and lanes of the tenants that the store no longer has.
+func (t Table) DropTenants(b *pgx.Batch) { b.Queue(t.sql(dropTenantsSQL)) }
+
+// dropTenantsSQL removes the later commands of each key with the first, because nothing else would find them.
+var dropTenantsSQL = `
+DELETE FROM {schema}.queued_commands WHERE position = ANY (ARRAY(
+  SELECT k.position FROM (SELECT l.type, l.owner FROM {schema}.command_lanes l
+                           WHERE l.owner <> '' AND ` + tenantsql.StateSQL("l.owner") + ` IN ('deleting', 'deleted', 'left') OFFSET 0) l,
+         LATERAL (SELECT q.key FROM {schema}.queued_commands q WHERE q.type = l.type AND q.owner = l.owner AND q.due_at IS NOT NULL LIMIT ` + sweptSQL + `) h,
+         LATERAL (SELECT q.position FROM {schema}.queued_commands q WHERE ` + afterSQL("h.key", "0") + ` OFFSET 0) k))`
+
+// Rebase moves the waits that began in the future to the present, after the clock was set back. It reads all commands.
+func (t Table) Rebase(b *pgx.Batch) {
+	b.Queue(`SELECT set_config('enable_seqscan', 'on', true)`)
+	b.Queue(t.sql(rebaseSQL))
+	b.Queue(t.sql(rebaseLanesSQL))
+}
+
+const (
+	rebaseSQL = `
+UPDATE {schema}.queued_commands q
+   SET due_at = CASE WHEN q.due_at IS NOT NULL THEN n.now + greatest(q.due_at - q.changed_at, '0') END,
+       failing_since = q.failing_since - (q.changed_at - n.now), changed_at = n.now
+  FROM (SELECT ` + nowSQL + ` AS now) n WHERE q.changed_at > n.now`
+
+	// No probe and no retry is ever put off for a minute.
+	rebaseLanesSQL = `
+UPDATE {schema}.command_lanes l SET opened_at = NULL, probe_at = NULL, recovered_at = NULL, retries_at = NULL
+ WHERE greatest(l.probe_at, l.recovered_at, l.retries_at) > ` + nowSQL + ` + interval '1 minute'`
+)
+
+// Trouble describes the commands that wait because something is wrong.
+type Trouble struct {
+	// Retrying counts the commands that have failed attempts, up to MaxRetrying.
+	Retrying int
+	// Oldest is the one that failed first.
+	Oldest struct {
+		ID       uuid.UUID
+		Type     string
+		Failures int
+		Reason   string
+		Data     []byte
+	}
+	// Handovers has the first end of a wait for other code, by type.
+	Handovers map[string]time.Time
+}
+
+// MaxRetrying limits Trouble.Retrying.
+const MaxRetrying = 10_000
+
+// ReadTrouble fills into.
+func (t Table) ReadTrouble(b *pgx.Batch, into *Trouble) {
+	*into = Trouble{Handovers: map[string]time.Time{}}
+	b.Queue(t.sql(retryingSQL), MaxRetrying).Query(func(rows pgx.Rows) error {
+		o := &into.Oldest
+		_, err := pgx.ForEachRow(rows, []any{&into.Retrying, &o.ID, &o.Type, &o.Failures, &o.Reason, &o.Data}, func() error { return nil })
+		return err
+	})
+	b.Queue(t.sql(handoversSQL)).Query(func(rows pgx.Rows) error {
+		var commandType string
+		var until time.Time
+		_, err := pgx.ForEachRow(rows, []any{&commandType, &until}, func() error {
+			into.Handovers[commandType] = until
+			return nil
+		})
+		return err
+	})
+}
+
+const (
+	failingSQL  = `FROM {schema}.queued_commands q WHERE q.failing_since IS NOT NULL ORDER BY q.failing_since`
+	retryingSQL = `
+SELECT (SELECT count(*)::int FROM (SELECT ` + failingSQL + ` LIMIT $1) q), q.id::text, q.type, q.failures,
+       coalesce((SELECT o.reason FROM {schema}.operations o WHERE o.id = q.id), ''), q.data
+  FROM (SELECT q.id, q.type, q.failures, q.data ` + failingSQL + ` LIMIT 1) q`
+
+	handoversSQL = `
+SELECT l.type, q.handover_until FROM (SELECT DISTINCT type FROM {schema}.command_lanes) l, LATERAL (
+  SELECT q.handover_until FROM {schema}.queued_commands q
+   WHERE q.type = l.type AND q.handover_until IS NOT NULL AND NOT ` + ClaimedSQL + ` ORDER BY q.handover_until LIMIT 1) q`
+)

@@ -1,0 +1,301 @@
+// Package fair decides which command a dispatcher starts next. It divides the workers among tenants and command types,
+// and applies limits, circuit breakers and retry budgets. It does no I/O and is not safe for concurrent use.
+//
+// Commands wait in the lines of their lane, either in memory or in the table of package queue. A [Board] holds the
+// former as items of type T, and knows when the first of the latter is due.
+package fair
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/worker/queue"
+)
+
+// Never is the wait for something that only an event can change.
+const Never = time.Duration(math.MaxInt64)
+
+// maxSpare limits the workers that serve other types and tenants while the regular ones are busy.
+const maxSpare = 32
+
+// Config configures a [Board].
+type Config struct {
+	Workers int
+	// Lead is the number of turns by which a class is ahead of the next one.
+	Lead int
+	// Now is the clock of due times.
+	Now func() time.Time
+	// Limit returns the limit of a command type, or nil.
+	Limit func(commandType string) *stage.Limit
+	// Keeps reports whether this process is the one that runs the commands under a limit.
+	Keeps func(*stage.Limit) bool
+	// Abandoned counts the handlers under a limit that have lost their workers, but still run.
+	Abandoned func(*stage.Limit) int
+}
+
+// Board holds the lanes of one dispatcher.
+type Board[T comparable] struct {
+	cfg Config
+
+	// Halted stops all lanes, and Paused the lanes of some types.
+	Halted bool
+	Paused map[string]bool
+
+	// Starved is set if the last plan found commands that are due in the table, and that nothing but a worker or a place
+	// under a limit may be missing for.
+	Starved bool
+
+	Lanes          map[queue.Lane]*Lane[T]
+	tenants, types map[string]*share
+	limiters       map[*stage.Limit]*limiter
+	waiting        map[*Line[T]]struct{} // the lines that have items
+	busy           int
+	turn           int64 // counts the starts
+}
+
+// share is the part of the workers that a tenant or a type uses.
+type share struct {
+	lanes, running int
+	turn           int64 // of its latest start
+}
+
+// Lane is the state of the commands of one type and tenant.
+type Lane[T comparable] struct {
+	queue.Lane
+	Lines [queue.Lines]Line[T]
+	Breaker
+	// Stored is set while the lane has a row, and Suspended while its tenant is not served.
+	Stored, Suspended bool
+	// UsedAt is when a command last started or arrived.
+	UsedAt time.Time
+
+	tenant, commandType *share
+	running             int
+	quick               int // commands that have finished quickly since the last plan
+}
+
+// Line holds the commands of a lane that have the same priority.
+type Line[T comparable] struct {
+	Lane *Lane[T]
+	Kind queue.Line
+	// DueAt is when the first command in the table is due, or zero if none is known. From is the cursor of the line.
+	DueAt time.Time
+	From  queue.Cursor
+
+	items []T
+	turn  int64 // of its latest start
+}
+
+// ID returns the name of the line in the table.
+func (l *Line[T]) ID() queue.LineOf { return queue.LineOf{Lane: l.Lane.Lane, Line: l.Kind} }
+
+// HasDue reports whether a command of the line is due in the table.
+func (l *Line[T]) HasDue(now time.Time) bool { return !l.DueAt.IsZero() && !l.DueAt.After(now) }
+
+// NewBoard returns a board without lanes.
+func NewBoard[T comparable](cfg Config) *Board[T] {
+	return &Board[T]{
+		cfg: cfg, Lanes: map[queue.Lane]*Lane[T]{}, tenants: map[string]*share{}, types: map[string]*share{},
+		limiters: map[*stage.Limit]*limiter{}, waiting: map[*Line[T]]struct{}{},
+	}
+}
+
+// Lane returns a lane, and creates it if necessary.
+func (b *Board[T]) Lane(id queue.Lane) *Lane[T] {
+	lane := b.Lanes[id]
+	if lane == nil {
+		lane = &Lane[T]{Lane: id, UsedAt: time.Now(), tenant: join(b.tenants, id.Tenant), commandType: join(b.types, id.Type)}
+		for kind := range lane.Lines {
+			lane.Lines[kind] = Line[T]{Lane: lane, Kind: queue.Line(kind), turn: b.turn}
+		}
+		b.Lanes[id] = lane
+	}
+	return lane
+}
+
+func join(shares map[string]*share, name string) *share {
+	if shares[name] == nil {
+		shares[name] = &share{}
+	}
+	shares[name].lanes++
+	return shares[name]
+}
+
+func leave(shares map[string]*share, name string) {
+	if shares[name].lanes--; shares[name].lanes == 0 {
+		delete(shares, name)
+	}
+}
+
+// Forget removes the lanes that have no row, and were last used before a time.
+func (b *Board[T]) Forget(before time.Time) {
+	for id, lane := range b.Lanes {
+		hasItems := slices.ContainsFunc(lane.Lines[:], func(l Line[T]) bool { return len(l.items) > 0 })
+		if !lane.Stored && !lane.Changed && lane.running == 0 && !hasItems && lane.UsedAt.Before(before) {
+			delete(b.Lanes, id)
+			leave(b.tenants, id.Tenant)
+			leave(b.types, id.Type)
+		}
+	}
+}
+
+// Add puts an item at the end of a line.
+func (b *Board[T]) Add(l *Line[T], item T) {
+	if len(l.items) == 0 && l.DueAt.IsZero() { // it has not been waiting, so it has earned no earlier turn
+		l.turn = b.turn
+	}
+	l.items = append(l.items, item)
+	b.waiting[l] = struct{}{}
+}
+
+// Remove takes an item out of a line.
+func (b *Board[T]) Remove(l *Line[T], item T) {
+	if i := slices.Index(l.items, item); i == 0 {
+		clear(l.items[:1])
+		l.items = l.items[1:]
+	} else {
+		l.items = slices.Delete(l.items, i, i+1)
+	}
+	if len(l.items) == 0 {
+		l.items = nil
+		delete(b.waiting, l)
+	}
+}
+
+// Busy returns the number of workers in use.
+func (b *Board[T]) Busy() int { return b.busy }
+
+// Waiting reports whether any line has an item.
+func (b *Board[T]) Waiting() bool { return len(b.waiting) > 0 }
+
+// Ticket is the right to run a command. Pass it to [Board.Finish].
+type Ticket[T comparable] struct {
+	Line *Line[T]
+	// Limited is set if every attempt needs a ticket of its own.
+	Limited bool
+
+	limiter *limiter
+	began   time.Time
+}
+
+// Next takes the item that should start now. If crowded is set, it uses only spare workers. If no item can start, the
+// ticket has no line, and wait is the time after which one can, unless something happens before.
+func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Duration) {
+	wait = Never
+	if len(b.waiting) == 0 {
+		return item, ticket, wait
+	}
+	var first *Line[T]
+	now := b.cfg.Now()
+	for l := range b.waiting {
+		if !b.hasWorker(l.Lane, crowded) || first != nil && b.compare(l, first) >= 0 {
+			continue
+		}
+		if in := max(b.Delay(l, now), b.placeDelay(l)); in > 0 {
+			wait = min(wait, in)
+		} else {
+			first = l
+		}
+	}
+	if first == nil {
+		return item, ticket, wait
+	}
+	item = first.items[0]
+	b.Remove(first, item)
+	return item, b.start(first), 0
+}
+
+func (b *Board[T]) start(l *Line[T]) Ticket[T] {
+	lane := l.Lane
+	ticket := Ticket[T]{Line: l, began: time.Now()}
+	lane.UsedAt = ticket.began
+	b.count(l, 1)
+	if l.Kind == queue.Check {
+		return ticket
+	}
+	lane.Breaker.start(ticket.began)
+	if ticket.limiter = b.limiterOf(lane); ticket.limiter != nil {
+		ticket.Limited = true
+		ticket.limiter.start(lane.Tenant, ticket.began)
+	}
+	return ticket
+}
+
+// count adds n to the workers that a line uses.
+func (b *Board[T]) count(l *Line[T], n int) {
+	lane := l.Lane
+	b.busy += n
+	lane.running += n
+	lane.tenant.running += n
+	lane.commandType.running += n
+	if n > 0 {
+		b.turn++
+		l.turn = b.turn
+		lane.tenant.turn = b.turn
+	}
+}
+
+// quickCommand is the longest command for which it pays to claim the next one in advance.
+const quickCommand = 100 * time.Millisecond
+
+// Finish frees the worker of a ticket.
+func (b *Board[T]) Finish(t Ticket[T]) {
+	b.count(t.Line, -1)
+	if t.limiter != nil {
+		t.limiter.count(t.Line.Lane.Tenant, -1)
+	}
+	if time.Since(t.began) < quickCommand {
+		t.Line.Lane.quick++
+	}
+}
+
+// hasWorker reports whether a worker is free for a lane. A type may take a spare worker while it uses fewer workers than
+// are left, so each slow type leaves half of them to the others. So may a tenant, but not the last quarter.
+func (b *Board[T]) hasWorker(lane *Lane[T], crowded bool) bool {
+	if b.busy < b.cfg.Workers && !crowded {
+		return true
+	}
+	spare := min(b.cfg.Workers/4+1, maxSpare)
+	left := min(b.cfg.Workers+spare-b.busy, spare)
+	return len(b.types) > 1 && lane.commandType.running < left || len(b.tenants) > 1 && lane.tenant.running < left-spare/4
+}
+
+// compare is negative if the line x gets a worker before y. The tenant with fewer running commands goes first, so slow
+// handlers gain nothing. Within a tenant the class decides, and then the same rule for types. Equals take turns.
+func (b *Board[T]) compare(x, y *Line[T]) int {
+	if x.Lane.tenant != y.Lane.tenant {
+		return cmp.Or(x.Lane.tenant.running-y.Lane.tenant.running, cmp.Compare(x.Lane.tenant.turn, y.Lane.tenant.turn), cmp.Compare(x.turn, y.turn))
+	}
+	if urgency(x.Kind) != urgency(y.Kind) {
+		lead := int64(b.cfg.Lead)
+		return cmp.Compare(x.turn+urgency(x.Kind)*lead, y.turn+urgency(y.Kind)*lead)
+	}
+	return cmp.Or(x.Lane.running-y.Lane.running, cmp.Compare(x.turn, y.turn))
+}
+
+func urgency(kind queue.Line) int64 {
+	switch kind {
+	case queue.Urgent:
+		return 0
+	case queue.Bulk:
+		return 2
+	}
+	return 1
+}
+
+// Delay returns how long a line admits no command, however many workers and places under its limit are free.
+func (b *Board[T]) Delay(l *Line[T], now time.Time) time.Duration {
+	lane := l.Lane
+	switch {
+	case b.Halted || lane.Suspended:
+		return Never
+	case l.Kind == queue.Check:
+		return 0
+	case b.Paused[lane.Type]:
+		return Never
+	}
+	return max(lane.Breaker.delay(l.Kind, now), b.rateDelay(lane))
+}

@@ -1,0 +1,164 @@
+package fair
+
+import (
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/worker/queue"
+)
+
+const (
+	// horizon is how long before its start a command may be claimed, if a rate delays it.
+	horizon = 20 * time.Millisecond
+	// maxPlanned limits the lines that one plan considers.
+	maxPlanned = 256
+	// maxFollowers limits the later commands of their keys that one plan claims.
+	maxFollowers = 1000
+)
+
+// Plan returns what to claim from the table: the commands that [Board.Next] would start soon if all were in memory. It
+// considers only the lines that runs accepts. wait is the time after which a plan may want more.
+func (b *Board[T]) Plan(runs func(*Line[T]) bool) (wants []queue.Want, wait time.Duration) {
+	now := b.cfg.Now()
+	wait = Never
+	b.Starved = false
+	var lines []*Line[T]
+	for _, lane := range b.Lanes {
+		for i := range lane.Lines {
+			l := &lane.Lines[i]
+			if len(l.items) == 0 && (l.DueAt.IsZero() || !runs(l)) {
+				continue
+			}
+			in := b.Delay(l, now) - horizon
+			if lane.Open() && l.Kind != queue.Check && !b.Halted && !lane.Suspended && !b.Paused[lane.Type] {
+				in = max(lane.ProbeAt.Sub(now), b.rateDelay(lane))
+			} else if l.Kind == queue.Retry {
+				in = max(in, lane.RetriesAt.Sub(now))
+			}
+			if len(l.items) == 0 {
+				in = max(in, l.DueAt.Sub(now))
+			}
+			if in > 0 {
+				wait = min(wait, in)
+			} else {
+				lines = append(lines, l)
+				b.Starved = b.Starved || l.HasDue(now)
+			}
+		}
+	}
+	if len(lines) > maxPlanned {
+		slices.SortFunc(lines, b.compare)
+		lines = lines[:maxPlanned]
+	}
+	starts, full := b.simulate(lines, now)
+	for _, l := range lines {
+		if want, ok := b.want(l, starts[l], now); ok && runs(l) {
+			wants = append(wants, want)
+		}
+	}
+	keys := 0
+	for _, w := range wants {
+		keys += w.Keys
+	}
+	for i := range wants {
+		wants[i].Followers = min(wants[i].Followers, maxFollowers/keys)
+	}
+	return wants, min(wait, full)
+}
+
+// simulate returns how many commands of each line would start within the horizon, and when to ask again.
+func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T]]int, wait time.Duration) {
+	starts = map[*Line[T]]int{}
+	wait = Never
+	var undo []func()
+	rated := map[*limiter]int{}
+	paced := map[*Lane[T]]int{}
+	for lines = slices.Clone(lines); len(lines) > 0; {
+		l := slices.MinFunc(lines, b.compare)
+		lane := l.Lane
+		var m *limiter
+		ok := b.hasWorker(lane, false) && (starts[l] < len(l.items) || l.HasDue(now))
+		if ok && l.Kind != queue.Check {
+			m = b.limiterOf(lane)
+			in := b.placeDelay(l)
+			if m != nil && rated[m] > 0 && time.Duration(rated[m])*min(m.interval(), time.Hour) > horizon {
+				in = Never
+			}
+			if lane.Open() && (paced[lane] > 0 || l != lane.probeLine(now)) || time.Duration(paced[lane])*lane.pace(time.Now()) > horizon {
+				in = Never
+			}
+			if ok = in == 0; !ok {
+				wait = min(wait, in)
+			}
+		}
+		if !ok {
+			lines = slices.DeleteFunc(lines, func(other *Line[T]) bool { return other == l })
+			continue
+		}
+		turn, lineTurn, tenantTurn := b.turn, l.turn, lane.tenant.turn
+		b.count(l, 1)
+		if m != nil {
+			m.count(lane.Tenant, 1)
+			rated[m]++
+		}
+		if l.Kind != queue.Check {
+			paced[lane]++
+		}
+		starts[l]++
+		undo = append(undo, func() {
+			b.count(l, -1)
+			if m != nil {
+				m.count(lane.Tenant, -1)
+			}
+			b.turn = turn
+			l.turn = lineTurn
+			lane.tenant.turn = tenantTurn
+		})
+	}
+	for _, step := range slices.Backward(undo) {
+		step()
+	}
+	return starts, wait
+}
+
+// want returns the claim for a line of which some commands would start. While the commands of a lane finish quickly, as
+// many more are claimed in advance, so that no worker waits for the database.
+func (b *Board[T]) want(l *Line[T], starts int, now time.Time) (want queue.Want, ok bool) {
+	lane := l.Lane
+	want = queue.Want{LineOf: l.ID(), From: l.From, Keys: starts - len(l.items)}
+	m := b.limiterOf(lane)
+	switch {
+	case !l.HasDue(now):
+		return want, false
+	case l.Kind == queue.Check:
+	case lane.Open():
+		if want.Keys > 0 {
+			want.Probe = ProbeEvery
+			want.Newest = lane.probes%2 == 0
+			lane.probes++
+		}
+	case lane.pace(time.Now()) > 0 || m != nil && m.interval() > horizon:
+	default:
+		want.Keys += min(lane.quick, b.cfg.Workers)
+		lane.quick = 0
+		if l.Kind != queue.Retry && m == nil {
+			want.Followers = b.cfg.Lead
+		}
+	}
+	return want, want.Keys > 0
+}
+
+// probeLine returns the line from which an open lane takes its next probe. Three of four probes have had no attempt, and
+// two of those are the newest commands, so that poison commands cannot keep the breaker open.
+func (lane *Lane[T]) probeLine(now time.Time) *Line[T] {
+	order := []queue.Line{queue.Urgent, queue.Normal, queue.Bulk, queue.Retry}
+	if lane.probes%4 == 3 {
+		slices.Reverse(order)
+	}
+	for _, kind := range order {
+		if l := &lane.Lines[kind]; l.HasDue(now) {
+			return l
+		}
+	}
+	return nil
+}
