@@ -20,17 +20,19 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands/internal/keyed"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
+	"github.com/daybook-go/daybook/outbox/internal/messagesql"
 )
 
 // QueueConfig configures a [Queue]. The zero value is ready to use.
 type QueueConfig struct {
 	// Schema is the PostgreSQL schema of the store. Default: [outbox.DefaultSchema].
 	Schema Schema
-	// Wake is called after each command is stored, so that a dispatcher starts it at once. Pass the store's Wake
-	// method. Without it, the dispatcher finds the command within a second.
+	// Wake is called after each commit that stores commands, so that a dispatcher starts them at once. Pass the store's
+	// Wake method. Without it, the dispatcher finds them within a second.
 	Wake func()
 }
 
@@ -39,7 +41,7 @@ type QueueConfig struct {
 type Queue struct {
 	pool    *pgxpool.Pool
 	schema  string
-	wake    func()
+	writer  *keyed.Writer
 	secret  atomic.Pointer[[]byte] // the store's secret, loaded on first use
 	keyring keyring.Finder
 
@@ -56,10 +58,8 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	if pool == nil {
 		return nil, errors.New("commands: new queue: pool is nil: pass the pool of the store's database")
 	}
-	q := &Queue{pool: pool, schema: cmp.Or(string(cfg.Schema), pgsql.DefaultSchema), wake: cfg.Wake}
-	if q.wake == nil {
-		q.wake = func() {}
-	}
+	q := &Queue{pool: pool, schema: cmp.Or(string(cfg.Schema), pgsql.DefaultSchema)}
+	q.writer = keyed.NewWriter(pool, q.schema, cfg.Wake)
 	expand := func(sql string) string { return pgsql.Expand(sql, q.schema) }
 	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(keyed.AddSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
 	return q, nil
@@ -69,9 +69,12 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 // store with tenants derives the stored ID from it and the tenant; [Queue.Operation] accepts both.
 func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, key) }
 
-// Enqueue stores a command and its operation, in state accepted, in a transaction of its own. It returns the
+// Enqueue stores a command and its operation, in state accepted, and commits them. It returns the
 // operation's ID. Create the command with [bus.Bus.Prepare]. A command with a key from [bus.WithKey] gets its ID from
 // [OperationID], and any other command keeps its own. An invalid command causes an [*eventstore.InvalidError].
+//
+// A new command costs one round trip, or two if the server has synchronous standbys. Concurrent calls share a commit,
+// but each has its own result. They share none if the pool has a PrepareConn or BeforeAcquire hook.
 //
 // Enqueue is idempotent for as long as the operation is retained. If the same ID, or the same scope and key, was
 // enqueued before, it stores nothing and returns the first ID. If that command had a different type or data, it returns
@@ -125,20 +128,12 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	if err != nil {
 		return uuid.Nil, err
 	}
-	added := false
-	add := func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), scope, c.Type, fingerprint, wire.DeadlineOf(c))
-		if added = tag.RowsAffected() == 1; err != nil {
-			return err
-		} else if !added {
-			return pgsql.AwaitStandbys(ctx, tx)
-		}
-		return outbox.Schema(q.schema).Enqueue(ctx, tx, m)
-	}
+	var added bool
+	operation := keyed.Operation{Scope: scope, Request: fingerprint, Deadline: wire.DeadlineOf(c)}
 	if callerTx != nil {
-		err = keyed.MarkBusy(add(callerTx))
-	} else if err = keyed.Transact(ctx, q.pool, shortTxOptions(maxIdleInTx), add); err == nil && added {
-		q.wake()
+		added, err = q.addInTx(ctx, callerTx, operation, m)
+	} else {
+		added, err = q.add(ctx, operation, m)
 	}
 	if err != nil {
 		return uuid.Nil, err
@@ -159,6 +154,30 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return uuid.Nil, &eventstore.ReusedKeyError{Scope: c.Scope, Key: wire.KeyOf(c)}
 	}
 	return c.ID, nil
+}
+
+// add stores a command and its operation, and commits. It reports false if the operation exists.
+func (q *Queue) add(ctx context.Context, o keyed.Operation, m outbox.Message) (added bool, _ error) {
+	rows, err := messagesql.Prepare(service.TelemetryOf(ctx, q.pool, q.schema).Inject(ctx), messagesql.Message(m))
+	if err != nil {
+		return false, err
+	}
+	if err := q.keyring.Seal(ctx, q.pool, q.schema, messagesql.Envelopes(rows)...); err != nil {
+		return false, err
+	}
+	return q.writer.Add(ctx, o, rows[0])
+}
+
+// addInTx is add for the caller's transaction, which the caller commits.
+func (q *Queue) addInTx(ctx context.Context, tx pgx.Tx, o keyed.Operation, m outbox.Message) (added bool, _ error) {
+	tag, err := tx.Exec(ctx, q.addSQL, m.ID.String(), o.Scope, m.Type, o.Request, o.Deadline)
+	if err != nil {
+		return false, keyed.MarkBusy(err)
+	}
+	if tag.RowsAffected() == 0 {
+		return false, pgsql.AwaitStandbys(ctx, tx)
+	}
+	return true, outbox.Schema(q.schema).Enqueue(ctx, tx, m)
 }
 
 // admit returns the tenant if the store serves it, or "" if the store has no tenants. Requests are hashed with the

@@ -68,7 +68,8 @@ var tableRules = map[string]tableRule{
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
-	"outbox": {
+	"outbox":                        {reads: "store"},
+	"outbox/internal/messagesql": {
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},

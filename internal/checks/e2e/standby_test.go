@@ -188,21 +188,23 @@ func TestCancelledWaitForStandbyIsUnconfirmed(t *testing.T) {
 		}
 	}
 
-	// Enough appends at once share a commit.
-	const appends = 40
-	results := make(chan error, appends)
+	// Enough appends, or queued commands, at once share a commit.
+	const together = 40
 	var running sync.WaitGroup
 	defer running.Wait()
-	for i := range appends {
-		running.Go(func() { results <- calls["Append"](t.Context(), fmt.Sprint("grouped", i)) })
-	}
-	livetest.Eventually(t, "all appends return", func() bool {
-		p.cancelWaits()
-		return len(results) == appends
-	})
-	for range appends {
-		if err := <-results; !errors.Is(err, eventstore.ErrUnconfirmed) {
-			t.Errorf("concurrent append: got %v, want ErrUnconfirmed", err)
+	for _, name := range []string{"Append", "Enqueue"} {
+		results := make(chan error, together)
+		for i := range together {
+			running.Go(func() { results <- calls[name](t.Context(), fmt.Sprint("grouped", i)) })
+		}
+		livetest.Eventually(t, "all calls return", func() bool {
+			p.cancelWaits()
+			return len(results) == together
+		})
+		for range together {
+			if err := <-results; !errors.Is(err, eventstore.ErrUnconfirmed) {
+				t.Errorf("concurrent %s: got %v, want ErrUnconfirmed", name, err)
+			}
 		}
 	}
 
