@@ -7,11 +7,16 @@ import (
 	"github.com/daybook-go/daybook/bench/longrun"
 )
 
-func openTransactionFigures(ctx context.Context, e *env) ([]figure, error) {
-	seconds, window := 160, 10
+// openTransactionSeconds returns how long the transaction stays open, and the length of the two windows that are compared.
+func openTransactionSeconds() (seconds, window int) {
 	if *quick {
-		seconds, window = 12, 4
+		return 12, 4
 	}
+	return 160, 10
+}
+
+func openTransactionFigures(ctx context.Context, e *env) ([]figure, error) {
+	seconds, window := openTransactionSeconds()
 	growth, err := longrun.OpenTransaction(ctx, e.pool, seconds, window)
 	if err != nil {
 		return nil, err

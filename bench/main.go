@@ -27,6 +27,7 @@ import (
 
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/ledger"
+	"github.com/daybook-go/daybook/bench/queue"
 	"github.com/daybook-go/daybook/bench/service"
 	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -139,6 +140,11 @@ var groups = []group{
 	{"peers/calls", sagaPeerFigures(orderSetup{steps: functionSteps}, false, latencyAtMost(3), rateAtLeast(1.2), slowStepRate)},
 	{"peers/calls-proxy", sagaPeerFigures(orderSetup{steps: functionSteps}, true, latencyAtMost(1), rateAtLeast(2))},
 	{"peers/definitions", sagaDefinitionFigures},
+	{"queue/rate", queueFigures(queue.Rate)},
+	{"queue/latency", queueFigures(queue.Latency)},
+	{"queue/throttled", queueFigures(queue.Throttled)},
+	{"queue/hanging", queueFigures(queue.Hanging)},
+	{"queue/transaction", withSecondDatabase(queueTransactionFigures)},
 	{"dispatch/keyed", dispatchFigures("1,000 keys", nthKeyed)},
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"growth/index", indexFigures},

@@ -40,10 +40,11 @@ var (
 	}
 )
 
-// pacedApp sends commands to a default App with one view, which has a row for each aggregate.
+// pacedApp sends commands to a default App.
 type pacedApp struct {
 	*daybook.App
 	pool *pgxpool.Pool
+	send func(context.Context) error // sends the next command
 	sent int
 }
 
@@ -55,6 +56,15 @@ func OpenTransaction(ctx context.Context, pool *pgxpool.Pool, seconds, window in
 		return []counted{c}, nil
 	})
 	a.Project(totals)
+	a.send = a.sendAndRead
+	growth, err = a.growthBesideTransaction(ctx, "blocks per command", seconds, window)
+	if err != nil {
+		return 0, err
+	}
+	return growth, checkValue(ctx, pool, "SELECT sum(value) FROM readmodels.totals_v1", int64(a.sent))
+}
+
+func (a *pacedApp) growthBesideTransaction(ctx context.Context, title string, seconds, window int) (growth float64, err error) {
 	if err := a.Migrate(ctx); err != nil {
 		return 0, err
 	}
@@ -65,15 +75,18 @@ func OpenTransaction(ctx context.Context, pool *pgxpool.Pool, seconds, window in
 				return err
 			}
 		}
+		if err := a.WaitIdle(ctx); err != nil {
+			return err
+		}
 		if _, err := a.blocksPerCommand(ctx, 3); err != nil { // sessions report their counts a second late
 			return err
 		}
-		report, err := pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
+		report, err := a.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
 		if err != nil {
 			return err
 		}
 		defer report.Rollback(ctx)
-		if _, err := report.Exec(ctx, "SELECT count(*) FROM readmodels.totals_v1"); err != nil {
+		if _, err := report.Exec(ctx, "SELECT count(*) FROM daybook.streams"); err != nil { // takes the snapshot
 			return err
 		}
 		if first, err = a.blocksPerCommand(ctx, window); err != nil {
@@ -90,16 +103,22 @@ func OpenTransaction(ctx context.Context, pool *pgxpool.Pool, seconds, window in
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return 0, err
 	}
-	printGrowth("blocks per command", first, last, 0.5)
-	return last.sum() / first.sum(), checkValue(ctx, pool, "SELECT sum(value) FROM readmodels.totals_v1", int64(a.sent))
+	printGrowth(title, first, last, 0.5)
+	return last.sum() / first.sum(), nil
 }
 
-func (a *pacedApp) send(ctx context.Context) error {
+// nextID returns the aggregate of the next command, and counts that command.
+func (a *pacedApp) nextID() string {
 	turn := a.sent % pacedInUse
 	generation := (a.sent/pacedInUse + turn*pacedPerStream/pacedInUse) / pacedPerStream // the aggregates differ in age
-	id := strconv.Itoa(generation*pacedInUse + turn)
+	a.sent++
+	return strconv.Itoa(generation*pacedInUse + turn)
+}
+
+func (a *pacedApp) sendAndRead(ctx context.Context) error {
+	id := a.nextID()
 	reply, err := a.Send(ctx, id, counted{Cents: 1})
-	if a.sent++; err != nil || a.sent%pacedPerRead != 0 {
+	if err != nil || a.sent%pacedPerRead != 0 {
 		return err
 	}
 	_, err = totals.Get(ctx, a.pool, id, projection.AtLeast(reply.Token), projection.Within(time.Minute))
