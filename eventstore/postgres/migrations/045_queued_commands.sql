@@ -57,10 +57,18 @@ CREATE TABLE {schema}.command_lanes (
   PRIMARY KEY (type, owner)
 );
 
+-- One process at a time, the keeper, runs the commands under a bus.Limit. It holds the rows of all types of the limit.
 CREATE TABLE {schema}.command_types (
-  type       text COLLATE "C" PRIMARY KEY,
-  paused_at  timestamptz,  -- NULL unless an operator has paused the type
-  handled_at timestamptz   -- when a dispatcher last reported that it can run the waiting commands
+  type        text COLLATE "C" PRIMARY KEY,
+  paused_at   timestamptz,       -- NULL unless an operator has paused the type
+  handled_at  timestamptz,       -- when a dispatcher last reported that it can run the waiting commands
+  concurrency int,               -- of the type's limit; NULL without such a bound
+  per_second  double precision,  -- likewise
+  keeper      uuid,              -- NULL after a release
+  kept_until  timestamptz,       -- the end of the keeper's lease
+  starts_at   timestamptz,       -- when the rate lets the next keeper start an attempt
+  wanted_by   uuid,              -- the process that gets the limit next, because the keeper does not run its commands
+  wanted_at   timestamptz        -- when that process last asked
 );
 
 -- Existing roles need no new grants.
