@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
 // steppedClock is a clock that moves only when step is called.
@@ -339,7 +341,19 @@ func TestKeysOutliveAnUnfinishedCommand(t *testing.T) {
 	if !storedAfterDays() {
 		t.Fatal("the key was removed, so the command would take effect again")
 	}
-	mustExec(t, pool, `UPDATE daybook.segments SET floor = (SELECT max(first_position) FROM daybook.outbox)`)
+	position := queryValue[int64](t, pool, `UPDATE daybook.segments SET floor = (SELECT max(first_position) FROM daybook.outbox) RETURNING floor`)
+	var waiting queue.Table
+	b := &pgx.Batch{}
+	waiting.Lock(b, queue.Clock{})
+	waiting.Add(b, queue.Claimant{}, 0, []queue.Addition{{State: queue.State{Position: position}}}, queue.Arrivals{})
+	b.Queue(`DELETE FROM daybook.outbox`)
+	if err := pool.SendBatch(t.Context(), b).Close(); err != nil {
+		t.Fatal(err)
+	}
+	if !storedAfterDays() {
+		t.Fatal("the key of a command that waits in the table was removed")
+	}
+	mustExec(t, pool, `DELETE FROM daybook.queued_commands`)
 	if storedAfterDays() {
 		t.Error("the key of a finished command was retained")
 	}

@@ -123,7 +123,7 @@ func (s *Store) rotateOutcomes(ctx context.Context) error {
 		return fmt.Errorf("postgres: remove expired idempotency keys: %w", err)
 	}
 	if turned == nil {
-		s.cfg.Logger.Warn("daybook: expired idempotency keys are retained while older asynchronous commands are unfinished: run a dispatcher")
+		s.cfg.Logger.Warn("daybook: expired idempotency keys are retained while older asynchronous commands are unfinished: run a dispatcher, and see `daybook command list`")
 	} else if *turned {
 		s.cfg.Logger.Info("daybook: removed idempotency keys older than Config.KeepKeys", "keep", s.cfg.KeepKeys)
 	}

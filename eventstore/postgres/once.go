@@ -284,12 +284,14 @@ SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.
 
 	// A rotation removes the keys stored before the previous rotation. An unfinished asynchronous command from that
 	// time may have taken effect just before its dispatcher died, and only its key prevents a second effect. In that
-	// case the statement skips the rotation and returns NULL.
+	// case the statement skips the rotation and returns NULL. A waiting command without a failed attempt counts too,
+	// because such a dispatcher has recorded no attempt.
 	turnOutcomesSQL = `
-SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > (
-              SELECT o.recorded_at FROM {schema}.outbox o
-               WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
-               ORDER BY o.first_position LIMIT 1)
+SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > least(
+              (SELECT o.recorded_at FROM {schema}.outbox o
+                WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
+                ORDER BY o.first_position LIMIT 1),
+              (SELECT q.recorded_at FROM {schema}.queued_commands q ORDER BY q.position LIMIT 1))
             THEN NULL ELSE {schema}.turn_outcomes($1::interval, c.now) END
   FROM {schema}.outcome_turn t, (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) c WHERE t.singleton`
 )

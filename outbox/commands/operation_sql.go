@@ -41,11 +41,13 @@ SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NUL
 )
 
 // cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
-// also skips the operations of failed commands, which hold their errors.
+// also skips the operations of failed commands, which hold their errors, and those of commands that have a waiting copy,
+// which would run again.
 const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
    WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
+     AND (SELECT true FROM {schema}.queued_commands q WHERE q.id = o.id LIMIT 1) IS NULL
    ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)

@@ -36,7 +36,8 @@ type Failure struct {
 	TookEffect bool
 }
 
-// Keep copies failed commands from the outbox. Call it in the transaction that finishes their operations.
+// Keep copies failed commands from the outbox, or from the table of waiting commands. Call it in the transaction that
+// finishes their operations, before their rows are removed from that table.
 func (a Admin) Keep(ctx context.Context, failures []Failure) error {
 	b, sql := &pgx.Batch{}, pgsql.Expand(keepSQL, a.Schema)
 	for _, f := range failures {
@@ -101,14 +102,18 @@ func (a Admin) Clean(ctx context.Context) (dismissed int, err error) {
 }
 
 const (
+	keptColumns = `id, recorded_at, key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data`
+
 	// keepSQL notes whether the key has a success or a refusal, because the key may expire before an operator looks.
 	keepSQL = `
 INSERT INTO {schema}.failed_commands (id, position, scope, idempotency_key, key_used, attempts, recorded_at, key, type, content_type, tenant,
        correlation_id, causation_id, actor, headers, data)
-SELECT id, first_position, $2::text, $3::text,
+SELECT id, $1::bigint, $2::text, $3::text,
        $4::boolean OR EXISTS (SELECT FROM {schema}.outcomes o WHERE o.scope = $2::text AND o.key = $3::text AND o.kind <> 2), $5::int,
        recorded_at, key, type, coalesce(content_type, ''), tenant, correlation_id, causation_id, actor, headers, data
-  FROM {schema}.outbox WHERE first_position = $1::bigint AND topic = 'commands' AND data IS NOT NULL
+  FROM (SELECT ` + keptColumns + ` FROM {schema}.queued_commands WHERE position = $1::bigint
+        UNION ALL
+        SELECT ` + keptColumns + ` FROM {schema}.outbox WHERE first_position = $1::bigint AND topic = 'commands' AND data IS NOT NULL LIMIT 1) c
     ON CONFLICT DO NOTHING`
 
 	// trimSQL dismisses the commands of the tenants that use the greatest part of either limit.
