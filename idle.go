@@ -13,9 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/progress"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -32,7 +30,8 @@ import (
 // It also waits for erasures, the tagging of history, rebuilds, and the switch to a rebuilt version unless that switch
 // is manual. It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A
 // command that waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does
-// wait for any other command that is being retried, which can take 15 minutes by default.
+// wait for any other command: one that is being retried, which can take 15 minutes by default, and one that waits for a
+// limit, an open circuit breaker, a handler, or the end of a pause.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
 // the error names the pending work, and its cause if `daybook status` knows one. It also fails if a saga's reaction to a
@@ -84,6 +83,8 @@ func describeWork(w progress.Work) string {
 	switch name := consumerName(w); {
 	case w.Kind == progress.Behind:
 		return fmt.Sprintf("%s is up to %d events behind", name, w.Count)
+	case w.Kind == progress.Queued:
+		return name + " has unfinished commands"
 	case w.Kind == progress.Halted:
 		return name + " is " + w.Detail
 	case w.Kind == progress.Retrying:
@@ -102,8 +103,8 @@ func (a *App) explainPending(ctx context.Context, work progress.Work) string {
 		return "the database has not answered"
 	}
 	pending := describeWork(work)
-	if work.ConsumerKind == registry.Dispatcher { // only the process with the lease knows the cause without a query
-		pending += a.describeRetry(ctx)
+	if work.ConsumerKind == registry.Dispatcher {
+		pending += a.explainCommands(ctx, work.Kind != progress.Other) // the dispatcher's health names a retry itself
 	}
 	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
 	defer cancel()
@@ -118,7 +119,7 @@ func (a *App) explainPending(ctx context.Context, work progress.Work) string {
 	// A failing worker gives up its lease between attempts. It becomes a problem of the status only after a grace period.
 	for _, p := range reading.Processes {
 		for _, w := range p.Workers {
-			if p.State == report.Alive && w.Name == work.Consumer.Name && w.Failing() && (work.Kind == progress.NoWorker || work.Kind == progress.Behind) {
+			if p.State == report.Alive && w.Name == work.Consumer.Name && w.Failing() && slices.Contains([]progress.WorkKind{progress.NoWorker, progress.Behind, progress.Queued}, work.Kind) {
 				return consumerName(work) + " is failing: " + w.LastError.Error
 			}
 		}
@@ -220,6 +221,15 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		Kind: progress.Behind, Consumer: registry.Ref{Store: a.cfg.Schema, Name: c.Consumer, Version: c.Version}, ConsumerKind: registry.Kind(c.Kind),
 		Count: c.Positions,
 	}
+	if w.ConsumerKind == registry.Dispatcher {
+		if waiting, err := a.hasWaitingCommands(ctx); err != nil {
+			return noWork, err
+		} else if waiting {
+			w.Kind = progress.Queued
+		}
+	}
+	behind := c.Positions > 0 && (!c.Oldest.IsZero() || c.Applied.IsZero()) // a consumer's topic is unknown until it has started
+	unfinished := behind || w.Kind == progress.Queued
 	if c.Owner == "" {
 		w.Kind = progress.NoWorker
 	}
@@ -228,7 +238,7 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		return noWork, fmt.Errorf("daybook: %s has stopped: %s", consumerName(w), c.Reason)
 	case c.Parked > 0:
 		return a.blockedWork(ctx, w)
-	case c.Positions == 0, c.Oldest.IsZero() && !c.Applied.IsZero(): // a consumer's topic is unknown until it has started
+	case !unfinished:
 		return noWork, nil
 	case c.State == "paused":
 		w.Kind = progress.Halted
@@ -241,29 +251,12 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 			return noWork, err
 		}
 		if h := r.dispatcher.Health(ctx); h.State == "degraded" { // with or without the lease
-			return otherWork(h.Reason, nil)
+			w.Kind = progress.Other
+			w.Detail = h.Reason
 		}
 	}
 	return w, nil
 }
-
-// describeRetry returns a clause that names the oldest command that is being retried. It returns "" if
-// there is none, or if the database does not answer soon. ctx has already ended.
-func (a *App) describeRetry(ctx context.Context) string {
-	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
-	defer cancel()
-	var commandType, id, reason string
-	var data []byte
-	if a.pool.QueryRow(ctx, pgsql.Expand(oldestRetrySQL, a.cfg.Schema)).Scan(&commandType, &id, &reason, &data) != nil {
-		return ""
-	}
-	return fmt.Sprintf("; command %q %s is being retried: %s", commandType, id, personal.LoggableRetry(data, reason))
-}
-
-var oldestRetrySQL = `
-SELECT o.type, o.id::text, o.reason, m.data FROM ` + eventlog.CommandsSQL("o.id, o.data, o.first_position", registry.DispatcherCheckpointSQL) + ` m,
-       LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND o.failures > 0 AND o.finished_at IS NULL LIMIT 1) o
- ORDER BY m.first_position LIMIT 1`
 
 // blockedWork turns w into the work of its consumer's first dead letter. It returns an error if the dead letter needs an operator.
 func (a *App) blockedWork(ctx context.Context, w progress.Work) (progress.Work, error) {

@@ -20,7 +20,7 @@ type WorkKind string
 // The kinds of work. Each comment names the fields that the kind sets beside the consumer.
 const (
 	Behind        WorkKind = "behind"         // events or messages wait for a consumer: Position, or Count
-	Queued        WorkKind = "queued"         // events wait in the queue of an inline view: Count
+	Queued        WorkKind = "queued"         // events wait in the queue of an inline view: Count; or commands wait in their table
 	NoWorker      WorkKind = "no worker"      // no process runs the consumer
 	Halted        WorkKind = "halted"         // the consumer cannot run: Detail says why, such as "paused"
 	Retrying      WorkKind = "retrying"       // a blocked key will resume by itself: Detail is its failure, if known
