@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
@@ -313,11 +314,12 @@ func (r *crashRun) floor(consumer string) int64 {
 	return r.queryInt("SELECT coalesce(min(floor), 0) FROM daybook.segments WHERE consumer = $1", consumer)
 }
 
-// unsettledSQL counts unfinished work: a missing or active instance, commands without a result, blocked keys and
-// consumers behind position $1.
+// unsettledSQL counts unfinished work: a missing or active instance, commands without a result, waiting commands,
+// blocked keys and consumers behind position $1.
 var unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
   + (SELECT count(*) FROM daybook.sagas WHERE ended_at IS NULL)
   + (SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed)
+  + ` + pgsql.Expand(queue.AnySQL, pgsql.DefaultSchema) + `::int
   + (SELECT count(*) FROM (` + pgsql.Expand(parking.CountsSQL, pgsql.DefaultSchema) + `) k)
   + (SELECT count(*) FROM daybook.segments g JOIN daybook.consumers c USING (consumer, version) WHERE c.kind IN ('saga', 'dispatcher') AND g.floor < $1)`
 

@@ -122,7 +122,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	for _, s := range a.steps {
 		_, accepted := a.results[s.round].Versions[s.write.Stream]
 		_, queued := slices.BinarySearch(busy, s.PartitionKey)
-		if !accepted && len(s.write.Events) > 0 || overtaken[s.From] || queued {
+		if !accepted && len(s.write.Events) > 0 || overtaken[s.From] || queued || slices.Contains(backlog.Paused, s.Type) {
 			a.invalid[s] = true
 		}
 	}

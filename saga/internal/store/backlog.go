@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -17,7 +18,7 @@ type Checkpoints struct {
 	// Log changes whenever positions may have got another meaning, as after a failover or a restore.
 	Log      string
 	Events   int64 // of the saga's event consumer
-	Commands int64 // of the dispatcher
+	Commands int64 // of the dispatcher; an unfinished command before it is in the table queued_commands
 }
 
 // QueuedCommand is a command in the outbox.
@@ -49,8 +50,10 @@ type Backlog struct {
 	TooLong bool
 	// Messages is the number of outbox rows that were searched.
 	Messages int
-	// Targets lists the targets that have unfinished commands in the outbox.
+	// Targets lists the targets that have unfinished commands, in the outbox or among the waiting ones.
 	Targets []string
+	// Paused lists the command types that an operator has paused.
+	Paused []string
 	// Events holds the saga's unread events after BacklogQuery.Known, including those that this transaction has appended.
 	Events []eventstore.RecordedEvent
 }
@@ -74,7 +77,7 @@ func (s Store) ReadBacklog(b *pgx.Batch, q BacklogQuery, into *Backlog) {
 	window, limit := maxBacklogPositions+q.Appended, maxBacklogEvents+q.Appended
 	var drawn int64
 	b.Queue(s.sql(backlogSQL), consumer, q.Known, maxBacklogMessages, q.Targets, positions, ids, targets).
-		QueryRow(scan(&into.Log, &into.Checkpoints.Events, &into.Commands, &drawn, &into.Halted, &into.Messages, &into.Targets))
+		QueryRow(scan(&into.Log, &into.Checkpoints.Events, &into.Commands, &drawn, &into.Halted, &into.Messages, &into.Paused, &into.Targets))
 	b.Queue(s.sql(backlogEventsSQL), consumer, after, q.Types, limit, window).Query(func(rows pgx.Rows) (err error) {
 		var size int
 		into.Events, size, err = eventlog.Collect(rows, q.Appended)
@@ -143,18 +146,21 @@ const (
 )
 
 var (
-	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
+	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them. It reads the checkpoint and
+	// the waiting commands in one snapshot, because a command becomes a waiting one when the checkpoint passes it.
 	backlogSQL = `
 WITH c AS MATERIALIZED (SELECT ` + checkpointsSQL + `),
 queued AS MATERIALIZED ` + eventlog.NextRowsSQL("o.id, o.topic, o.key", "(SELECT greatest($2::bigint, c.commands) FROM c)", "$3") + `
 SELECT c.log, c.events, c.commands, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0),
        ` + parking.HasBlockedSQL("$1", "1") + ` OR (` + registry.StateSQL("'commands'", "1") + ` <> 'running') IS TRUE,
-       (SELECT count(*) FROM queued),
+       (SELECT count(*) FROM queued), ` + queue.PausedTypesSQL + `,
        ARRAY(SELECT q.key FROM queued q
               WHERE CASE WHEN q.topic = 'commands' AND (q.key IN (SELECT unnest($4::text[]))) IS TRUE THEN ` + unfinishedSQL + ` END
              UNION ALL
              SELECT q.key FROM unnest($5::bigint[], $6::text[]::uuid[], $7::text[]) q(position, id, key)
-              WHERE CASE WHEN q.position > c.commands THEN ` + unfinishedSQL + ` END)
+              WHERE CASE WHEN q.position > c.commands THEN ` + unfinishedSQL + ` END
+             UNION ALL
+             SELECT u.key FROM unnest($4::text[]) u(key), LATERAL (` + queue.OfKeySQL("", "u.key") + ` LIMIT 1) q)
   FROM c`
 
 	backlogEventsSQL = eventsSQL("(SELECT "+unreadSQL+")", "(SELECT "+unreadSQL+" + $5::bigint)")
