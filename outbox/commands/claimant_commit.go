@@ -36,9 +36,10 @@ func (c *claimant) prepareCommit() (next claimantCommit) {
 	}
 	for _, e := range next.finished {
 		next.removals = append(next.removals, queue.Removal{Position: e.position(), Hung: e.budget.stored()})
+		c.trouble.noteResult(e) // no survey comes between this and the commit
 	}
 	for _, e := range next.leaving {
-		next.releases = append(next.releases, queue.Release{State: e.state(next.now), Tried: e.tried, Checked: e.inCheck})
+		next.releases = append(next.releases, queue.Release{State: e.state(next.now), Tried: e.tried})
 	}
 	if !c.claims.unprotected {
 		return next

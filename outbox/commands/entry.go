@@ -41,7 +41,6 @@ type entry struct {
 	toClaim      bool               // it runs, and the leader's next commit gives it such a row
 	stop         context.CancelFunc // set while it has a worker
 	tried        bool               // it has had a worker
-	inCheck      bool               // its row was in the line queue.Check when it was claimed
 	recheck      bool               // it may be over, so its next turn waits for neither a delay nor a limit
 	cancelled    bool               // by an operator
 	handover     *handover          // why it cannot run here
@@ -124,8 +123,7 @@ func (e *entry) state(now time.Time) queue.State {
 
 // restore reverses [entry.state] for a command that was claimed.
 func (e *entry) restore(c queue.Claimed, now time.Time) {
-	e.inCheck = c.Line == queue.Check
-	e.recheck = e.inCheck
+	e.recheck = c.Line == queue.Check
 	e.cancelled = c.Cancelled
 	if c.Failures > 0 {
 		e.retry = retryState{failures: c.Failures, since: now.Add(-c.Failing), due: now, reason: c.Reason, spent: c.Spent, usedUp: c.UsedUp}

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -22,7 +21,7 @@ type leaderCommit struct {
 	finished, leaving []*entry
 	toClaim           []*entry // they run, and get claimed rows
 	additions         []queue.Addition
-	interrupts        []uuid.UUID
+	interrupts        []queue.Interruption
 	handedOver        int
 	number, floor     int64
 	to, read          lease.Progress

@@ -39,7 +39,7 @@ type intake struct {
 	diverted           map[string]int64
 	commits, committed int64
 	// interrupts lists the commands in the table whose undo or resend has arrived.
-	interrupts []uuid.UUID
+	interrupts []queue.Interruption
 
 	buffered, bufferedBytes int // of the commands in memory that have no row
 }
@@ -164,11 +164,11 @@ func (l *leader) place(e *entry, stored map[string]bool) {
 	waits := false
 	if e.fromSaga {
 		_, e.recheck = e.sagaRow.finalResult()
-		if l.evictUnfinished(e.command.ID) || inTable(key) && e.sagaRow != nil && e.sagaRow.resent && e.position() > l.horizon {
-			l.interrupts = append(l.interrupts, e.command.ID)
+		if l.evictUnfinished(e.command.ID) || inTable(key) { // it may be a resend
+			l.interrupts = append(l.interrupts, queue.Interruption{Command: e.command.ID, Before: e.position()})
 		}
 		if undone := e.command.Undoes; undone != uuid.Nil && (l.evictUnfinished(undone) || inTable(undone.String())) {
-			l.interrupts = append(l.interrupts, undone)
+			l.interrupts = append(l.interrupts, queue.Interruption{Command: undone, Before: e.position()})
 			waits = true
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
@@ -15,9 +17,15 @@ import (
 // rolling deploy, they claim such commands all the time.
 const claimGrace = 3 * time.Second
 
+// storedWithin is how long a failed command may take to reach the table.
+const storedWithin = time.Second
+
 // trouble is the leader's knowledge of the waits that degrade its health. scheduler.mu guards it.
 type trouble struct {
-	retrying, blocked string
+	retries  int       // the number of commands that have failed attempts
+	oldest   string    // describes the first of them
+	failedAt time.Time // when the first was noted, unless a survey found it
+	blocked  string
 	// handovers has the latest reason why this process could not run a command, by type.
 	handovers map[string]notedHandover
 }
@@ -38,18 +46,45 @@ func (t *trouble) noteHandover(e *entry, h *handover) {
 	t.handovers[e.command.Type] = noted
 }
 
+// noteFailure lets Health report the first failed command before a survey has found it.
+func (t *trouble) noteFailure(e *entry) {
+	if t.retries == 0 && e.retry.failures > 0 {
+		t.retries = 1
+		t.oldest = describeRetry(e.command.Type, e.command.ID, e.retry.failures, personal.LoggableRetry(e.event.Data, e.retry.reason))
+		t.failedAt = time.Now()
+	}
+}
+
+// noteResult reverses noteFailure.
+func (t *trouble) noteResult(e *entry) {
+	if e.retry.failures > 0 {
+		t.retries = max(t.retries-1, 0)
+	}
+}
+
+func describeRetry(commandType string, id uuid.UUID, failures int, reason string) string {
+	return fmt.Sprintf("%q %s, failed in attempt %d: %s", commandType, id, failures, reason)
+}
+
+func (t *trouble) describeRetries() string {
+	switch t.retries {
+	case 0:
+		return ""
+	case queue.MaxRetrying:
+		return fmt.Sprintf("commands being retried: %d or more; the oldest, %s", t.retries, t.oldest)
+	}
+	return fmt.Sprintf("commands being retried: %d; the oldest, %s", t.retries, t.oldest)
+}
+
 // noteTrouble updates the reasons from a survey. handledAt tells when a process last reported that it can run each type
 // that has a lane. The caller holds mu.
 func (s *scheduler) noteTrouble(found queue.Trouble, handledAt map[string]time.Time) {
 	t := &s.trouble
-	t.retrying = ""
 	if o := found.Oldest; found.Retrying > 0 {
-		count := fmt.Sprint(found.Retrying)
-		if found.Retrying == queue.MaxRetrying {
-			count += " or more"
-		}
-		t.retrying = fmt.Sprintf("commands being retried: %s; the oldest, %q %s, failed in attempt %d: %s",
-			count, o.Type, o.ID, o.Failures, personal.LoggableRetry(o.Data, o.Reason))
+		t.retries = found.Retrying
+		t.oldest = describeRetry(o.Type, o.ID, o.Failures, personal.LoggableRetry(o.Data, o.Reason))
+	} else if time.Since(t.failedAt) > storedWithin {
+		t.retries = 0
 	}
 	maps.DeleteFunc(t.handovers, func(_ string, h notedHandover) bool { return time.Since(h.until) > forgetAfter })
 	blocked := ""
@@ -78,6 +113,7 @@ func (s *scheduler) describeTrouble() string {
 	if s.trouble.blocked != "" {
 		return s.trouble.blocked
 	}
+	retries := s.trouble.describeRetries()
 	var open []queue.Lane
 	for id, lane := range s.board.Lanes {
 		if lane.Open() {
@@ -85,12 +121,12 @@ func (s *scheduler) describeTrouble() string {
 		}
 	}
 	if len(open) == 0 {
-		return s.trouble.retrying
+		return retries
 	}
 	first := slices.MinFunc(open, func(x, y queue.Lane) int { return cmp.Compare(x.Type, y.Type) })
 	breaker := fmt.Sprintf("the circuit breaker of %q is open", first.Type)
-	if s.trouble.retrying == "" {
+	if retries == "" {
 		return breaker
 	}
-	return s.trouble.retrying + "; " + breaker
+	return retries + "; " + breaker
 }

@@ -91,6 +91,9 @@ func (d *Dispatcher) logFailure(ctx context.Context, e *entry, res result) {
 func (s *scheduler) finish(e *entry, res result, recorded bool) {
 	e.result = &res
 	e.recorded = recorded
+	if !e.claimed() {
+		s.trouble.noteResult(e)
+	}
 	e.budget = e.budget.after(res, time.Since(e.chain.since))
 	if res.stored { // any other result could change in a rerun, so its key waits for the commit
 		s.advance(e)
@@ -108,6 +111,7 @@ func (s *scheduler) finish(e *entry, res result, recorded bool) {
 func (s *scheduler) postpone(e *entry, err error, interrupted bool) {
 	c := e.chain
 	e.began = time.Time{}
+	s.trouble.noteFailure(e)
 	h, handedOver := errors.AsType[*handover](err)
 	switch {
 	case errors.Is(err, errWaits) && !e.toClaim:

@@ -48,7 +48,8 @@ type Claimed struct {
 	LastPosition int64
 }
 
-// Claim claims commands, about one page of bytes at most, and adds them to into. It skips the positions in held.
+// Claim claims commands, about one page of bytes at most, and adds them to into. It skips the positions in held. A
+// claimed command leaves the line Check, so that [Table.Release] notices if it is moved there again.
 func (t Table) Claim(b *pgx.Batch, by Claimant, wants []Want, held []int64, into *[]Claimed) {
 	for _, newest := range []bool{false, true} {
 		var types, tenants []string
@@ -142,7 +143,9 @@ chosen AS MATERIALIZED (
          WHERE NOT q.cancelled AND ` + afterSQL("h.key", "h.position") + ` LIMIT h.followers) q) c) c
    WHERE c.bytes_before < $4::bigint),
 claimed AS (
-  UPDATE {schema}.queued_commands q SET claim = $1::uuid, claimed_until = clock_timestamp() + ` + intervalSQL("$2::bigint") + `
+  UPDATE {schema}.queued_commands q SET claim = $1::uuid, claimed_until = clock_timestamp() + ` + intervalSQL("$2::bigint") + `,
+         line = CASE WHEN q.line <> 4 OR q.cancelled THEN q.line WHEN q.failures > 0 THEN 3 ELSE 1 END,
+         due_at = CASE WHEN q.line = 4 AND q.due_at IS NOT NULL THEN ` + nowSQL + ` ELSE q.due_at END
    WHERE q.position = ANY (ARRAY(SELECT c.position FROM chosen c)) RETURNING q.position)
 SELECT c.n, c.follows, c.expired, q.line, q.failures, coalesce(` + microsSQL(nowSQL+" - q.failing_since") + `, 0), ` + microsSQL("q.spent") + `, q.used_up,
        q.hung_through, ` + microsSQL("q.time_left") + `, q.cancelled, o.finished_at IS NOT NULL, CASE WHEN q.failures > 0 THEN coalesce(o.reason, '') ELSE '' END,

@@ -42,35 +42,31 @@ type Release struct {
 	State
 	// Tried is set if the command has had a worker. Otherwise it keeps its place.
 	Tried bool
-	// Checked is set if it was claimed from the line Check. Otherwise it stays there if it was moved there meanwhile.
-	Checked bool
 }
 
-// Release gives up claims. Call it after [Table.Remove].
+// Release gives up claims. A command that was moved to the line Check meanwhile stays there. Call it after
+// [Table.Remove].
 func (t Table) Release(b *pgx.Batch, by Claimant, commands []Release, into Arrivals) {
 	var s states
-	var tried, checked []bool
+	var tried []bool
 	for _, c := range commands {
 		s.add(c.State)
 		tried = append(tried, c.Tried)
-		checked = append(checked, c.Checked)
 	}
-	b.Queue(t.sql(releaseSQL), s.args(tried, checked, by.ID.String())...).Query(into.collect)
+	b.Queue(t.sql(releaseSQL), s.args(tried, by.ID.String())...).Query(into.collect)
 }
-
-const staysInCheckSQL = `(q.cancelled OR q.line = 4 AND NOT u.checked)`
 
 var releaseSQL = `
 WITH changed AS (
   UPDATE {schema}.queued_commands q
      SET claim = NULL, claimed_until = NULL, changed_at = ` + nowSQL + `,
-         line = CASE WHEN ` + staysInCheckSQL + ` THEN 4 WHEN u.tried THEN u.line ELSE q.line END,
-         due_at = CASE WHEN q.cancelled OR u.tried AND ` + staysInCheckSQL + ` THEN ` + nowSQL + `
-                       WHEN u.tried THEN ` + nowSQL + ` + ` + intervalSQL("u.delay") + ` ELSE q.due_at END,
+         line = CASE WHEN 4 IN (q.line, u.line) THEN 4 WHEN u.tried THEN u.line ELSE q.line END,
+         due_at = CASE WHEN NOT u.tried AND (q.due_at IS NULL OR u.line <> 4) THEN q.due_at
+                       WHEN q.line = 4 THEN ` + nowSQL + ` ELSE ` + nowSQL + ` + ` + intervalSQL("u.delay") + ` END,
          failures = u.failures, failing_since = CASE WHEN u.failures > 0 THEN ` + nowSQL + ` - ` + intervalSQL("u.failing") + ` END,
          spent = ` + intervalSQL("u.spent") + `, used_up = u.used_up, hung_through = u.hung_through, time_left = ` + intervalSQL("u.time_left") + `,
          handover_until = CASE WHEN u.tried THEN u.handover_until ELSE q.handover_until END,
-         declined = CASE WHEN u.declined THEN array_remove(q.declined, $15::uuid) || $15::uuid WHEN u.tried AND u.handover_until IS NULL THEN '{}' ELSE q.declined END
-    FROM unnest(` + statesSQL + `, $13::boolean[], $14::boolean[]) u(` + stateColumns + `, tried, checked)
-   WHERE q.position = u.position AND q.position = ANY ($1::bigint[]) AND q.claim = $15::uuid
+         declined = CASE WHEN u.declined THEN array_remove(q.declined, $14::uuid) || $14::uuid WHEN u.tried AND u.handover_until IS NULL THEN '{}' ELSE q.declined END
+    FROM unnest(` + statesSQL + `, $13::boolean[]) u(` + stateColumns + `, tried)
+   WHERE q.position = u.position AND q.position = ANY ($1::bigint[]) AND q.claim = $14::uuid
   RETURNING q.type, q.owner, q.line, q.due_at),` + addLanesSQL

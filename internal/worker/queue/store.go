@@ -130,19 +130,28 @@ WITH changed AS (
       ON CONFLICT DO NOTHING
   RETURNING type, owner, line, due_at),` + addLanesSQL
 
+// Interruption names the copies of a saga's command that precede its undo or resend.
+type Interruption struct {
+	Command uuid.UUID
+	Before  int64
+}
+
 // Interrupt ends the waits of commands whose saga steps may be over. The next wait of a running command ends too.
-func (t Table) Interrupt(b *pgx.Batch, ids []uuid.UUID, into Arrivals) {
-	texts := make([]string, len(ids))
-	for i, id := range ids {
-		texts[i] = id.String()
+func (t Table) Interrupt(b *pgx.Batch, interruptions []Interruption, into Arrivals) {
+	var ids []string
+	var before []int64
+	for _, i := range interruptions {
+		ids = append(ids, i.Command.String())
+		before = append(before, i.Before)
 	}
-	b.Queue(t.sql(interruptSQL), texts).Query(into.collect)
+	b.Queue(t.sql(interruptSQL), ids, before).Query(into.collect)
 }
 
 const interruptSQL = `
 WITH changed AS (
   UPDATE {schema}.queued_commands q SET line = 4, due_at = CASE WHEN q.due_at IS NOT NULL THEN ` + nowSQL + ` END, changed_at = ` + nowSQL + `
-   WHERE q.id = ANY ($1::text[]::uuid[])
+   WHERE q.position = ANY (ARRAY(SELECT q.position FROM unnest($1::text[], $2::bigint[]) u(id, before), LATERAL (
+           SELECT q.position FROM {schema}.queued_commands q WHERE q.id = u.id::uuid AND (q.position < u.before) IS TRUE OFFSET 0) q))
   RETURNING type, owner, line, due_at),` + addLanesSQL
 
 // Empty is the floor of a queue without commands.
