@@ -23,13 +23,13 @@ const (
 // Config configures a [Dispatcher]. The zero value is ready to use.
 type Config struct {
 	// Workers is the number of commands that this process runs at once. They always have different targets. Default 8;
-	// 64 in a daybook.App. While they are busy, other tenants can use a quarter more, up to 32.
+	// 64 in a daybook.App. While they are busy, other command types and tenants can use a quarter more, up to 32.
 	Workers int
-	// BatchSize is the number of commands that are read at once, and that are buffered per target. A command's class
-	// gives it priority among about that many waiting targets.
+	// BatchSize is the number of commands that are read at once, and that are claimed at once for a target. While commands
+	// of two neighbouring classes wait, the lower class gets one in about that many turns.
 	//
-	// No command starts while BatchSize results are uncommitted, so at most BatchSize + Workers commands run again
-	// after a process crashes. With tenants, the extra workers continue until twice as many are uncommitted. Default 100.
+	// Only spare workers start while BatchSize results are uncommitted, and none while twice as many are. That limits the
+	// commands that run again after a process crashes. Default 100.
 	BatchSize int
 	// Timeout limits the time for all attempts of one command. Under RetryFor or the Retry of a saga's step, it limits
 	// each attempt instead. The command's own deadline may be earlier. Default 30 s.
@@ -45,8 +45,8 @@ type Config struct {
 	// conflict or an unreachable service. Default 5.
 	Attempts int
 	// RetryFor is how long a failing command is retried, counted from its first failure. The dispatcher gives up when
-	// both RetryFor and Attempts are used up. The second attempt follows at once, and the delay then doubles from about
-	// 250 ms to 30 s. A waiting command occupies no worker, but later commands of its target wait with it.
+	// both RetryFor and Attempts are used up. The second attempt follows at once, unless it is a saga's call, and the
+	// delay then doubles from about 250 ms to 30 s. A waiting command occupies no worker, but later commands of its target wait with it.
 	//
 	// Default 0, which allows only Attempts in quick succession; 15 minutes in a daybook.App that sets neither Attempts
 	// nor Timeout. The Retry of a saga's step replaces both RetryFor and Attempts.
@@ -72,7 +72,8 @@ type Config struct {
 	// Logger receives the dispatcher's state changes and failed commands. Other commands are not logged. Default:
 	// slog.Default(). Use slog.New(slog.DiscardHandler) to disable logging.
 	Logger *slog.Logger
-	// Observer is notified of each commit of results, in the process that holds the lease. Default: none.
+	// Observer is notified of each commit of results in this process. Through is zero for commands that have waited.
+	// Default: none.
 	Observer eventstore.Observer
 	// Wake is called after replies are stored, so that a relay publishes them at once. Pass the store's Wake method.
 	// Without it, the relay finds them within a second.

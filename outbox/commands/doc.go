@@ -44,8 +44,8 @@
 //   - A command is executed only if the transaction that sent it commits.
 //   - A command takes effect at most once. After a crash it may run again, but its idempotency key then returns the first
 //     outcome. The key does not cover a handler's effects outside the store.
-//   - Commands with the same target run one at a time, in the order in which they were sent. A slow command delays only
-//     its own target, as long as some process has a free worker.
+//   - Commands with the same target run one at a time, in the order in which they were sent. A command that is slow or
+//     has to wait delays only its own target. A type that takes all workers leaves spare ones to the others.
 //   - Every command finishes as done, refused, expired or failed, and the result and the reply are committed together. The
 //     result never changes, unless an operator retries a failed command or its abandoned handler succeeds.
 //   - A failed command is kept until an operator retries or dismisses it with "daybook command". A saga keeps its own.
