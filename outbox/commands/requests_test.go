@@ -243,6 +243,47 @@ func TestCancelOfWaitingCommandFreesItsTarget(t *testing.T) {
 	}
 }
 
+func TestActionsChangeWaitingCommandsWithoutADispatcher(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := newFixture(t)
+	stop := f.start(f.dispatcher(nil, Config{}))
+	first, attempts := f.sendWaiting()
+	second := f.send(anything{"x"})
+	third := f.send(anything{"x"})
+	livetest.Until(t, f.pool, "all wait in the table", `SELECT count(*) = 3 FROM daybook.queued_commands`)
+	livetest.Check(t, stop())
+	f.exec(`DELETE FROM daybook.outbox WHERE id <> $1`, third) // the end of the log stays
+
+	cancellation := f.cancel(second)
+	if retry, err := f.admin().Retry(t.Context(), first, "ada", ""); err != nil || retry.State != "done" {
+		t.Fatalf("got %+v, %v; want a finished retry", retry, err)
+	}
+	if _, err := f.admin().Retry(t.Context(), third, "ada", ""); !errors.Is(err, commandadmin.ErrRefused) {
+		t.Errorf("got %v, want a refusal for a command that has not failed", err)
+	}
+	_, err := f.admin().Clean(t.Context())
+	livetest.Check(t, err)
+	if all, err := f.admin().History(t.Context(), second); err != nil || len(all) != 1 || all[0].State != "waiting" {
+		t.Errorf("got %+v, %v; want a waiting cancellation", all, err)
+	}
+	if c, err := f.admin().Get(t.Context(), second); err != nil || c.Requested != "cancel" || c.Target != "anything-x" {
+		t.Errorf("got %+v, %v; want the cancelled command", c, err)
+	}
+	f.wantListed(commandadmin.Query{State: commandadmin.Queued, Type: "test.anything"}, "test.anything queued, test.anything queued")
+	f.wantListed(commandadmin.Query{State: commandadmin.Running}, "test.anything running")
+	if n := queryValue[int](f, `SELECT count(*) FROM daybook.queued_commands WHERE due_at <= now() AND cancelled = (id = $1)`, second); n != 2 {
+		t.Errorf("%d rows are due, want the retried and the cancelled one", n)
+	}
+
+	f.run(Config{})
+	f.await(cancellation, "done")
+	f.awaitState(third, bus.OperationDone)
+	if n := attempts.Load(); n != 3 {
+		t.Errorf("got %d attempts, want two of the first command and one of the third", n)
+	}
+}
+
 func TestCancelOfRunningCommandIsTooLate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -257,11 +298,10 @@ func TestCancelOfRunningCommandIsTooLate(t *testing.T) {
 	id := f.send(anything{"x"})
 	<-running
 	late := f.cancel(id)
-	f.await(f.cancel(f.send(add{"1", 1})), "done") // without a free worker; the leader has now seen both requests
+	f.await(f.cancel(f.send(anything{"y"})), "done") // without a free worker; the leader has now seen both requests
 	close(resume)
 	f.await(late, "refused")
 	f.awaitState(id, bus.OperationDone)
-	f.wantNumbers("1", 0)
 }
 
 func TestFailedCommandsAreBounded(t *testing.T) {

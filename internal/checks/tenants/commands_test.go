@@ -170,7 +170,7 @@ func TestQueuedCommandsSeparateTenants(t *testing.T) {
 		op := a.run(t, acme, "c-8", commandsJob{-1}, bus.ReplyTo("replies"))
 		a.run(t, globex, "c-8", commandsJob{-1})
 		page, err := admin.List(t.Context(), commandadmin.Query{Tenant: "acme"})
-		if err != nil || len(page.Commands) != 1 || page.Commands[0].ID != op.ID || page.Commands[0].Target != "c-acme/8" {
+		if err != nil || len(page.Commands) != 1 || page.Commands[0].ID != op.ID || page.Commands[0].Target != "c-8" || page.Commands[0].Tenant != "acme" {
 			t.Errorf("listed %+v, %v, want only %s", page, err, op.ID)
 		}
 		_, err = admin.Retry(t.Context(), op.ID, "ops", "")

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -52,7 +53,7 @@ func describe(action, result string) (state, text string) {
 	case result == "dismissed":
 		return "done", "Removed from the failed commands."
 	case result == "due":
-		return "done", "The next attempt starts without a wait."
+		return "done", "The backoff has ended, so the next attempt is due now."
 	case action == "cancel" && (result == CodeCancelled || result == "expired"):
 		return "done", "The command is cancelled, and will not take effect."
 	case result == "done":
@@ -89,6 +90,8 @@ func (c Command) refusal(action string) string {
 		return "its deadline has passed" + dismiss
 	case c.Requested == "cancel":
 		return "it is being cancelled"
+	case !c.kept && c.RetryAt.IsZero() && c.Attempts > 0:
+		return "its next attempt has started"
 	case !c.kept && c.RetryAt.IsZero():
 		return "it is " + c.State + ", and has not failed"
 	}
@@ -96,48 +99,106 @@ func (c Command) refusal(action string) string {
 }
 
 // Retry queues a failed command again, with its ID and idempotency key, and reopens its operation. For a command that
-// waits for a retry, it asks the dispatcher to skip the wait.
+// waits for a retry, it ends the backoff.
 func (a Admin) Retry(ctx context.Context, id uuid.UUID, actor, reason string) (Action, error) {
 	return a.act(ctx, "retry", id, actor, reason)
 }
 
-// Cancel dismisses a failed command, or asks the dispatcher to cancel an unfinished one. Once the action is done, the
-// command cannot take effect.
+// Cancel dismisses a failed command, or cancels an unfinished one. A running attempt continues, so the action waits until
+// a dispatcher has ended the command. Once the action is done, the command cannot take effect.
 func (a Admin) Cancel(ctx context.Context, id uuid.UUID, actor, reason string) (Action, error) {
 	return a.act(ctx, "cancel", id, actor, reason)
 }
 
+// lockTimeout limits an operator's wait for any lock.
+const lockTimeout = 10 * time.Second
+
+func checkOperator(v bulk.Validator, actor, reason string) error {
+	return cmp.Or(v.Required("actor", actor, 200, "name the operator"), v.Text("reason", reason, 2000, "give a short text"))
+}
+
 func (a Admin) act(ctx context.Context, action string, id uuid.UUID, actor, reason string) (done Action, err error) {
 	v := bulk.Validator(action + " command " + id.String())
-	if err := cmp.Or(v.Required("actor", actor, 200, "name the operator"), v.Text("reason", reason, 2000, "give a short text")); err != nil {
+	if err := checkOperator(v, actor, reason); err != nil {
 		return done, err
 	}
-	err = bulk.Tx{LockTimeout: 10 * time.Second}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) error {
-		a.DB = tx
+	var c Command
+	record := func(action, result string) []any {
+		return []any{id.String(), c.position, c.Type, action, actor, reason, result, c.Tenant}
+	}
+	err = bulk.Tx{LockTimeout: lockTimeout}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) error {
+		a := Admin{DB: tx, Schema: a.Schema}
 		if err := bulk.Lock(ctx, tx, "daybook command "+id.String()); err != nil {
 			return err
 		}
-		c, err := a.Get(ctx, id)
-		if err != nil {
+		if c, err = a.Get(ctx, id); err != nil {
 			return err
-		} else if why := c.refusal(action); why != "" {
+		}
+		switch why := c.refusal(action); {
+		case why != "":
 			return fmt.Errorf("%s: %w: %s", v, ErrRefused, why)
-		}
-		result := ""
-		if c.kept && action == "retry" {
-			result, err = "queued", a.requeue(ctx, tx, id)
-		} else if c.kept {
-			action, result, err = "dismiss", "dismissed", a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
-		}
-		if err == nil {
-			done, err = a.readAction(ctx, recordSQL, id.String(), c.position, c.Type, action, actor, reason, result, c.tenant)
+		case !c.kept:
+			return nil
+		case action == "retry":
+			if err = a.requeue(ctx, tx, id); err == nil {
+				done, err = a.readAction(ctx, recordSQL, record(action, "queued")...)
+			}
+		default:
+			if err = a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String()); err == nil {
+				done, err = a.readAction(ctx, recordSQL, record("dismiss", "dismissed")...)
+			}
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", v, err)
 		}
 		return nil
 	})
-	return done, err
+	if err != nil || c.kept {
+		return done, err
+	}
+	var result string
+	if action == "retry" && c.stored {
+		result = "due"
+	}
+	err = a.changeQueue(ctx, func(b *pgx.Batch) { a.queueAction(b, &done, recordSQL, record(action, result)...) },
+		func(b *pgx.Batch, t queue.Table) {
+			changeRows(b, t, action, []string{id.String()}, []int64{c.position})
+		})
+	if err != nil {
+		return Action{}, fmt.Errorf("%s: %w", v, err)
+	}
+	return done, nil
+}
+
+// changeRows applies an action to the rows that commands have in the queue, each up to a position.
+func changeRows(b *pgx.Batch, t queue.Table, action string, ids []string, through []int64) {
+	if action == "cancel" {
+		t.Cancel(b, ids, through, queue.Arrivals{})
+	} else {
+		t.Hurry(b, ids, through, new([]string))
+	}
+}
+
+// changeQueue commits an audit record and a change of the queue in one round trip, so that a frozen operator cannot keep
+// the queue's lock.
+func (a Admin) changeQueue(ctx context.Context, record func(*pgx.Batch), change func(*pgx.Batch, queue.Table)) error {
+	table := queue.Table{Schema: a.Schema}
+	b := &pgx.Batch{}
+	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
+	b.Queue(fmt.Sprintf("SELECT set_config('lock_timeout', '%d', true), %s", lockTimeout.Milliseconds(), pgsql.IndexScansSQL))
+	record(b)
+	table.Lock(b, queue.Clock{})
+	change(b, table)
+	b.Queue("COMMIT")
+	return a.DB.SendBatch(ctx, b).Close()
+}
+
+// queueAction is [Admin.readAction] in a batch.
+func (a Admin) queueAction(b *pgx.Batch, into *Action, sql string, args ...any) {
+	b.Queue(pgsql.Expand(sql, a.Schema), args...).Query(func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectOneRow(rows, scanAction)
+		return err
+	})
 }
 
 // requeue moves a failed command back to the outbox.
@@ -214,7 +275,8 @@ const (
 	resultSQL = `coalesce(nullif(a.result, ''),
        (SELECT CASE WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN o.code ELSE o.state END
           FROM {schema}.operations o WHERE o.id = a.command AND o.finished_at IS NOT NULL),
-       CASE WHEN a.position <= ` + checkpointSQL + ` THEN 'result unknown' ELSE '' END)`
+       CASE WHEN a.position <= ` + checkpointSQL + `
+             AND (SELECT true FROM {schema}.queued_commands q WHERE q.id = a.command AND (q.position <= a.position) IS TRUE LIMIT 1) IS NULL THEN 'result unknown' ELSE '' END)`
 	settleSQL = `UPDATE {schema}.command_actions a SET result = ` + resultSQL + ` WHERE a.result = '' AND ` + resultSQL + ` <> ''`
 
 	actionColumns = `a.id::text, a.command::text, a.type, a.action, a.actor, a.reason, a.at, ` + resultSQL

@@ -1,9 +1,9 @@
 // Package commandadmin lists, retries and cancels asynchronous commands for the CLI and the console. It needs neither
 // the application's code nor its encryption keys.
 //
-// Unfinished commands are read from the outbox, after the dispatcher's checkpoint. A dispatcher copies each failed
-// command to the table failed_commands. An action on a failed command takes effect at once. An action on an unfinished
-// command is a request, because only the leading dispatcher knows whether the command is running.
+// An unfinished command has a row in the table of package queue, or is in the outbox after the dispatcher's checkpoint.
+// A dispatcher copies each failed command to the table failed_commands. An action changes the command's row in either
+// table at once. For a command without a row, it is a request, which the leading dispatcher applies.
 package commandadmin
 
 import (
@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -37,16 +38,18 @@ var ErrNotFound = errors.New("not found")
 
 // Admin works on the commands of one store.
 type Admin struct {
-	// DB must be a pool, a connection or a transaction of pgx.
+	// DB must be a pool, a connection or a transaction of pgx. The actions of operators commit, so they take no transaction.
 	DB     pgsql.DB
 	Schema string
 }
 
 // Command is the status of an asynchronous command.
 type Command struct {
-	ID     uuid.UUID `json:"id"`
-	Type   string    `json:"type"`
-	Target string    `json:"target,omitempty"`
+	ID   uuid.UUID `json:"id"`
+	Type string    `json:"type"`
+	// Target is as it was sent, without the tenant.
+	Target string `json:"target,omitempty"`
+	Tenant string `json:"tenant,omitempty"`
 	// State is Queued, Running or Failed. [Admin.Get] also returns done, refused, expired, cancelled and dismissed.
 	State string `json:"state"`
 	Code  string `json:"code,omitempty"`
@@ -66,15 +69,16 @@ type Command struct {
 	RetryAt    time.Time `json:"retry_at,omitzero"`
 	FinishedAt time.Time `json:"finished_at,omitzero"`
 
-	position              int64
-	tenant                string
-	kept                  bool // it has a row in failed_commands
-	keyUsed, pastDeadline bool
+	position     int64 // of its latest copy
+	kept         bool  // it has a row in failed_commands
+	stored       bool  // it has a row in queued_commands
+	keyUsed      bool
+	pastDeadline bool
 }
 
 func (c *Command) scanTargets() []any {
 	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
-		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.keyUsed, &c.pastDeadline, &c.tenant}
+		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.stored, &c.keyUsed, &c.pastDeadline, &c.Tenant}
 }
 
 // Query selects a page of commands.
@@ -123,12 +127,12 @@ func (a Admin) List(ctx context.Context, q Query) (Page, error) {
 }
 
 func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err error) {
-	s, from := bulk.Query{Order: "m.position"}, queuedSQL
+	s, from := bulk.Query{Order: "m.position"}, failedSQL
 	if at.Failed {
-		s.Order, from = "m.position DESC", failedSQL
+		s.Order = "m.position DESC"
 		s.Seek(at.Position > 0, "m.position < %s", at.Position)
 	} else {
-		s.Seek(true, "m.position > %s", at.Position)
+		from = unfinishedSQL(&s, q, at.Position)
 		s.Filter(true, "o.finished_at IS NULL AND coalesce(s.state, 'sent') = 'sent'")
 		s.Filter(q.State != "", stateSQL+" = %s", q.State)
 	}
@@ -151,6 +155,24 @@ func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err err
 		return duplicate
 	})
 	return page, nil
+}
+
+// unfinishedSQL selects the commands after a position that one page may examine. It skips the rows of the queue that
+// cannot match, because that is much cheaper than the joins of a page.
+func unfinishedSQL(s *bulk.Query, q Query, after int64) string {
+	page := s.Bind(" WHERE m.position > %s", after)
+	var possible string
+	if q.Type != "" {
+		possible += s.Bind(" AND m.type = %s", q.Type)
+	}
+	if q.Tenant != "" {
+		possible += s.Bind(" AND m.tenant = %s", q.Tenant)
+	}
+	if q.State != "" {
+		possible += s.Bind(" AND (m.running OR m.attempts > 0) = %s", q.State == Running)
+	}
+	limit := fmt.Sprint(" ORDER BY m.position LIMIT ", bulk.MaxScanned, ")")
+	return "(SELECT * FROM (" + storedSQL + ") m" + page + possible + limit + " UNION ALL (SELECT * FROM (" + unreadSQL + ") m" + page + limit
 }
 
 // Get returns a command in any state, or [ErrNotFound].
@@ -197,11 +219,19 @@ func (a Admin) exec(ctx context.Context, sql string, args ...any) error {
 const (
 	checkpointSQL = `coalesce(` + registry.DispatcherCheckpointSQL + `, 0)`
 
-	// failedSQL and queuedSQL are the sources of the rows m. failed_at is null unless the command is kept.
-	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant FROM {schema}.failed_commands`
-	queuedSQL = `
-SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used, tenant
-  FROM {schema}.outbox WHERE topic = 'commands' AND data IS NOT NULL AND first_position > ` + checkpointSQL
+	// failedSQL, storedSQL and unreadSQL are the sources of the rows m. failed_at is null unless the command is kept. The
+	// columns from stored on describe a row of the queue.
+	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant, ` + notStoredSQL + ` FROM {schema}.failed_commands`
+	storedSQL = `
+SELECT q.id, q.position, q.type, q.key, q.correlation_id, q.recorded_at, NULL::timestamptz AS failed_at, q.failures AS attempts, false AS key_used, q.tenant,
+       true AS stored, NOT q.behind AND ` + queue.ClaimedSQL + ` AS running, q.cancelled,
+       CASE WHEN q.failures > 0 AND NOT q.cancelled AND NOT ` + queue.ClaimedSQL + ` THEN q.due_at END AS retry_at
+  FROM {schema}.queued_commands q`
+	unreadSQL = `
+SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used, tenant, ` + notStoredSQL + `
+  FROM {schema}.outbox WHERE topic = 'commands' AND data IS NOT NULL AND first_position > ` + checkpointSQL + `
+   AND (SELECT true FROM {schema}.queued_commands q WHERE q.position = first_position) IS NULL`
+	notStoredSQL = `false AS stored, false AS running, false AS cancelled, NULL::timestamptz AS retry_at`
 
 	joinsSQL = `
   LEFT JOIN LATERAL (SELECT * FROM {schema}.operations WHERE id = m.id LIMIT 1) o ON true
@@ -211,25 +241,36 @@ SELECT id, first_position AS position, type, key, correlation_id, recorded_at, N
             WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN 'cancelled'
             WHEN o.state = 'failed' AND (SELECT true FROM {schema}.command_actions a WHERE a.command = m.id AND a.action = 'dismiss' LIMIT 1) THEN 'dismissed'
             WHEN o.finished_at IS NULL AND s.state <> 'sent' THEN s.state
+            WHEN m.stored AND o.finished_at IS NULL THEN CASE WHEN m.running OR m.attempts > 0 THEN 'running' ELSE 'queued' END
             WHEN o.state <> 'accepted' THEN o.state ELSE 'queued' END`
 )
 
 var (
-	columnsSQL = `m.id::text, m.type, CASE ` + tenantsql.TrimKeySQL("m.tenant", "m.key") + ` WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
+	// targetSQL is the target of the row m as it was sent. A command without one has its ID as its key.
+	targetSQL = `coalesce(nullif(` + tenantsql.TrimKeySQL(`(CASE WHEN `+tenantsql.HasTenantsSQL+` THEN m.tenant END)`, "m.key") + `, m.id::text), '')`
+
+	// In columnsSQL, the tenant of a finished command is only known from its saga or its operation.
+	columnsSQL = `m.id::text, m.type, ` + targetSQL + `, ` + stateSQL + `,
        coalesce(o.code, s.code, ''), coalesce(o.reason, s.reason, ''), greatest(o.failures, m.attempts),
        coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
-       coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), ''),
-       coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN o.finished_at IS NULL THEN o.retry_at END,
-       coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL,
-       m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false), m.tenant`
+       CASE WHEN m.cancelled THEN 'cancel'
+            ELSE coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), '') END,
+       coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN m.stored THEN m.retry_at WHEN o.finished_at IS NULL THEN o.retry_at END,
+       coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL, m.stored,
+       m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false),
+       CASE WHEN m.position <= 0 AND ` + tenantsql.HasTenantsSQL + ` THEN coalesce(substring(coalesce(o.scope, s.key) FROM '^([^/]*)/'), '') ELSE m.tenant END`
 
-	// getSQL searches the outbox only for an unfinished command, because no index has the ID.
+	// getSQL searches the outbox only for an unfinished command, because no index has the ID. Of several copies, it
+	// describes the first in the queue.
 	getSQL = `
-SELECT ` + columnsSQL + ` FROM (SELECT * FROM (` + failedSQL + ` WHERE id = $1::uuid
-  UNION ALL ` + queuedSQL + ` AND id = $1::uuid AND NOT EXISTS (SELECT FROM {schema}.operations WHERE id = $1::uuid AND finished_at IS NOT NULL)
-  UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false, '' FROM {schema}.saga_commands WHERE command = $1::uuid
-  UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false, '' FROM {schema}.operations WHERE id = $1::uuid) m
- ORDER BY failed_at IS NULL, position DESC LIMIT 1) m` + joinsSQL
+SELECT ` + columnsSQL + ` FROM (
+  SELECT id, max(position) OVER () AS position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant, stored, running, cancelled, retry_at
+    FROM (` + failedSQL + ` WHERE id = $1::uuid
+      UNION ALL SELECT * FROM (` + storedSQL + ` UNION ALL ` + unreadSQL + `) m
+                 WHERE id = $1::uuid AND NOT EXISTS (SELECT FROM {schema}.operations WHERE id = $1::uuid AND finished_at IS NOT NULL)
+      UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false, '', ` + notStoredSQL + ` FROM {schema}.saga_commands WHERE command = $1::uuid
+      UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false, '', ` + notStoredSQL + ` FROM {schema}.operations WHERE id = $1::uuid) m
+   ORDER BY m.failed_at IS NULL, CASE WHEN m.stored THEN m.position END, m.position DESC LIMIT 1) m` + joinsSQL
 
 	failuresSQL = `
 SELECT ` + columnsSQL + `, n.* FROM (` + failedSQL + ` ORDER BY position DESC LIMIT 1) m` + joinsSQL + `,

@@ -101,7 +101,10 @@ func KeySQL(tenant, stream string) string {
 	return `regexp_replace(` + stream + `, '-', '-' || ` + tenant + ` || '/')`
 }
 
-// TrimKeySQL reverses [KeySQL].
+// TrimKeySQL is [tenancy.TrimKey]. If tenant is NULL, it is the stored key.
 func TrimKeySQL(tenant, stored string) string {
-	return `replace(` + stored + `, '-' || ` + tenant + ` || '/', '-')`
+	dash := `strpos(` + stored + `, '-')`
+	return `CASE WHEN starts_with(substr(` + stored + `, nullif(` + dash + `, 0) + 1), ` + tenant + ` || '/')
+            THEN CASE WHEN ` + dash + ` > 1 THEN left(` + stored + `, ` + dash + `) ELSE '' END || substr(` + stored + `, ` + dash + ` + length(` + tenant + `) + 2)
+            ELSE ` + stored + ` END`
 }
