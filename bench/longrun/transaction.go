@@ -24,6 +24,8 @@ const (
 	pacedInUse, pacedPerStream = 10, 20
 	// pacedPerRead is the number of commands for each that is followed by a read of its write.
 	pacedPerRead = 10
+	// pacedWarmUp commands are sent at once, before the paced ones.
+	pacedWarmUp = 2000
 )
 
 type counted struct{ Cents int64 }
@@ -57,26 +59,23 @@ func OpenTransaction(ctx context.Context, pool *pgxpool.Pool, seconds, window in
 	})
 	a.Project(totals)
 	a.send = a.sendAndRead
-	growth, err = a.growthBesideTransaction(ctx, "blocks per command", seconds, window)
+	growth, err = a.growthBesideTransaction(ctx, "blocks per command", pacedWarmUp, seconds, window)
 	if err != nil {
 		return 0, err
 	}
 	return growth, checkValue(ctx, pool, "SELECT sum(value) FROM readmodels.totals_v1", int64(a.sent))
 }
 
-func (a *pacedApp) growthBesideTransaction(ctx context.Context, title string, seconds, window int) (growth float64, err error) {
+func (a *pacedApp) growthBesideTransaction(ctx context.Context, title string, warmUp, seconds, window int) (growth float64, err error) {
 	if err := a.Migrate(ctx); err != nil {
 		return 0, err
 	}
 	var first, last tableCounts
 	err = a.Run(ctx, func(ctx context.Context) (err error) {
-		for range 2000 { // fill the first pages and prepare the statements
+		for range warmUp { // fill the first pages and prepare the statements
 			if err := a.send(ctx); err != nil {
 				return err
 			}
-		}
-		if err := a.WaitIdle(ctx); err != nil {
-			return err
 		}
 		if _, err := a.blocksPerCommand(ctx, 3); err != nil { // sessions report their counts a second late
 			return err
