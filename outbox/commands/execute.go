@@ -139,14 +139,16 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		if errors.Is(err, eventstore.ErrTagsNotReady) && !late && !(called && e.policy.Attempts > 0) {
 			return result{}, d.waitForTags(e, err)
 		}
-		if d.waitIfUnavailable(ctx, err, &outages) { // the timeout starts again, and only a call's attempt counts
+		outage := d.waitIfUnavailable(ctx, err, &outages)
+		if outage { // the timeout starts again, and only a call's attempt counts
 			deadline, e.retry.spent = time.Now().Add(limit), 0
 			if !called || ctx.Err() != nil {
 				continue
 			}
 		}
 		timedOut := !time.Now().Before(deadline) || errors.Is(err, service.ErrAbandoned)
-		next := d.judgeFailure(e, err, timedOut, late)
+		restricted := !late && !outage && isFault(err) && !d.scheduler.Load().recordFailure(e)
+		next := d.judgeFailure(e, err, timedOut, late, restricted)
 		if d.outlastsOutages(e) {
 			deadline = time.Now().Add(limit)
 		} else {

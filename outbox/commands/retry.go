@@ -53,13 +53,11 @@ func (d *Dispatcher) outlastsOutages(e *entry) bool {
 }
 
 // judgeFailure records a failed attempt in e.retry, and decides what follows. late means that the attempt began after
-// the command's deadline, so it only tried to store the expiry.
-func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verdict {
+// the command's deadline, so it only tried to store the expiry. restricted means that its lane admits no retry now.
+func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricted bool) verdict {
 	r, now := &e.retry, d.clock.now()
 	requested, hasDelay := errors.AsType[*sentinel.RetryAfter](err)
 	hasDelay = hasDelay && !late
-	// A handler that names a delay sets the pace itself, and its error need not be a fault.
-	restricted := !late && canHeal(err) && !hasDelay && !d.scheduler.Load().recordFailure(e)
 	r.failures++
 	r.since, r.due, r.reason = cmp.Or(r.since, now), now, safetext.Truncate(err.Error(), maxReason)
 	patient := d.outlastsOutages(e) && !late && canHeal(err)
@@ -116,6 +114,10 @@ func canHeal(err error) bool {
 	return !errors.As(err, new(*eventstore.DecodeError)) && !errors.As(err, new(*stored.MisreadError)) &&
 		!errors.Is(err, eventstore.ErrUnknownType) && !errors.Is(err, eventstore.ErrNewerVersion) && !errors.Is(err, service.ErrGoexit)
 }
+
+// isFault reports whether err counts for the circuit breaker and the retry budget. A handler that names a delay sets the
+// pace itself, and may only be polling.
+func isFault(err error) bool { return canHeal(err) && !errors.As(err, new(*sentinel.RetryAfter)) }
 
 // retryClock measures the waits between attempts.
 type retryClock struct {
