@@ -14,8 +14,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -281,17 +283,20 @@ SELECT s.version, s.closed FROM (SELECT pg_advisory_xact_lock($2::bigint) OFFSET
 	firstOutcomeSQL = `
 SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.streams, o.versions, o.events, o.stored_at, ` + pgsql.HasStandbysSQL + `
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`
+)
 
+var (
 	// A rotation removes the keys stored before the previous rotation. An unfinished asynchronous command from that
 	// time may have taken effect just before its dispatcher died, and only its key prevents a second effect. In that
 	// case the statement skips the rotation and returns NULL. A waiting command without a failed attempt counts too,
-	// because such a dispatcher has recorded no attempt.
+	// because such a dispatcher has recorded no attempt. turn_outcomes itself retains the keys of a suspended tenant.
 	turnOutcomesSQL = `
 SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > least(
               (SELECT o.recorded_at FROM {schema}.outbox o
                 WHERE o.topic = 'commands' AND o.first_position > ` + registry.DispatcherCheckpointSQL + `
                 ORDER BY o.first_position LIMIT 1),
-              (SELECT q.recorded_at FROM {schema}.queued_commands q ORDER BY q.position LIMIT 1))
+              (SELECT q.recorded_at FROM {schema}.queued_commands q
+                WHERE q.owner <> ALL (ARRAY(` + tenantsql.InStateSQL(tenancy.Suspended) + `)) ORDER BY q.position LIMIT 1))
             THEN NULL ELSE {schema}.turn_outcomes($1::interval, c.now) END
   FROM {schema}.outcome_turn t, (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) c WHERE t.singleton`
 )

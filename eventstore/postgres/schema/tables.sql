@@ -667,6 +667,7 @@ CREATE TABLE {schema}.queued_commands (
   data           bytea NOT NULL,
   PRIMARY KEY ("position")
 ) WITH (fillfactor=80, autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=1000);
+CREATE INDEX queued_commands_by_tenant ON {schema}.queued_commands (owner) WHERE owner <> ''::text;
 CREATE INDEX queued_commands_deadline ON {schema}.queued_commands (deadline) WHERE deadline IS NOT NULL AND due_at IS NOT NULL AND line <> 4;
 CREATE INDEX queued_commands_due ON {schema}.queued_commands (type, owner, line, due_at, "position") WHERE due_at IS NOT NULL;
 CREATE INDEX queued_commands_failing ON {schema}.queued_commands (failing_since) WHERE failing_since IS NOT NULL;

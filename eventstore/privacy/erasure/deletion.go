@@ -229,9 +229,15 @@ func (e *Erasures) noteRemaining(ctx context.Context, tx pgx.Tx, subjects []stri
 	key := `(SELECT s.key FROM ` + stream + ` s)`
 	_, err = tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)', place, count(*)) FROM (
-    SELECT 'commands for its ID that are queued, or that the outbox retains' FROM {schema}.outbox o
-     WHERE `+own.messages+` AND o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`)
-       AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '' OFFSET 0)
+    SELECT 'commands for its ID that are queued, or that the outbox retains' FROM (
+      SELECT o.first_position FROM {schema}.outbox o
+       WHERE `+own.messages+` AND o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`)
+         AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '' OFFSET 0)
+      UNION SELECT q.position FROM {schema}.queued_commands q
+       WHERE q.key = ANY (`+targetsSQL+`)
+         AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = q.id AND p.stream NOT IN ('', `+control.DeletedStreamSQL+`) OFFSET 0)
+      UNION SELECT q.position FROM {schema}.deleted_events d, LATERAL (SELECT q.position FROM {schema}.queued_commands q WHERE q.id = d.id OFFSET 0) q
+       WHERE d.stream_id = `+control.DeletedStreamSQL+`) commands
     UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
     UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = `+key+` AND `+own.messages+` AND topic <> 'commands' AND type <> 'daybook.command.reply'
     UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = `+key+` AND stream_id = ''

@@ -29,6 +29,10 @@ var otherTenantSQL = []string{
 	 SELECT position, position, 0, 'orders', stream_id, stream_id FROM daybook.events WHERE tenant = 'big' LIMIT $1::int`,
 	`INSERT INTO daybook.outbox (first_position, last_position, id, partition, topic, key, type, tenant, data)
 	 SELECT p, p, gen_random_uuid(), 0, 'commands', '-big/' || p, 'c', 'big', '' FROM (SELECT nextval('daybook.log_position') p FROM generate_series(1, $1::int)) n`,
+	`INSERT INTO daybook.queued_commands (position, id, recorded_at, changed_at, hung_through, time_left, spent, failures, partition, schema_version, flags,
+	        line, behind, used_up, cancelled, declined, owner, key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data)
+	 SELECT first_position, id, now(), now(), 0, '0', '0', 0, 0, 1, 0, 1, false, false, false, '{}', tenant, key, type, '', tenant, '', '', '', '', data
+	   FROM daybook.outbox WHERE topic = 'commands' LIMIT $1::int`,
 	`INSERT INTO daybook.outcomes (part, scope, key, call, request, kind, reason) SELECT 0, 'big/big/', i, gen_random_uuid(), '', 1, 'no' FROM generate_series(1, $1::int) i`,
 	`INSERT INTO daybook.operations (id, scope, type, reason, finished_at) SELECT gen_random_uuid(), 'big/big/', 'c', 'no', now() FROM generate_series(1, $1::int)`,
 	`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, tenant, started_by)
@@ -91,6 +95,10 @@ INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('relay', 1, 'rel
 				t.Errorf("%s: read %d rows of %s, in which another tenant has %d", name, n, table, size)
 			}
 		}
+	}
+	rows := rowsRead(t, pool, func() { livetest.Exec(t, pool, `SELECT daybook.tenant_command_work('acme')`) })
+	if n := rows["queued_commands"]; n >= size/2 {
+		t.Errorf("the unfinished work of a move has read %d waiting commands of another tenant", n)
 	}
 	if text := livetest.QueryValue[string](t, pool, `SELECT stuck_text FROM daybook.sagas WHERE key = 'acme/1'`); text != "[erased]" {
 		t.Errorf("the subject's saga has the text %q, want it erased", text)

@@ -26,6 +26,11 @@ type Payload struct {
 // commands that a saga may send again. From each of these three groups, it reads at most limit of the oldest and limit
 // of the newest.
 func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
+	queued, err := queuedFrom(ctx, db, schema)
+	if err != nil {
+		return err
+	}
+	queuedSQL := `SELECT coalesce(m.content_type, ''), m.data ` + queued + ` AND m.type = $2 ORDER BY m.first_position`
 	for _, sql := range []string{queuedSQL, sentSQL} {
 		if err := readOldestAndNewest(ctx, db, schema, sql, each, limit, commandType); err != nil {
 			return err
@@ -69,15 +74,24 @@ const statesSQL = `
 SELECT content_type, data FROM {schema}.sagas
  WHERE saga = $2 AND version = $3 AND (ended_at IS NULL OR held > 0 AND paused_at IS NULL) ORDER BY changed_at`
 
-var (
-	queuedSQL = `SELECT coalesce(m.content_type, ''), m.data ` + queuedFrom + ` AND m.type = $2 ORDER BY m.first_position`
-	sentSQL   = `SELECT c.content_type, c.data ` + sentFrom + ` AND c.type = $2 ORDER BY c.sent_at`
-)
+var sentSQL = `SELECT c.content_type, c.data ` + sentFrom + ` AND c.type = $2 ORDER BY c.sent_at`
 
-var queuedFrom = `
-  FROM ` + eventlog.CommandsSQL("o.*", "coalesce("+registry.DispatcherCheckpointSQL+", 0)") + ` m
+// queuedFrom selects the unfinished commands of the outbox and of queued_commands. A check can precede the migration that
+// creates that table.
+func queuedFrom(ctx context.Context, db pgsql.DB, schema string) (string, error) {
+	missing, err := pgsql.MissingTable(ctx, db, schema, "queued_commands")
+	if err != nil {
+		return "", fmt.Errorf("look for the waiting commands: %w", err)
+	}
+	commands := eventlog.CommandsSQL("o.first_position, o.id, o.type, o.content_type, o.data", "coalesce("+registry.DispatcherCheckpointSQL+", 0)")
+	if missing == "" {
+		commands += ` UNION ALL SELECT q.position, q.id, q.type, q.content_type, q.data FROM {schema}.queued_commands q`
+	}
+	return `
+  FROM (` + commands + `) m
  WHERE m.type IS NOT NULL
-   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
+   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`, nil
+}
 
 // sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run
 // again. The exception is a failed command of a reactor, for as long as its reply is a dead letter.
@@ -98,7 +112,11 @@ const sampleSize = 500
 // LiveCommandTypes returns the types of the stored commands that may still run. For delayed commands, it reads only the
 // oldest and the newest.
 func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
-	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT m.type `+queuedFrom+` UNION SELECT c.type `+sentFrom, schema)) // CollectRows returns the error
+	queued, err := queuedFrom(ctx, db, schema)
+	if err != nil {
+		return nil, err
+	}
+	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT m.type `+queued+` UNION SELECT c.type `+sentFrom, schema)) // CollectRows returns the error
 	types, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("list the queued commands: %w", err)

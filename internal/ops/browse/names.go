@@ -62,7 +62,8 @@ UNION ALL SELECT topic FROM {schema}.letters WHERE topic <> '' UNION ALL ` + eve
 
 	commandsSQL = `
 SELECT name #>> '{}' FROM {schema}.shapes, jsonb_path_query(record, '$.declared[*].name') name WHERE scope = 'commands'
-UNION ALL SELECT type FROM {schema}.operations UNION ALL ` + eventlog.CommandsSQL("o.type", "0")
+UNION ALL SELECT type FROM {schema}.operations UNION ALL ` + eventlog.CommandsSQL("o.type", "0") + `
+UNION ALL SELECT type FROM {schema}.queued_commands`
 )
 
 func (r Reader) declaredEvents(ctx context.Context) (names []string, _ error) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -174,14 +175,21 @@ func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error
 		return nil, wrap("events", err)
 	}
 	t.Through = page.Through.Ordinal()
+	sql := `
+SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FROM {schema}.outbox
+ WHERE ` + match + ` AND first_position BETWEEN $2 AND $3 AND data IS NOT NULL AND type <> $5`
+	if readable, err := inventory.ReadQueuedCommands.Held(ctx, r.DB, r.Schema); err != nil {
+		return nil, wrap("waiting commands", err)
+	} else if readable {
+		sql += `
+ UNION SELECT position, id::text, causation_id, type, 'commands', key, recorded_at FROM {schema}.queued_commands
+ WHERE ` + match + ` AND position BETWEEN $2 AND $3`
+	}
 	messages, err := collect[struct {
 		Position                    int64
 		ID, Cause, Type, Topic, Key string
 		At                          time.Time
-	}]("outbox messages", r.query(ctx, `
-SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FROM {schema}.outbox
- WHERE `+match+` AND first_position BETWEEN $2 AND $3 AND data IS NOT NULL AND type <> $5
- ORDER BY first_position FETCH FIRST ($4::bigint) ROWS WITH TIES`, t.ID, t.From, t.Through, limit, commands.ReplyType))
+	}]("outbox messages", r.query(ctx, sql+` ORDER BY first_position FETCH FIRST ($4::bigint) ROWS WITH TIES`, t.ID, t.From, t.Through, limit, commands.ReplyType))
 	if len(messages) >= limit {
 		t.Through = messages[len(messages)-1].Position
 	}

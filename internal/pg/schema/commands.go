@@ -35,21 +35,21 @@ var commandTables = []Table{
 	},
 	{
 		Name: "queued_commands", Owner: queueOwner, Since: 45, Worker: readWrite,
-		TenantRows: inTenantColumn,
+		TenantRows: ownedBy("$1"),
 		Columns:    Columns{Payload: "data", Identifier: "owner key tenant", Metadata: requestMetadata, Label: "type content_type"},
-		Search:     &Search{Kind: commandKind},
+		Search:     &Search{Kind: commandKind, OfTenant: byCondition(ownedBy)},
 		Treatments: Treatments{
 			Forget:       shredded,
-			DeleteStream: {Awaited, "a deletion is refused while a command for the stream is unfinished"},
+			DeleteStream: {Reported, "the target does not show which stream a command is for"},
 			DeleteTenant: deleted,
-			Move:         {Action: Awaited},
+			Move:         {Awaited, "an operator resumes their type, or cancels those that do not finish"},
 		},
 	},
 	{
 		Name: "command_lanes", Owner: queueOwner, Since: 45, Worker: readWrite,
-		TenantRows: "owner = $1",
+		TenantRows: ownedBy("$1"),
 		Columns:    Columns{Identifier: "owner", Label: "type"},
-		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: {NotCopied, "the target's circuit breakers learn again"}},
+		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: {NotCopied, "each store's circuit breakers count the failures in that store"}},
 	},
 	{
 		Name: "command_types", Owner: queueOwner, Since: 45, Worker: readWrite,
@@ -81,3 +81,6 @@ var commandTables = []Table{
 		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},
 	},
 }
+
+// ownedBy is true for a tenant's rows in the tables of waiting commands.
+func ownedBy(tenant string) string { return "owner = " + tenant }

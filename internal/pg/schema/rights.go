@@ -18,6 +18,8 @@ const (
    AND has_table_privilege(to_regclass('{schema}.command_actions'), 'UPDATE')`
 	// ReadFailedCommands lets an erasure search failed commands. A role without it does not keep any.
 	ReadFailedCommands Right = `has_table_privilege(to_regclass('{schema}.failed_commands'), 'SELECT')`
+	// ReadQueuedCommands lets a trace show the waiting commands that the outbox no longer has.
+	ReadQueuedCommands Right = `has_table_privilege(to_regclass('{schema}.queued_commands'), 'SELECT')`
 
 	// RecordActions lets an operator record an action on a projection.
 	RecordActions Right = `has_table_privilege(to_regclass('{schema}.projection_actions'), 'INSERT')`

@@ -19,7 +19,7 @@ type Protection struct {
 }
 
 // Protect stores the protection of a lane. now is the caller's time for the transaction's. A breaker that
-// another dispatcher has opened stays as it is, unless closed is set.
+// another dispatcher has opened stays as it is, unless closed is set. A deleted tenant gets no lane.
 func (t Table) Protect(b *pgx.Batch, lane Lane, p Protection, closed bool, now time.Time) {
 	offset := func(at time.Time) *int64 {
 		if at.IsZero() {
@@ -34,6 +34,7 @@ var protectSQL = `
 INSERT INTO {schema}.command_lanes AS l (type, owner, opened_at, probe_at, recovered_at, retries_at)
 SELECT $1, $2, n.now + ` + intervalSQL("$3::bigint") + `, n.now + ` + intervalSQL("$4::bigint") + `, n.now + ` + intervalSQL("$5::bigint") + `, n.now + ` + intervalSQL("$6::bigint") + `
   FROM (SELECT ` + nowSQL + ` AS now) n
+ WHERE $2::text = '' OR ` + tenantsql.StateSQL("$2::text") + ` NOT IN ('deleting', 'deleted', 'left')
     ON CONFLICT (type, owner) DO UPDATE
    SET opened_at = excluded.opened_at, probe_at = excluded.probe_at, recovered_at = excluded.recovered_at, retries_at = excluded.retries_at
  WHERE l.opened_at IS NULL OR $7::boolean`

@@ -65,7 +65,8 @@ BEGIN
        WHERE (owner IS NULL OR o.scope >= owner || '/' AND o.scope < owner || '0')
          AND o.finished_at IS NOT NULL AND (o.stream = ANY (p_streams) OR o.id::text IN (SELECT key FROM cleared)
           OR o.stream = '' AND o.state <> 'done' AND o.id IN (
-             SELECT c.id FROM {schema}.outbox c WHERE c.data IS NOT NULL AND (owner IS NULL OR c.tenant IN ('', owner)) AND c.topic = 'commands' AND c.key = ANY (targets)))
+             SELECT c.id FROM {schema}.outbox c WHERE c.data IS NOT NULL AND (owner IS NULL OR c.tenant IN ('', owner)) AND c.topic = 'commands' AND c.key = ANY (targets)
+             UNION ALL SELECT q.id FROM {schema}.queued_commands q WHERE q.key = ANY (targets)))
       RETURNING o.id)
     SELECT commands || array_agg(id::text) INTO commands FROM finished;
   END LOOP;

@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION {schema}.erase_all_copies(p_subjects text[])
  SET plan_cache_mode TO 'force_custom_plan'
  SET standard_conforming_strings TO 'on'
 AS $function$
+<<erasing>>
 DECLARE
   has_tenants CONSTANT boolean := (SELECT s.tenants FROM {schema}.store s);
   owners CONSTANT text[] := ARRAY(SELECT DISTINCT split_part(s, '/', 1) FROM unnest(p_subjects) s WHERE has_tenants ORDER BY 1);
@@ -94,6 +95,7 @@ BEGIN
         OR o.stream = '' AND o.state = 'refused' AND EXISTS (SELECT FROM unnest(refusals) t WHERE strpos(o.reason, t) > 0))
     UNION SELECT c.id::text
       FROM (SELECT o.id, o.key, o.data FROM {schema}.outbox o WHERE o.topic = 'commands' AND o.data IS NOT NULL AND (owner IS NULL OR o.tenant IN ('', owner))
+            UNION ALL SELECT q.id, q.key, q.data FROM {schema}.queued_commands q WHERE (erasing.owner IS NULL OR q.owner = erasing.owner)
             UNION ALL SELECT s.command, {schema}.saga_target_key(s.key, s.target), s.data FROM {schema}.saga_commands s
              WHERE (owner IS NULL OR s.saga = ANY (names) AND s.key >= lo AND s.key < hi)) c
      WHERE {schema}.has_subject(c.data, needles)
@@ -146,6 +148,7 @@ BEGIN
   -- The result of a command keeps its text if enough of the command is stored to show that it does not concern the subject.
   WITH unrelated AS MATERIALIZED (
     SELECT o.id::text FROM {schema}.outbox o WHERE o.topic = 'commands' AND o.data IS NOT NULL AND (owner IS NULL OR o.tenant IN ('', owner))
+    UNION SELECT q.id::text FROM {schema}.queued_commands q WHERE (erasing.owner IS NULL OR q.owner = erasing.owner)
     UNION SELECT c.command::text FROM {schema}.saga_commands c WHERE (owner IS NULL OR c.saga = ANY (names) AND c.key >= lo AND c.key < hi)
     UNION SELECT o.id::text FROM {schema}.operations o WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND o.request <> '' AND o.stream <> ''
     EXCEPT SELECT unnest(own_commands) UNION SELECT o.id::text FROM {schema}.operations o WHERE (has_tenants AND owner IS NULL
@@ -175,6 +178,8 @@ BEGIN
      WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND ({schema}.has_subject(substr(o.request, 33), needles) OR o.stream = ANY (named_streams))
     UNION SELECT o.id FROM {schema}.outbox o
      WHERE o.data IS NOT NULL AND (owner IS NULL OR o.tenant IN ('', owner)) AND o.topic = 'commands' AND position(envelope IN o.data) = 1 AND {schema}.has_subject(o.data, needles)
+    UNION SELECT q.id FROM {schema}.queued_commands q
+     WHERE (erasing.owner IS NULL OR q.owner = erasing.owner) AND position(envelope IN q.data) = 1 AND {schema}.has_subject(q.data, needles)
     UNION SELECT c.command FROM {schema}.saga_commands c
      WHERE (owner IS NULL OR c.saga = ANY (names) AND c.key >= lo AND c.key < hi) AND position(envelope IN c.data) = 1 AND {schema}.has_subject(c.data, needles)),
   results AS (

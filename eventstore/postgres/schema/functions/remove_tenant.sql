@@ -8,6 +8,7 @@ CREATE OR REPLACE FUNCTION {schema}.remove_tenant(p_stream text, p_part text)
  SET jit TO 'off'
  SET plan_cache_mode TO 'force_custom_plan'
 AS $function$
+<<removing>>
 DECLARE
   most     CONSTANT int := 10000;
   owner    CONSTANT text := split_part(p_stream, ' ', 2);
@@ -25,7 +26,16 @@ BEGIN
     WHERE t.name = owner AND t.state IN ('deleting', 'left') AND e.subject = {schema}.deletion_subject(p_stream) AND e.completed_at IS NULL FOR SHARE OF t;
   IF NOT FOUND THEN RAISE 'tenant % is not being deleted: use `daybook tenant delete`', quote_literal(owner); END IF;
 
-  IF p_part = 'copies' THEN
+  -- Waiting commands are removed in small batches of their own, because all dispatchers wait for the lock of their table.
+  IF p_part = 'copies' AND (EXISTS (SELECT FROM {schema}.queued_commands q WHERE q.owner = removing.owner)
+                         OR EXISTS (SELECT FROM {schema}.command_lanes l WHERE l.owner = removing.owner)) THEN
+    PERFORM pg_advisory_xact_lock(hashtextextended('daybook queue ' || '{schema}.queued_commands'::regclass::oid, 0));
+    DELETE FROM {schema}.queued_commands WHERE position = ANY (ARRAY(
+      SELECT q.position FROM {schema}.queued_commands q WHERE q.owner = removing.owner LIMIT most / 5));
+    DELETE FROM {schema}.command_lanes l WHERE l.owner = removing.owner;
+    RETURN false;
+
+  ELSIF p_part = 'copies' THEN
     WITH messages AS (
       DELETE FROM {schema}.outbox o WHERE (o.first_position, o.topic) IN (
         SELECT x.first_position, x.topic FROM {schema}.outbox x WHERE x.topic <> 'commands' AND {schema}.tenant_of(x.key) = owner LIMIT most) RETURNING o.*)
