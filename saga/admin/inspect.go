@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -52,6 +53,7 @@ type inspection struct {
 
 	// Facts shared by all instances of the saga.
 	hasTenants     bool
+	hasQueue       bool // the schema has the table queued_commands, and the role may read it
 	consumers      map[string]consumerStatus
 	missingVersion int // the newest version, if only processes that lack it are running
 	allDeadLetters []deadLetter
@@ -83,7 +85,8 @@ type instanceRow struct {
 func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspection, error) {
 	r := &inspection{settings: o, tx: tx, row: instanceRow{saga: saga}}
 	var partitions int
-	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), `+eventlog.PartitionsSQL+`, `+tenantsql.HasTenantsSQL)).Scan(&r.now, &partitions, &r.hasTenants)
+	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), `+eventlog.PartitionsSQL+`, `+tenantsql.HasTenantsSQL+`, `+queue.ReadableSQL)).
+		Scan(&r.now, &partitions, &r.hasTenants, &r.hasQueue)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
 // Whereabouts is the delivery state of a command.
@@ -24,7 +25,7 @@ type Whereabouts string
 
 // The delivery states.
 const (
-	WhereOutbox    Whereabouts = "outbox"    // stored and without a result; it may be running
+	WhereOutbox    Whereabouts = "outbox"    // stored and without a result; it may be running, unless WaitsFor is set
 	WherePublished Whereabouts = "published" // published by the relay and without a result; it may be running
 	WhereRunning   Whereabouts = "running"   // known to have started, or waiting for a retry
 	WhereDone      Whereabouts = "done"      // executed
@@ -59,6 +60,13 @@ type CommandInfo struct {
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
+	// WaitsFor is set if the command is known to wait: for a free "worker", an "earlier" command of its target, a
+	// "retry", the retry "budget", an open circuit "breaker", a "limit", the end of a "pause" of its type, a process with
+	// its "handler", or its suspended "tenant". Ahead is the ID of that earlier command.
+	WaitsFor string    `json:"waits_for,omitempty"`
+	Ahead    uuid.UUID `json:"ahead,omitzero"`
+
+	wait         queue.Wait
 	failingSince time.Time
 	head         partitionHead
 	dispatcher   consumerStatus
@@ -153,8 +161,11 @@ const (
 	maxSearched = 5000 // outbox rows per command
 )
 
-// locateCommands searches the outbox for commands without a known state, newest first.
+// locateCommands finds the waiting commands. It then searches the outbox for those without a known state, newest first.
 func (r *inspection) locateCommands(ctx context.Context) error {
+	if err := r.locateWaiting(ctx); err != nil {
+		return err
+	}
 	searched := 0
 	for i := len(r.commands) - 1; i >= 0; i-- {
 		c := &r.commands[i]
@@ -248,6 +259,12 @@ func (c CommandInfo) WhereText(now time.Time) string {
 	}
 	switch c.Where {
 	case WhereOutbox:
+		if c.WaitsFor != "" {
+			return c.waitText()
+		}
+		if c.inTable() {
+			return describeWait(queue.Running)
+		}
 		text := "is in the outbox"
 		if c.Position != "" {
 			text += " at position " + c.Position
@@ -259,6 +276,9 @@ func (c CommandInfo) WhereText(now time.Time) string {
 	case WherePublished:
 		return "is published (position " + c.Position + "), and is " + c.describeQueued()
 	case WhereRunning:
+		if c.Failures > 0 && c.WaitsFor != "" && c.WaitsFor != string(queue.ForRetry) {
+			return fmt.Sprintf("has failed %s%s; attempt %d %s", formatTimes(c.Failures), why, c.Failures+1, c.waitText())
+		}
 		if c.Failures > 0 {
 			return fmt.Sprintf("has failed %s%s; attempt %d is due%s", formatTimes(c.Failures), why, c.Failures+1, at(c.RetryAt))
 		}

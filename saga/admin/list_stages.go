@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -65,7 +66,9 @@ var listStages = []*listStage{
 			_, dispatcher := l.stalledConsumer(dispatcherName, time.Time{})
 			_, relay := l.stalledConsumer(relayName, time.Time{})
 			return dispatcher || l.relayed && relay
-		}, CommandInfo.inTransit),
+		}, outsideTable(CommandInfo.inTransit)),
+	tableStage("queued", ReasonOutboxBlocked, queue.All, (*listing).lacksDispatcher, CommandInfo.inTransit),
+	tableStage("handed over", ReasonOutboxBlocked, queue.HandedOver, nil, CommandInfo.lacksHandler),
 	backlogStage("ends", ReasonOutboxBlocked, "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.checkpoints[store.RepliesConsumer(l.filter.Saga)] },
 		func(l *listing) bool {
 			_, stopped := l.stalledConsumer(store.RepliesConsumer(l.filter.Saga), time.Time{})
@@ -80,7 +83,8 @@ var listStages = []*listStage{
 	rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
 		func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
 		func(l *listing) time.Time { return l.now.Add(timers.Never) }),
-	backlogStage("failed commands", ReasonRetrying, "commands", "q.id", (*listing).dispatcherCheckpoints, nil, CommandInfo.retrying),
+	backlogStage("failed commands", ReasonRetrying, "commands", "q.id", (*listing).dispatcherCheckpoints, nil, outsideTable(CommandInfo.retrying)),
+	tableStage("failing", ReasonRetrying, queue.Failing, nil, CommandInfo.retrying),
 }
 
 func (l *listing) dispatcherCheckpoints() []int64 { return l.checkpoints[dispatcherName] }

@@ -17,6 +17,10 @@ func (r *inspection) stalledCommands() []Problem {
 	var all []Problem
 	for _, c := range r.commands {
 		switch {
+		case c.inTransit() && c.inTable():
+			if p, stalled := r.stalledInTable(c); stalled {
+				all = append(all, p)
+			}
 		case c.inTransit():
 			consumer := cmp.Or(c.head.consumer, dispatcherName)
 			if p, blocked := r.stalledConsumer(consumer, c.sent()); blocked {
