@@ -63,6 +63,8 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
 	case p.Kind == overview.CommandsRetrying:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Running)}
+	case s.CommandType != "":
+		return &button{Label: "View commands", URL: link("commands")}
 	case p.Kind == overview.Findings:
 		return &button{Label: "View findings", URL: link("findings")}
 	case p.Kind == overview.Retrying && s.Job != "":

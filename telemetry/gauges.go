@@ -127,6 +127,7 @@ type stateGauges struct {
 	outbox, outboxAge, deadLetters, deadLetterAge       gauge
 	sagas, stuck, timerAge, scheduleAge                 gauge
 	retrying, failedSchedules, erasureAge               gauge
+	waiting, waitingAge                                 gauge
 }
 
 func newStateGauges(in *instruments) stateGauges {
@@ -141,6 +142,8 @@ func newStateGauges(in *instruments) stateGauges {
 		progress:        in.gauge("projection.rebuild.progress", "1", "Share of the log that a projection version has passed."),
 		consumerState:   in.gauge("consumer.state", "{consumer}", "1 for the current state of a saga, relay, dispatcher or inbox."),
 		consumerLag:     in.gauge("consumer.lag", "s", lag),
+		waiting:         in.gauge("command.waiting", "{command}", "Asynchronous commands that have had to wait, by reason; estimated above 10,000."),
+		waitingAge:      in.gauge("command.waiting.age", "s", "Age of the oldest of those commands."),
 		outbox:          in.gauge("outbox.pending", "{message}", "Messages that the relay has not passed, including commands and saga replies."),
 		outboxAge:       in.gauge("outbox.oldest.age", "s", "Age of the oldest unpublished message."),
 		deadLetters:     in.gauge("deadletter.count", "{message}", "Dead letters that wait for an operator."),
@@ -175,6 +178,9 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	}
 	if !r.Has(overview.PartConsumers) {
 		return
+	}
+	if r.Has(overview.PartCommands) {
+		g.reportWaiting(set, r)
 	}
 	set(g.outbox, float64(r.Outbox.Count))
 	set(g.outboxAge, r.Outbox.Age.Seconds())
@@ -237,6 +243,14 @@ func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
 	}
 }
 
+func (g *stateGauges) reportWaiting(set setGauge, r overview.Reading) {
+	for _, cause := range overview.WaitCauses {
+		reason := attribute.String("daybook.command.wait.reason", string(cause))
+		set(g.waiting, float64(r.WaitingCommands[cause].Count), reason)
+		set(g.waitingAge, r.WaitingCommands[cause].Age.Seconds(), reason)
+	}
+}
+
 // reportDeadLetters reports the dead letters of each consumer, summed over its versions.
 func (g *stateGauges) reportDeadLetters(set setGauge, consumers []overview.Consumer) {
 	totals, retrying := map[string]overview.Backlog{}, map[string]int64{}
@@ -268,7 +282,7 @@ func lagSeconds(c overview.Consumer) float64 {
 	if c.State == overview.NoWorker {
 		return max(c.Lag.Age, c.NoWorkerFor, time.Millisecond).Seconds()
 	}
-	return c.Lag.Age.Seconds()
+	return c.UnintendedLag().Age.Seconds()
 }
 
 func stateLabel(key attribute.Key, state overview.State) attribute.KeyValue {

@@ -120,6 +120,9 @@ func TestEveryKindOfProblemHasAnAlert(t *testing.T) {
 		overview.ScheduleFailed: "ScheduleFailed", overview.ErasurePending: "ErasureOverdue", overview.Unreadable: "CollectorAbsent",
 	}
 	for _, kind := range overview.Kinds() {
+		if kind == overview.CommandsLimited { // it never needs attention
+			continue
+		}
 		pattern := `daybook_problem_kind=~?"(\w+\|)*` + string(kind) + `[|"]`
 		if name, ok := ownRule[kind]; ok {
 			pattern = "alert: Daybook" + name + "\n"

@@ -45,7 +45,7 @@ type Consumer struct {
 	Checkpoint int64 `json:"checkpoint"`
 	Ahead      bool  `json:"ahead,omitempty"`
 	// Lag counts the events of any type between the checkpoint and the safe head. For a consumer of a topic, it counts
-	// that topic's messages.
+	// that topic's messages. For the dispatcher, it includes the commands that wait in their table.
 	Lag Backlog `json:"lag"`
 	// LagUnknown is set for an inbox, whose positions belong to another store.
 	LagUnknown bool `json:"lag_unknown,omitempty"`
@@ -75,6 +75,11 @@ type Consumer struct {
 	missingVersion int // the newest version of a saga, if only processes that lack it are running
 
 	absentFor time.Duration // the time since the heartbeat of an inline projection has expired
+
+	// Of the dispatcher's lag, waiting counts the commands in the table. unintended is the part that no limit or pause
+	// holds, and unexplained the part that only needs a worker, or is outside the table.
+	waiting                 int64
+	unintended, unexplained Backlog
 
 	stopCause   string                             // why it has stopped, if a worker reports that
 	failing     string                             // the cause for which its workers fail, or ""
@@ -157,6 +162,10 @@ func (r *Reading) Estimate(earlier Reading) {
 			return o.Name == c.Name && o.Version == c.Version && o.Shadow == c.Shadow && len(o.Segments) == len(c.Segments)
 		})
 		if i < 0 || seconds <= 0 || !c.Working() || c.Lag.Age < keepingUp {
+			continue
+		}
+		if c.waiting > 0 { // its checkpoint has passed them
+			c.CatchUp = c.estimateWaiting(earlier.Consumers[i], seconds)
 			continue
 		}
 		var slowest CatchUp

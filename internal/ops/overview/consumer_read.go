@@ -145,6 +145,9 @@ func (r *reader) combineSegments(ctx context.Context, p progress.Consumer) (Cons
 	if c.Lag.Estimated { // the errors of the segments can add up
 		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
+	if c.Kind == registry.Dispatcher {
+		r.addWaiting(&c)
+	}
 	if !c.Kind.HoldsLeases() { // its next event or its heartbeat gives the time
 		if c.absentFor = r.age(latest(p.Build.SeenUntil, p.Since)); c.needsNewerCode() {
 			c.NoWorkerFor = c.Lag.Age

@@ -17,6 +17,9 @@ const (
 	SagaStuck        Kind = "saga_stuck"
 	DeadLetters      Kind = "dead_letters"
 	CommandsRetrying Kind = "commands_retrying"
+	BreakerOpen      Kind = "breaker_open"
+	HandlerMissing   Kind = "no_handler"
+	CommandsLimited  Kind = "commands_limited"
 	LateEvents       Kind = "late_events"
 	TagsNotReady     Kind = "tags_not_ready"
 	DuplicateValues  Kind = "duplicate_values"
@@ -68,6 +71,8 @@ var kindRows = []kindRow{
 	{kind: ConsumerStopped, runbook: "a-worker-is-down"},
 	{kind: WorkerFailing, runbook: statusRunbook},
 	{kind: WorkerMissing, runbook: "a-worker-is-down", publicDetail: true},
+	{kind: HandlerMissing, runbook: statusRunbook},
+	{kind: BreakerOpen, runbook: statusRunbook},
 	{kind: TenantStuck, runbook: statusRunbook},
 	{kind: OutboxStale, runbook: "the-outbox-keeps-growing"},
 	{kind: TimersOverdue, runbook: "timers-or-schedules-are-late"},
@@ -89,6 +94,7 @@ var kindRows = []kindRow{
 	{kind: SlotLagging, runbook: statusRunbook, harmless: true},
 	{kind: LongTransaction, runbook: statusRunbook, harmless: true},
 	{kind: WorkPaused, runbook: statusRunbook, harmless: true, publicDetail: true},
+	{kind: CommandsLimited, runbook: statusRunbook, harmless: true},
 	{kind: Unreadable, runbook: statusRunbook, harmless: true},
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/progress"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -14,10 +15,18 @@ const maxCounted = 10_000
 
 func (r *reader) counter() progress.Counter {
 	k := progress.Counter{DB: r.tx, Schema: r.Schema, Head: r.Log.SafeHead, Distance: r.Log.distance}
-	if len(r.Tenants) > 0 { // a paused tenant's commands hold the dispatcher's checkpoint, so later ones may have finished
-		k.Unfinished = r.withoutPaused(unfinishedSQL)
+	if len(r.Tenants)+len(r.waiting) > 0 { // in earlier releases, a paused tenant's commands hold the dispatcher's checkpoint
+		k.Unfinished = r.withoutPaused(unfinishedSQL) + r.outsideTable()
 	}
 	return k
+}
+
+// outsideTable returns a further condition for the outbox row m, which leaves out the commands in the table.
+func (r *reader) outsideTable() string {
+	if len(r.waiting) == 0 {
+		return ""
+	}
+	return " AND NOT " + queue.HasPositionSQL("m.first_position")
 }
 
 const unfinishedSQL = `{served} AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = m.id) IS NULL
@@ -36,10 +45,11 @@ func (r *reader) readUnconsumed(ctx context.Context) (err error) {
 		return err
 	}
 	lag, err := r.backlog(r.counter().SampleOutbox(ctx, true, ""))
-	if lag.Count > 0 {
-		r.Consumers = append(r.Consumers, Consumer{
-			Name: "commands", Version: 1, Kind: registry.Dispatcher, State: NoWorker, NoWorkerFor: lag.Age, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}},
-		})
+	c := Consumer{Name: "commands", Version: 1, Kind: registry.Dispatcher, State: NoWorker, Lag: lag, Owners: []string{}, Segments: []Segment{{Lag: lag}}}
+	r.addWaiting(&c)
+	if c.Lag.Count > 0 {
+		c.NoWorkerFor = c.Lag.Age
+		r.Consumers = append(r.Consumers, c)
 		slices.SortStableFunc(r.Consumers, func(a, b Consumer) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	return err

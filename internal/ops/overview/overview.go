@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -38,6 +39,8 @@ type Reading struct {
 	OverdueTimers Backlog   `json:"overdue_timers"` // of sagas
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
+	// WaitingCommands holds the asynchronous commands that have had to wait, by their cause; see [WaitCauses].
+	WaitingCommands map[queue.Cause]Backlog `json:"waiting_commands,omitempty"`
 	// Tags holds the tags and unique keys.
 	Tags []tagadmin.Status `json:"tags,omitempty"`
 	// Processes are ordered by start time, live ones first.
@@ -63,6 +66,8 @@ type Reading struct {
 	projections    []admin.Status
 	windows        []lateEvents
 	retrying       []retryingCommands
+	waiting        []typeWait
+	pauses         []pausedType
 	findings       []findingstore.Stored // not accepted
 	keptDuplicates []string              // the unique keys whose duplicates are accepted
 	missingHistory finding.Finding       // set even if the finding is accepted

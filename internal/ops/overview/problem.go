@@ -41,13 +41,14 @@ type Problem struct {
 	Age    time.Duration `json:"age_ns,omitempty"`
 }
 
-// Subject identifies the consumer, saga, job or tenant that has a problem. It is zero for the store as a whole.
+// Subject identifies the consumer, saga, command type, job or tenant that has a problem. It is zero for the store as a whole.
 type Subject struct {
 	Consumer     string        `json:"consumer,omitempty"`
 	ConsumerKind registry.Kind `json:"consumer_kind,omitempty"`
 	Version      int           `json:"version,omitempty"`
 	Saga         string        `json:"saga,omitempty"`
 	Key          string        `json:"key,omitempty"` // set if exactly one instance is affected
+	CommandType  string        `json:"command_type,omitempty"`
 	Job          string        `json:"job,omitempty"`
 	Tenant       string        `json:"tenant,omitempty"`
 	Shard        string        `json:"shard,omitempty"` // set by [Merge]
@@ -94,6 +95,7 @@ func (r *Reading) diagnose() {
 	r.checkSchedules()
 	r.checkFailing()
 	r.checkFailedCommands()
+	r.checkPausedTypes()
 	r.checkTenants()
 	r.checkUnread()
 	r.rankProblems()

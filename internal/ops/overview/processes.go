@@ -85,7 +85,9 @@ func (r *Reading) missingWorkerRemedy() string {
 func (r *reader) tolerate(err error, tables ...string) error {
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		for _, table := range tables {
-			r.denied = append(r.denied, r.Schema+"."+table)
+			if name := r.Schema + "." + table; !slices.Contains(r.denied, name) {
+				r.denied = append(r.denied, name)
+			}
 		}
 	} else if !pgsql.IsMissing(err) {
 		return err

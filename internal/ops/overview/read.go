@@ -27,6 +27,7 @@ type Part string
 const (
 	PartLog       Part = "log"
 	PartConsumers Part = "consumers"
+	PartCommands  Part = "commands"
 	PartSagas     Part = "sagas"
 	PartSchedules Part = "schedules"
 	PartErasures  Part = "erasures"
@@ -75,7 +76,7 @@ func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading,
 	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{"tenants", r.readTenants}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
-		{"commands", r.readRetrying}, {"commands", r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
+		{PartCommands, r.readWaiting}, {PartCommands, r.readRetrying}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
 	steps := []step{{PartSagas, r.readSagas}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},

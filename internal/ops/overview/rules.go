@@ -212,10 +212,14 @@ func (r *Reading) checkProgress(c Consumer) {
 }
 
 func (r *Reading) checkLag(c Consumer) {
-	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
-	if c.Kind == registry.Dispatcher && c.State == Running && c.Lag.Count > 0 && r.checkRetrying(c) {
-		return
+	if c.Kind == registry.Dispatcher && c.State == Running {
+		r.checkWaiting(c)
+		if c.Lag.Count > 0 && r.checkRetrying(c) {
+			return
+		}
+		c.Lag = c.unexplained
 	}
+	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
 	remedy := c.lagRemedy()
 	switch {
 	case c.Lag.Age < lagLimit:

@@ -1,0 +1,247 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/queue"
+)
+
+// This file has the commands that wait in the table queued_commands, which the dispatcher's checkpoint does not show.
+
+// WaitCauses lists the keys of Reading.WaitingCommands. A running command counts under the cause of its lane's waits.
+var WaitCauses = []queue.Cause{queue.ForWorker, queue.ForRetry, queue.ForBreaker, queue.ForLimit, queue.ForResume, queue.ForHandler, queue.ForTenant}
+
+// typeWait describes the commands of one type that wait for one cause, in all tenants. The fields of its Group are those
+// of the tenant that has waited longest, apart from the numbers of commands and failures.
+type typeWait struct {
+	queue.Group
+	tenants    int
+	lastTenant string // of the latest group that was added
+}
+
+func (r *reader) readWaiting(ctx context.Context) error {
+	table := queue.Table{Schema: r.Schema}
+	waits, err := table.ReadWaits(ctx, r.pool)
+	if err != nil {
+		return r.tolerate(err, "queued_commands", "command_lanes", "command_types")
+	}
+	r.waiting = combineWaits(waits)
+	r.pauses, err = r.readPauses(ctx)
+	return err
+}
+
+// reportedCause returns the one of WaitCauses under which a group is reported.
+func reportedCause(g queue.Group) queue.Cause {
+	switch {
+	case g.Cause == queue.ForBudget:
+		return queue.ForRetry
+	case g.Cause != queue.Running:
+		return g.Cause
+	case !g.PausedAt.IsZero():
+		return queue.ForResume
+	case !g.OpenedAt.IsZero():
+		return queue.ForBreaker
+	case g.Failing > 0:
+		return queue.ForRetry
+	case g.Concurrency > 0 || g.PerSecond > 0:
+		return queue.ForLimit
+	}
+	return queue.ForWorker
+}
+
+// combineWaits joins the groups by type and reported cause. The commands that were not counted go to the partial groups.
+func combineWaits(waits queue.Waits) (all []typeWait) {
+	uncounted := waits.Total
+	for _, g := range waits.Groups {
+		uncounted -= g.Count
+		g.Cause = reportedCause(g)
+		i := slices.IndexFunc(all, func(w typeWait) bool { return w.Type == g.Type && w.Cause == g.Cause })
+		if i < 0 {
+			all = append(all, typeWait{Group: g, tenants: 1, lastTenant: g.Tenant})
+		} else {
+			all[i].add(g)
+		}
+	}
+	var partial []*typeWait
+	for i := range all {
+		if all[i].Partial {
+			partial = append(partial, &all[i])
+		}
+	}
+	for _, w := range partial {
+		w.Count += uncounted / int64(len(partial))
+	}
+	return all
+}
+
+func (w *typeWait) add(g queue.Group) {
+	earlier := w.Group
+	if g.Oldest.Before(w.Oldest) {
+		w.Group = g
+	}
+	if g.Tenant != w.lastTenant {
+		w.tenants++
+	}
+	w.lastTenant = g.Tenant
+	w.Count = earlier.Count + g.Count
+	w.Partial = earlier.Partial || g.Partial
+	w.Failing = earlier.Failing + g.Failing
+	w.Failures = max(earlier.Failures, g.Failures)
+	w.FailingSince = backoff.Earliest(earlier.FailingSince, g.FailingSince)
+	w.Reason = cmp.Or(w.Reason, earlier.Reason, g.Reason)
+}
+
+func (r *Reading) backlogOf(w typeWait) Backlog {
+	return Backlog{Count: w.Count, Age: r.age(w.Oldest), Estimated: w.Partial}
+}
+
+// addWaiting adds the waiting commands to the lag of the dispatcher c, except those of paused tenants.
+func (r *Reading) addWaiting(c *Consumer) {
+	c.unexplained = c.Lag
+	c.unintended = c.Lag
+	r.WaitingCommands = map[queue.Cause]Backlog{}
+	for _, w := range r.waiting {
+		lag, sum := r.backlogOf(w), r.WaitingCommands[w.Cause]
+		sum.add(lag)
+		r.WaitingCommands[w.Cause] = sum
+		if w.Cause == queue.ForTenant {
+			continue
+		}
+		c.waiting += lag.Count
+		c.Lag.add(lag)
+		c.Segments[0].Lag.add(lag)
+		if w.Cause != queue.ForLimit && w.Cause != queue.ForResume {
+			c.unintended.add(lag)
+		}
+		if w.Cause == queue.ForWorker {
+			c.unexplained.add(lag)
+		}
+	}
+}
+
+// UnintendedLag is c.Lag without the commands that a running dispatcher holds for a limit or a pause.
+func (c Consumer) UnintendedLag() Backlog {
+	if c.waiting == 0 || c.State != Running {
+		return c.Lag
+	}
+	return c.unintended
+}
+
+// estimateWaiting returns when the commands of the dispatcher c will have finished, from their number some seconds ago.
+func (c Consumer) estimateWaiting(earlier Consumer, seconds float64) *CatchUp {
+	gained := earlier.Lag.Count - c.Lag.Count
+	if gained <= 0 {
+		return &CatchUp{Never: true}
+	}
+	return &CatchUp{ETA: time.Duration(float64(c.Lag.Count) / float64(gained) * seconds * float64(time.Second))}
+}
+
+// checkWaiting reports what the commands of the running dispatcher c wait for, apart from retries and pauses.
+func (r *Reading) checkWaiting(c Consumer) {
+	for _, w := range r.waiting {
+		lag, name := r.backlogOf(w), safetext.Shorten(w.Type, 80)
+		about := Problem{Subject: c.problem(0).Subject, Age: lag.Age}
+		about.Subject.CommandType = w.Type
+		switch {
+		case w.Cause == queue.ForBreaker:
+			about.Subject.Tenant = w.Tenant
+			about.Detail = w.Reason
+			about.Age = r.age(w.OpenedAt)
+			r.report(about, severityAfter(about.Age), BreakerOpen,
+				fmt.Sprintf("The circuit breaker of command type %s%s has been open for %s, and holds %s.", name, w.describeTenants(), Span(about.Age), lag.describe("command")),
+				"Restore the service that the handler calls, or fix the handler. One attempt runs every second, and the first success closes the breaker.")
+		case w.Cause == queue.ForHandler:
+			r.report(about, severityAfter(about.Age), HandlerMissing,
+				fmt.Sprintf("No running process can run %s of type %s, the oldest from %s ago.", lag.describe("command"), name, Span(lag.Age)),
+				"Start a process that has the Workers role, the handler, and code that can read these commands. They fail when Commands.WaitForHandler has passed.")
+		case w.Cause == queue.ForLimit && lag.Age >= keepingUp:
+			r.report(about, Info, CommandsLimited,
+				fmt.Sprintf("The limit of command type %s (%s) holds %s, the oldest from %s ago.", name, w.describeLimit(), lag.describe("command"), Span(lag.Age)),
+				"They run as fast as their bus.Limit allows. If that is too slow, raise the limit.")
+		}
+	}
+}
+
+// severityAfter returns the severity of a fault that may pass by itself.
+func severityAfter(age time.Duration) Severity {
+	return escalate(age >= retryGrace, Info, escalate(age >= longLimit, Warning, Critical))
+}
+
+func (w typeWait) describeTenants() string {
+	switch {
+	case w.Tenant == "":
+		return ""
+	case w.tenants > 1:
+		return fmt.Sprintf(" for tenant %s and %s", w.Tenant, count(w.tenants-1, "other"))
+	}
+	return " for tenant " + w.Tenant
+}
+
+func (w typeWait) describeLimit() string {
+	var bounds []string
+	if w.Concurrency > 0 {
+		bounds = append(bounds, fmt.Sprintf("%d at a time", w.Concurrency))
+	}
+	if w.PerSecond > 0 {
+		bounds = append(bounds, fmt.Sprintf("%.4g per second", w.PerSecond))
+	}
+	return strings.Join(bounds, ", ")
+}
+
+// pausedType is a paused command type. actor and reason are empty if the pause has no record.
+type pausedType struct {
+	queue.Pause
+	actor, reason string
+}
+
+func (r *reader) readPauses(ctx context.Context) (all []pausedType, err error) {
+	pauses, err := queue.Table{Schema: r.Schema}.Pauses(ctx, r.pool)
+	if err != nil || len(pauses) == 0 {
+		return nil, err
+	}
+	for _, p := range pauses {
+		all = append(all, pausedType{Pause: p})
+	}
+	var commandType, actor, reason string
+	rows, _ := r.pool.Query(ctx, pgsql.Expand(pausedBySQL, r.Schema), uuid.Nil.String())
+	_, err = pgx.ForEachRow(rows, []any{&commandType, &actor, &reason}, func() error {
+		if i := slices.IndexFunc(all, func(p pausedType) bool { return p.Type == commandType }); i >= 0 {
+			all[i].actor = actor
+			all[i].reason = reason
+		}
+		return nil
+	})
+	return all, r.tolerate(err, "command_actions")
+}
+
+// pausedBySQL reads the latest pause of each type. An action on a whole type has the nil UUID as its command.
+const pausedBySQL = `
+SELECT DISTINCT ON (a.type) a.type, a.actor, a.reason FROM {schema}.command_actions a WHERE a.command = $1::uuid AND a.action = 'pause' ORDER BY a.type, a.at DESC`
+
+func (r *Reading) checkPausedTypes() {
+	for _, p := range r.pauses {
+		about := Problem{Subject: Subject{CommandType: p.Type}, Detail: p.reason, Age: r.age(p.Since)}
+		summary := fmt.Sprintf("Command type %s was paused %s ago", safetext.Shorten(p.Type, 80), Span(about.Age))
+		if p.actor != "" {
+			summary += " by " + safetext.Shorten(p.actor, 80)
+		}
+		var held Backlog
+		if i := slices.IndexFunc(r.waiting, func(w typeWait) bool { return w.Type == p.Type && w.Cause == queue.ForResume }); i >= 0 {
+			held = r.backlogOf(r.waiting[i])
+			summary += ", which holds " + held.describe("command")
+		}
+		r.report(about, escalate(min(held.Age, about.Age) >= lagLimit, Info, Warning), WorkPaused, summary+".",
+			"Resume it with "+suggest("daybook command resume %s --reason WHY", p.Type)+".")
+	}
+}
