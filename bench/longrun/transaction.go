@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -132,11 +133,11 @@ SELECT relname, heap_blks_hit + heap_blks_read + coalesce(idx_blks_hit + idx_blk
 	if err != nil {
 		return nil, err
 	}
-	tick := time.NewTicker(time.Second / pacedPerSecond)
-	defer tick.Stop()
+	start := time.Now()
 	commands := seconds * pacedPerSecond
-	for range commands {
-		<-tick.C
+	for i := range commands {
+		// A ticker would drop the commands of a stall, and so let a standing backlog run out.
+		backoff.Sleep(ctx, time.Until(start.Add(time.Duration(i+1)*time.Second/pacedPerSecond)))
 		if err := a.send(ctx); err != nil {
 			return nil, err
 		}
