@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -119,6 +120,7 @@ type Config struct {
 
 	shard   string             // set by NewShards
 	cluster *placement.Cluster // the directory of that shard
+	limits  *limits.Group      // those that the shards share
 }
 
 func (c *Config) hasRole(role Role) bool {

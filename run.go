@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -67,7 +68,7 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 	a.startTelemetry(ctx, &s, r)
 	s.start(ctx, a.watchFindings)
 	if r.pool != nil {
-		workerCtx := service.WithPool(ctx, r.pool)
+		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
 		s.start(workerCtx, r.letters.Run)
 		s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
 		if a.cfg.cluster != nil && len(a.wiring.inboxConfigs) > 0 {

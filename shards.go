@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 )
 
 // lookupConns is the number of connections to each shard for finding tenants.
@@ -46,6 +47,8 @@ type Shards struct {
 // cfg applies to each shard, and Tenants is implied. Finding tenants takes up to two connections to each shard, in
 // addition to MaxConns.
 //
+// A bus.Limit holds for all shards together, even if register creates one for each.
+//
 // Two shards cannot share a topic, an inbox or a job without tenants, so register tells them apart with [App.Shard].
 // In cfg.Relay.HeadTopics, "{shard}" is replaced with the shard's name.
 func NewShards(pools map[string]*pgxpool.Pool, cfg Config, register func(*App)) *Shards {
@@ -53,6 +56,7 @@ func NewShards(pools map[string]*pgxpool.Pool, cfg Config, register func(*App)) 
 	s := &Shards{cfg: cfg, apps: map[string]*App{}, routes: map[string]string{}}
 	s.cfg.setDefaults()
 	s.cluster = &placement.Cluster{Pools: maps.Clone(pools), Schema: s.cfg.Schema}
+	cfg.limits = &limits.Group{Shards: map[string]limits.Routes{}, Directory: s.cluster.Directory}
 	if len(pools) == 0 || register == nil {
 		s.mistake = errors.New("daybook: NewShards: pools is empty or register is nil: pass both")
 	}
@@ -88,6 +92,7 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 		cfg.Relay.HeadTopics[i] = strings.ReplaceAll(topic, "{shard}", name)
 	}
 	s.cluster.Pools[name], s.apps[name] = own, New(pool, cfg)
+	cfg.limits.Shards[name] = s.apps[name].bus
 	return nil
 }
 

@@ -32,6 +32,7 @@ const (
 type claimant struct {
 	*scheduler
 	surveyor
+	described  described
 	nextReport time.Time
 }
 
@@ -71,8 +72,9 @@ func (s *scheduler) claimWaiting() {
 	}
 	s.abandon()
 	s.group.Wait()
-	s.timer.Stop()
 	c.releaseAll()
+	s.leaveLimits()
+	s.timer.Stop()
 }
 
 func (c *claimant) hasLeader() bool {
@@ -136,7 +138,7 @@ func (c *claimant) step() (pause time.Duration, err error) {
 		return 0, err
 	}
 	pause, err = c.claim()
-	return min(pause, c.untilSurvey()), err
+	return min(pause, c.untilSurvey()), cmp.Or(err, c.describeLimits())
 }
 
 // reader returns the connections for looking at the table. A standby keeps none of the pool Work open.
@@ -151,6 +153,7 @@ func (c *claimant) reader() *pgxpool.Pool {
 func (c *claimant) plan() (wants []queue.Want, held []int64, wait time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.limits.SetLeading(c.leading != nil)
 	if c.claims.count >= c.cfg.Workers+maxClaimed || len(c.slots) == cap(c.slots) { // hung handlers hold slots
 		return nil, nil, reportEvery
 	}

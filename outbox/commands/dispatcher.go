@@ -76,9 +76,8 @@ const (
 // target fill at most about half of that, and the calls of sagas and commands without a target at most 2,000 per type.
 // An idle process checks for offered commands once a second.
 //
-// Commands whose type has a [bus.Limit] run in the process that holds the lease. If that process cannot run them, as
-// in a rolling deploy, each of the others applies the limit by itself. A new holder keeps the rate, but does not count
-// handlers that are still running in another process.
+// One process at a time runs the commands under a [bus.Limit], so its Config.Workers bound them too. If it cannot renew
+// its lease on a limit that has a Concurrency, it cancels their handlers.
 //
 // A handler that ignores the end of its context occupies a goroutine until it returns. With more than 64 such handlers,
 // no other command may be able to run; Health reports this. A command that a gate ([bus.Admit]) rejects holds its
@@ -237,6 +236,12 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	h := d.leaseWorker.Status().Health("dispatcher")
 	if s := d.scheduler.Load(); s != nil && h.State == string(lease.Running) {
 		if reason := s.describeTrouble(); reason != "" {
+			h.State = "degraded"
+			h.Reason = reason
+		}
+	}
+	if s := d.scheduler.Load(); s != nil && h.Ready {
+		if reason := s.limits.Trouble(); reason != "" {
 			h.State = "degraded"
 			h.Reason = reason
 		}

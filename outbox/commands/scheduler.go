@@ -6,12 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
@@ -33,6 +31,7 @@ const (
 type scheduler struct {
 	*Dispatcher
 	identity queue.Claimant
+	limits   *limits.Member
 	held     context.Context // no command starts after it has ended
 	work     context.Context // of the handlers; ends shutdownGrace later
 	abandon  context.CancelFunc
@@ -66,29 +65,17 @@ type chain struct {
 // newScheduler returns a scheduler that starts commands until ctx ends or stop is called.
 func (d *Dispatcher) newScheduler(ctx context.Context) (s *scheduler, stop context.CancelFunc) {
 	s = &scheduler{
-		Dispatcher: d, identity: queue.Claimant{ID: uuid.New(), Lease: d.cfg.Lease},
-		entries: map[*entry]struct{}{}, chains: map[*chain]struct{}{}, running: map[*entry]struct{}{},
+		Dispatcher: d,
+		entries:    map[*entry]struct{}{}, chains: map[*chain]struct{}{}, running: map[*entry]struct{}{},
 		claims: claimsState{wake: make(chan struct{}, 1)},
 	}
 	s.held, stop = context.WithCancel(ctx)
 	s.work, s.abandon = context.WithCancel(context.WithoutCancel(ctx))
-	s.board = fair.NewBoard[*chain](fair.Config{
-		Workers: d.cfg.Workers, Lead: d.cfg.BatchSize, Now: d.clock.now, Abandoned: d.abandonedUnder,
-		Limit: func(commandType string) *stage.Limit { return d.bus.RouteInfo(commandType).Limit },
-		Keeps: func(*stage.Limit) bool { return s.leading != nil },
-	})
+	s.limits = s.joinLimits(ctx)
+	s.identity = s.limits.Identity()
+	s.board = fair.NewBoard[*chain](fair.Config{Workers: d.cfg.Workers, Lead: d.cfg.BatchSize, Now: d.clock.now, Limits: s.limits})
 	s.timer = time.AfterFunc(time.Hour, s.review)
 	return s, stop
-}
-
-// abandonedUnder counts the abandoned handlers that still run under a limit.
-func (d *Dispatcher) abandonedUnder(limit *stage.Limit) (n int) {
-	for _, h := range d.calls.Hung() {
-		if d.bus.RouteInfo(h.Label.commandType).Limit == limit {
-			n++
-		}
-	}
-	return n
 }
 
 // The methods below need mu, except for review.
@@ -246,7 +233,7 @@ func (s *scheduler) schedule() {
 	}
 }
 
-// review moves the commands that make no progress to the table, and stops those whose claims expire.
+// review moves the commands that make no progress to the table, and stops those whose claims or limits expire.
 func (s *scheduler) review() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,7 +241,7 @@ func (s *scheduler) review() {
 	now := s.clock.now()
 	for c := range s.chains {
 		e, age := c.entries[0], time.Since(c.since)
-		if e.claimed() && e.stop != nil && time.Until(e.claimedUntil) < reviewEvery {
+		if e.claimed() && e.stop != nil && time.Until(e.claimedUntil) < reviewEvery || s.hasLostPlace(e) {
 			e.stop()
 		}
 		stuck := age > linger

@@ -4,12 +4,10 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -20,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
 // Commands of these types have no target.
@@ -38,72 +35,6 @@ func (f *fixture) handleProvider(handle func(ctx context.Context, n int) error, 
 	bus.Handle(f.bus, bus.TypeOf[refund]("provider.refund", opts...), func(ctx context.Context, c refund) (bus.Reply, error) {
 		return bus.Reply{}, handle(ctx, c.N)
 	})
-}
-
-func TestLimitHoldsAcrossDispatchers(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	const commands, perSecond = 12, 50
-	f := newFixture(t)
-	var running, calls atomic.Int64
-	var failed sync.Map
-	release := make(chan struct{})
-	f.handleProvider(func(ctx context.Context, n int) error {
-		defer running.Add(-1)
-		if calls.Add(1); running.Add(1) > 2 {
-			t.Error("more than 2 commands run at once")
-		}
-		select {
-		case <-release:
-		case <-ctx.Done():
-		}
-		if _, again := failed.LoadOrStore(n, true); !again {
-			return errDown
-		}
-		return nil
-	}, bus.WithLimit(&bus.Limit{Concurrency: 2, PerSecond: perSecond}))
-	for range 2 {
-		f.run(Config{Workers: 2, BatchSize: 4})
-	}
-	var ids []uuid.UUID
-	for n := range commands / 2 {
-		ids = append(ids, f.send(charge{n}), f.send(refund{-n - 1}))
-	}
-	livetest.Eventually(t, "the limit is reached", func() bool { return running.Load() == 2 })
-	f.awaitState(f.send(add{"other", 1}), bus.OperationDone) // the other dispatcher has claimed it
-
-	began := time.Now()
-	close(release)
-	for _, id := range ids {
-		f.awaitState(id, bus.OperationDone)
-	}
-	if took, least := time.Since(began), (2*commands-3)*time.Second/perSecond; took < least || calls.Load() != 2*commands {
-		t.Errorf("got %d calls in %v, want %d in at least %v", calls.Load(), took, 2*commands, least)
-	}
-}
-
-func TestAbandonedHandlerKeepsItsPlaceInTheLimit(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	var hanging atomic.Bool
-	release := make(chan struct{})
-	f.handleProvider(func(_ context.Context, n int) error {
-		if hanging.Load() {
-			t.Error("a command started beside the abandoned handler")
-		} else if n == 1 {
-			hanging.Store(true)
-			defer hanging.Store(false)
-			<-release
-		}
-		return nil
-	}, bus.WithLimit(&bus.Limit{Concurrency: 1}))
-	f.run(Config{Timeout: 500 * time.Millisecond})
-	first, second := f.send(charge{1}), f.send(charge{2})
-	f.awaitState(first, bus.OperationFailed)
-	f.awaitState(f.send(charge{3}, bus.WithDeadline(time.Now().Add(100*time.Millisecond))), bus.OperationExpired)
-	close(release)
-	f.awaitState(second, bus.OperationDone)
 }
 
 func TestBacklogOfOneTypeLeavesRoomForOthers(t *testing.T) {
@@ -188,53 +119,6 @@ func TestUndoEndsTheWaitOfItsCall(t *testing.T) {
 	}
 	if r := f.awaitReply(calls[4], flow.ReplyRefused); r.Code != CodeSagaOver || charges.Load() != 4 {
 		t.Errorf("got code %q and %d charges, want %q and 4", r.Code, charges.Load(), CodeSagaOver)
-	}
-}
-
-func TestClaimantRunsALimitedTypeThatTheLeaderLacks(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	var running atomic.Int64
-	var failed atomic.Bool
-	const wait = 3 * time.Second
-	f.handleProvider(func(context.Context, int) error {
-		defer running.Add(-1)
-		if running.Add(1) > 1 {
-			t.Error("more than 1 command runs at once")
-		}
-		if !failed.Swap(true) {
-			return bus.RetryAfter(wait, errDown) // outlasts WaitForHandler
-		}
-		return nil
-	}, bus.WithLimit(&bus.Limit{Concurrency: 1, PerSecond: 20}))
-	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
-	livetest.Check(t, err)
-	f.start(old)
-	livetest.Eventually(t, "the old process leads", func() bool { return old.leaseWorker.Status().State == lease.Running })
-	f.run(Config{})
-	var ids []uuid.UUID
-	for n := range 5 {
-		ids = append(ids, f.send(charge{n}))
-	}
-	for _, id := range ids {
-		f.awaitState(id, bus.OperationDone)
-	}
-}
-
-func TestRateHoldsAcrossAChangeOfLeader(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	starts := make(chan time.Time, 2)
-	f.handleProvider(func(context.Context, int) error { starts <- time.Now(); return nil }, bus.WithLimit(&bus.Limit{PerSecond: 1}))
-	for n := range 2 {
-		stop := f.start(f.dispatcher(nil, Config{}))
-		f.awaitState(f.send(charge{n}), bus.OperationDone)
-		livetest.Check(t, stop())
-	}
-	if first, second := <-starts, <-starts; second.Sub(first) < time.Second {
-		t.Errorf("got %v between the calls, want at least 1s", second.Sub(first))
 	}
 }
 

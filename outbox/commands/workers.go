@@ -46,6 +46,7 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 		e.stop()
 		e.stop = nil
 		delete(s.running, e)
+		ticket.Answered = e.turn.answered
 		s.board.Finish(ticket)
 		s.wakeOwner(e)
 		if e.turn.answered {

@@ -116,6 +116,14 @@ func (c *Cluster) query(ctx context.Context, shard string, read func(context.Con
 	return pgsql.MarkOwn(err)
 }
 
+// Directory returns the shard that holds the directory, and its pool. The pool is nil until a method has reached a shard.
+func (c *Cluster) Directory() (shard string, pool *pgxpool.Pool) {
+	if first := c.seen.Load(); first != nil {
+		return first.directory, c.Pools[first.directory]
+	}
+	return "", nil
+}
+
 // directory returns the name of the shard that holds the directory, after checking that it knows the store of shard.
 func (c *Cluster) directory(ctx context.Context, shard string) (string, error) {
 	a, err := c.ask(ctx, shard, "")

@@ -7,16 +7,15 @@ package fair
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
 // Never is the wait for something that only an event can change.
-const Never = time.Duration(math.MaxInt64)
+const Never = limits.Never
 
 // maxSpare limits the workers that serve other types and tenants while the regular ones are busy.
 const maxSpare = 32
@@ -28,12 +27,8 @@ type Config struct {
 	Lead int
 	// Now is the clock of due times.
 	Now func() time.Time
-	// Limit returns the limit of a command type, or nil.
-	Limit func(commandType string) *stage.Limit
-	// Keeps reports whether this process is the one that runs the commands under a limit.
-	Keeps func(*stage.Limit) bool
-	// Abandoned counts the handlers under a limit that have lost their workers, but still run.
-	Abandoned func(*stage.Limit) int
+	// Limits enforces the limits of the types. It may be nil.
+	Limits *limits.Member
 }
 
 // Board holds the lanes of one dispatcher.
@@ -50,8 +45,8 @@ type Board[T comparable] struct {
 
 	Lanes          map[queue.Lane]*Lane[T]
 	tenants, types map[string]*share
-	limiters       map[*stage.Limit]*limiter
-	waiting        map[*Line[T]]struct{} // the lines that have items
+	limited        map[*limits.Seat][]*Line[T] // the lines that waited only for a limit in the last plan
+	waiting        map[*Line[T]]struct{}       // the lines that have items
 	busy           int
 	turn           int64 // counts the starts
 }
@@ -99,7 +94,7 @@ func (l *Line[T]) HasDue(now time.Time) bool { return !l.DueAt.IsZero() && !l.Du
 func NewBoard[T comparable](cfg Config) *Board[T] {
 	return &Board[T]{
 		cfg: cfg, Lanes: map[queue.Lane]*Lane[T]{}, tenants: map[string]*share{}, types: map[string]*share{},
-		limiters: map[*stage.Limit]*limiter{}, waiting: map[*Line[T]]struct{}{},
+		limited: map[*limits.Seat][]*Line[T]{}, waiting: map[*Line[T]]struct{}{},
 	}
 }
 
@@ -176,9 +171,11 @@ type Ticket[T comparable] struct {
 	Line *Line[T]
 	// Limited is set if every attempt needs a ticket of its own.
 	Limited bool
+	// Answered is set by the holder if the handler has succeeded or refused.
+	Answered bool
 
-	limiter *limiter
-	began   time.Time
+	seat  *limits.Seat
+	began time.Time
 }
 
 // Next takes the item that should start now. If crowded is set, it uses only spare workers. If no item can start, the
@@ -194,7 +191,7 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 		if !b.hasWorker(l.Lane, crowded) || first != nil && b.compare(l, first) >= 0 {
 			continue
 		}
-		if in := max(b.Delay(l, now), b.placeDelay(l)); in > 0 {
+		if in := b.itemDelay(l, now); in > 0 {
 			wait = min(wait, in)
 		} else {
 			first = l
@@ -203,24 +200,24 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	if first == nil {
 		return item, ticket, wait
 	}
+	seat := b.seatOf(first)
+	if seat != nil && !seat.Start(first.Lane.Lane) { // another shard has just taken the place
+		return b.Next(crowded)
+	}
 	item = first.items[0]
 	b.Remove(first, item)
-	return item, b.start(first), 0
+	return item, b.start(first, seat), 0
 }
 
-func (b *Board[T]) start(l *Line[T]) Ticket[T] {
+func (b *Board[T]) start(l *Line[T], seat *limits.Seat) Ticket[T] {
 	lane := l.Lane
-	ticket := Ticket[T]{Line: l, began: time.Now()}
+	ticket := Ticket[T]{Line: l, Limited: seat != nil, seat: seat, began: time.Now()}
 	lane.UsedAt = ticket.began
 	b.count(l, 1)
 	if l.Kind == queue.Check {
 		return ticket
 	}
 	lane.Breaker.start(ticket.began)
-	if ticket.limiter = b.limiterOf(lane); ticket.limiter != nil {
-		ticket.Limited = true
-		ticket.limiter.start(lane.Tenant, ticket.began)
-	}
 	return ticket
 }
 
@@ -244,8 +241,8 @@ const quickCommand = 100 * time.Millisecond
 // Finish frees the worker of a ticket.
 func (b *Board[T]) Finish(t Ticket[T]) {
 	b.count(t.Line, -1)
-	if t.limiter != nil {
-		t.limiter.count(t.Line.Lane.Tenant, -1)
+	if t.seat != nil {
+		t.seat.Finish(t.Line.Lane.Tenant, time.Since(t.began), t.Answered)
 	}
 	if time.Since(t.began) < quickCommand {
 		t.Line.Lane.quick++
@@ -288,6 +285,11 @@ func urgency(kind queue.Line) int64 {
 
 // Delay returns how long a line admits no command, however many workers and places under its limit are free.
 func (b *Board[T]) Delay(l *Line[T], now time.Time) time.Duration {
+	return max(b.laneDelay(l, now), b.limitDelay(l))
+}
+
+// laneDelay is [Board.Delay] without the limit.
+func (b *Board[T]) laneDelay(l *Line[T], now time.Time) time.Duration {
 	lane := l.Lane
 	switch {
 	case b.Halted || lane.Suspended:
@@ -297,5 +299,5 @@ func (b *Board[T]) Delay(l *Line[T], now time.Time) time.Duration {
 	case b.Paused[lane.Type]:
 		return Never
 	}
-	return max(lane.Breaker.delay(l.Kind, now), b.rateDelay(lane))
+	return lane.Breaker.delay(l.Kind, now)
 }

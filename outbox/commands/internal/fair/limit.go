@@ -1,98 +1,60 @@
 package fair
 
 import (
-	"math"
+	"slices"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
-const (
-	// abandonedPoll is how often a full limit checks whether an abandoned handler has returned.
-	abandonedPoll = 10 * time.Millisecond
-	// rememberTenant is how long a limit keeps a place free for other tenants after one has used it.
-	rememberTenant = 10 * time.Minute
-)
-
-// limiter enforces one bus.Limit in the process that keeps it.
-type limiter struct {
-	*stage.Limit
-	running  int
-	byTenant map[string]int
-	next     time.Time // no attempt starts earlier
-
-	latest string    // the tenant that started the last attempt
-	others time.Time // when another tenant last started one
-	usedAt time.Time
+// seatOf returns the limit of a line, or nil.
+func (b *Board[T]) seatOf(l *Line[T]) *limits.Seat {
+	if l.Kind == queue.Check || b.cfg.Limits == nil {
+		return nil
+	}
+	return b.cfg.Limits.Seat(l.Lane.Type)
 }
 
-// limiterOf returns the limiter of a lane, or nil.
-func (b *Board[T]) limiterOf(lane *Lane[T]) *limiter {
-	limit := b.cfg.Limit(lane.Type)
-	if limit != nil && b.limiters[limit] == nil {
-		b.limiters[limit] = &limiter{Limit: limit, byTenant: map[string]int{}}
-	}
-	return b.limiters[limit]
-}
-
-func (m *limiter) interval() time.Duration {
-	if m.PerSecond == 0 {
-		return 0
-	}
-	return time.Duration(min(float64(time.Second)/m.PerSecond, math.MaxInt64/2))
-}
-
-func (m *limiter) start(tenant string, now time.Time) {
-	if tenant != m.latest {
-		m.latest = tenant
-		m.others = m.usedAt
-	}
-	m.usedAt = now
-	m.next = now.Add(m.interval())
-	m.count(tenant, 1)
-}
-
-func (m *limiter) count(tenant string, n int) {
-	m.running += n
-	if m.byTenant[tenant] += n; m.byTenant[tenant] == 0 {
-		delete(m.byTenant, tenant)
-	}
-}
-
-// rateDelay returns how long the limit of a lane admits no attempt in this process.
-func (b *Board[T]) rateDelay(lane *Lane[T]) time.Duration {
-	switch m := b.limiterOf(lane); {
-	case m == nil:
-		return 0
-	case !b.cfg.Keeps(m.Limit):
-		return Never
-	default:
-		return max(time.Until(m.next), 0)
-	}
-}
-
-// placeDelay returns 0 if the limit of a line has a place for another attempt, and otherwise when to ask again.
-//
-// One tenant does not get all places if others use the limit, or if its own attempts fail. Its hanging calls would
-// otherwise make the others wait for their timeout.
-func (b *Board[T]) placeDelay(l *Line[T]) time.Duration {
-	lane := l.Lane
-	m := b.limiterOf(lane)
-	if m == nil || m.Concurrency == 0 || l.Kind == queue.Check {
-		return 0
-	}
-	places := m.Concurrency
-	if own := m.byTenant[lane.Tenant]; lane.Tenant != "" && own > 0 && own == m.running {
-		if lane.failing() || lane.Tenant != m.latest || time.Since(m.others) < rememberTenant {
-			places--
-		}
-	}
-	switch {
-	case m.running >= places:
-		return Never
-	case m.running+b.cfg.Abandoned(m.Limit) >= m.Concurrency:
-		return abandonedPoll
+// limitDelay returns how long the limit of a line admits no attempt in this process, however many places are free.
+func (b *Board[T]) limitDelay(l *Line[T]) time.Duration {
+	if seat := b.seatOf(l); seat != nil {
+		return seat.Delay()
 	}
 	return 0
+}
+
+// itemDelay returns 0 if the first item of a line can start on a free worker, and otherwise when to ask again.
+func (b *Board[T]) itemDelay(l *Line[T], now time.Time) time.Duration {
+	seat := b.seatOf(l)
+	if wait := b.laneDelay(l, now); wait > 0 || seat == nil {
+		return wait
+	}
+	seat.Want(l.Lane.Lane)
+	if wait := max(seat.Delay(), seat.PlaceDelay(l.Lane.Tenant, limits.Extra{})); wait > 0 {
+		return wait
+	}
+	// The items in memory would otherwise take every place before a command in the table could be claimed for it.
+	if slices.ContainsFunc(b.limited[seat], func(rival *Line[T]) bool {
+		return len(rival.items) == 0 && rival.HasDue(now) && b.compare(rival, l) < 0 && b.laneDelay(rival, now) == 0 &&
+			b.hasWorker(rival.Lane, false) && seat.PlaceDelay(rival.Lane.Tenant, limits.Extra{}) == 0
+	}) {
+		return Never
+	}
+	return 0
+}
+
+// reportLimited tells the limits which lines wait only for them.
+func (b *Board[T]) reportLimited(lines []*Line[T]) {
+	if b.cfg.Limits == nil {
+		return
+	}
+	clear(b.limited)
+	lanes := map[*limits.Seat][]queue.Lane{}
+	for _, l := range lines {
+		seat := b.seatOf(l)
+		b.limited[seat] = append(b.limited[seat], l)
+		lanes[seat] = append(lanes[seat], l.Lane.Lane)
+	}
+	b.cfg.Limits.SetWaiting(lanes)
 }

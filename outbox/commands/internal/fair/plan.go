@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
@@ -22,21 +23,27 @@ func (b *Board[T]) Plan(runs func(*Line[T]) bool) (wants []queue.Want, wait time
 	now := b.cfg.Now()
 	wait = Never
 	b.Starved = false
-	var lines []*Line[T]
+	var lines, limited []*Line[T]
 	for _, lane := range b.Lanes {
 		for i := range lane.Lines {
 			l := &lane.Lines[i]
 			if len(l.items) == 0 && (l.DueAt.IsZero() || !runs(l)) {
 				continue
 			}
-			in := b.Delay(l, now) - horizon
+			in := b.laneDelay(l, now) - horizon
 			if lane.Open() && l.Kind != queue.Check && !b.Halted && !lane.Suspended && !b.Paused[lane.Type] {
-				in = max(lane.ProbeAt.Sub(now), b.rateDelay(lane))
+				in = lane.ProbeAt.Sub(now)
 			} else if l.Kind == queue.Retry {
 				in = max(in, lane.RetriesAt.Sub(now))
 			}
 			if len(l.items) == 0 {
 				in = max(in, l.DueAt.Sub(now))
+			}
+			if in <= 0 && b.seatOf(l) != nil {
+				limited = append(limited, l)
+				if in = b.limitDelay(l); !lane.Open() {
+					in -= horizon
+				}
 			}
 			if in > 0 {
 				wait = min(wait, in)
@@ -46,6 +53,7 @@ func (b *Board[T]) Plan(runs func(*Line[T]) bool) (wants []queue.Want, wait time
 			}
 		}
 	}
+	b.reportLimited(limited)
 	if len(lines) > maxPlanned {
 		slices.SortFunc(lines, b.compare)
 		lines = lines[:maxPlanned]
@@ -71,18 +79,19 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 	starts = map[*Line[T]]int{}
 	wait = Never
 	var undo []func()
-	rated := map[*limiter]int{}
+	planned := map[*limits.Seat]limits.Extra{}
 	paced := map[*Lane[T]]int{}
 	for lines = slices.Clone(lines); len(lines) > 0; {
 		l := slices.MinFunc(lines, b.compare)
 		lane := l.Lane
-		var m *limiter
+		seat := b.seatOf(l)
 		ok := b.hasWorker(lane, false) && (starts[l] < len(l.items) || l.HasDue(now))
 		if ok && l.Kind != queue.Check {
-			m = b.limiterOf(lane)
-			in := b.placeDelay(l)
-			if m != nil && rated[m] > 0 && time.Duration(rated[m])*min(m.interval(), time.Hour) > horizon {
+			var in time.Duration
+			if seat != nil && time.Duration(planned[seat].All)*min(seat.Interval(), time.Hour) > horizon {
 				in = Never
+			} else if seat != nil {
+				in = seat.PlaceDelay(lane.Tenant, planned[seat])
 			}
 			if lane.Open() && (paced[lane] > 0 || l != lane.probeLine(now)) || time.Duration(paced[lane])*lane.pace(time.Now()) > horizon {
 				in = Never
@@ -97,9 +106,10 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 		}
 		turn, lineTurn, tenantTurn := b.turn, l.turn, lane.tenant.turn
 		b.count(l, 1)
-		if m != nil {
-			m.count(lane.Tenant, 1)
-			rated[m]++
+		if seat != nil {
+			extra := planned[seat]
+			extra.Add(lane.Tenant)
+			planned[seat] = extra
 		}
 		if l.Kind != queue.Check {
 			paced[lane]++
@@ -107,9 +117,6 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 		starts[l]++
 		undo = append(undo, func() {
 			b.count(l, -1)
-			if m != nil {
-				m.count(lane.Tenant, -1)
-			}
 			b.turn = turn
 			l.turn = lineTurn
 			lane.tenant.turn = tenantTurn
@@ -126,7 +133,7 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 func (b *Board[T]) want(l *Line[T], starts int, now time.Time) (want queue.Want, ok bool) {
 	lane := l.Lane
 	want = queue.Want{LineOf: l.ID(), From: l.From, Keys: starts - len(l.items)}
-	m := b.limiterOf(lane)
+	seat := b.seatOf(l)
 	switch {
 	case !l.HasDue(now):
 		return want, false
@@ -137,11 +144,11 @@ func (b *Board[T]) want(l *Line[T], starts int, now time.Time) (want queue.Want,
 			want.Newest = lane.probes%2 == 0
 			lane.probes++
 		}
-	case lane.pace(time.Now()) > 0 || m != nil && m.interval() > horizon:
+	case lane.pace(time.Now()) > 0 || seat != nil && seat.Interval() > horizon:
 	default:
 		want.Keys += min(lane.quick, b.cfg.Workers)
 		lane.quick = 0
-		if l.Kind != queue.Retry && m == nil {
+		if l.Kind != queue.Retry && seat == nil {
 			want.Followers = b.cfg.Lead
 		}
 	}
