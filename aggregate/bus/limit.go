@@ -6,10 +6,14 @@ import (
 	"math"
 )
 
-// Limit bounds how fast asynchronous commands are executed, in all processes together. Use it to protect a provider, or
-// to stay within its quota. A zero field sets no bound. Do not change a Limit after passing it to [WithLimit].
+// Limit bounds how fast asynchronous commands are executed, in all processes and shards together. Use it to protect a
+// provider, or to stay within its quota. A zero field sets no bound. Do not change a Limit after passing it to [WithLimit].
 //
-// While a rolling deploy adds a command type, the limit may apply to each new process separately.
+// Tenants take turns. A tenant whose calls may hang does not get the last free place, so that it cannot make the others
+// wait for its timeouts.
+//
+// Processes recognize a limit by the names of its types, so two releases share it if they have one of them in common.
+// The findings limit-differs, limit-per-shard and limit-per-store report a limit that holds only for each store.
 type Limit struct {
 	// Concurrency is the maximum number of commands that run at once.
 	Concurrency int

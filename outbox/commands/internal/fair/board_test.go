@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
@@ -19,10 +18,7 @@ type world struct {
 
 func newWorld(workers int) *world {
 	w := &world{now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
-	w.Board = NewBoard[int](Config{
-		Workers: workers, Lead: 10, Now: func() time.Time { return w.now },
-		Limit: func(string) *stage.Limit { return nil },
-	})
+	w.Board = NewBoard[int](Config{Workers: workers, Lead: 10, Now: func() time.Time { return w.now }})
 	return w
 }
 
