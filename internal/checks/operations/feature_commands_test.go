@@ -53,20 +53,66 @@ var failedCommands = feature{
 	finish: func(t *tenant) { t.retryTask("bad task") },
 }
 
-// queuedCommands has a finished command with an idempotency key, and one that waits for its next attempt.
+// A pause applies to all tenants, so each tenant has a type of its own to pause.
+type (
+	FirstChore    Task
+	NeighborChore Task
+)
+
+// chore returns the tenant's type that is paused, and a command of it.
+func (t *tenant) chore() (commandType string, command any) {
+	task := Task{t.mark(pausedTask), "ann", t.email("ann")}
+	if t.name == firstTenant {
+		return "chore.first", FirstChore(task)
+	}
+	return "chore.neighbor", NeighborChore(task)
+}
+
+const (
+	heldBackTask    = "queued behind"
+	pausedTask      = "queued while paused"
+	stillPausedTask = "queued while paused, at the head of its target"
+)
+
+// queuedCommands has a finished command with an idempotency key, and three that the outbox no longer has: one that waits
+// for its next attempt, one behind it, and one of a paused type.
 var queuedCommands = feature{
 	name: "queued commands",
+	register: func(s *shop) {
+		daybook.Handle(s.App, "chore.first", func(ctx context.Context, id string, c FirstChore) (bus.Reply, error) {
+			return s.handleTask(ctx, id, Task(c))
+		}, bus.WithoutKey())
+		daybook.Handle(s.App, "chore.neighbor", func(ctx context.Context, id string, c NeighborChore) (bus.Reply, error) {
+			return s.handleTask(ctx, id, Task(c))
+		}, bus.WithoutKey())
+	},
 	fill: func(t *tenant) {
+		s := t.shop()
+		commandType, chore := t.chore()
+		livetest.Exec(t, s.pool, "INSERT INTO daybook.command_types (type, paused_at) VALUES ($1, now())", commandType)
 		t.enqueueTask("bad for now")
+		t.enqueue(heldBackTask, t.mark("bad for now"), Task{t.mark(heldBackTask), "ann", t.email("ann")})
+		t.enqueue(pausedTask, t.mark("bad for now"), chore) // it cannot start before the dispatcher has seen the pause
 		id, err := t.enqueueKeyed()
 		t.must(err)
 		t.commands["keyed"] = id
+		t.commands[stillPausedTask] = t.commands[pausedTask]
+		t.catchUp()
+		livetest.Exec(t, s.pool, "DELETE FROM daybook.outbox WHERE first_position IN (SELECT position FROM daybook.queued_commands WHERE id = ANY ($1))",
+			[]uuid.UUID{t.commands["bad for now"], t.commands[heldBackTask], t.commands[pausedTask]})
 	},
 	read: func(t *tenant) {
-		t.noteOperation("bad for now")
-		t.noteOperation("keyed")
+		for _, name := range []string{"bad for now", heldBackTask, pausedTask, "keyed"} {
+			t.noteOperation(name)
+		}
 	},
-	finish: func(t *tenant) { t.retryTask("bad for now") },
+	finish: func(t *tenant) {
+		t.retryTask("bad for now")
+		t.catchUp()
+		t.noteOperation(stillPausedTask)
+		commandType, _ := t.chore()
+		livetest.Exec(t, t.shop().pool, "UPDATE daybook.command_types SET paused_at = NULL WHERE type = $1", commandType)
+	},
 	proceed: func(t *tenant) {
 		id, err := t.enqueueKeyed()
 		t.note("the same key gives the same operation", id == t.commands["keyed"], err)
@@ -76,7 +122,11 @@ var queuedCommands = feature{
 const taskScope = "tasks"
 
 func (t *tenant) enqueueTask(name string) {
-	id, err := t.shop().Enqueue(t.ctx(), t.mark(name), Task{t.mark(name), "ann", t.email("ann")}, bus.InScope(taskScope))
+	t.enqueue(name, t.mark(name), Task{t.mark(name), "ann", t.email("ann")})
+}
+
+func (t *tenant) enqueue(name, target string, command any) {
+	id, err := t.shop().Enqueue(t.ctx(), target, command, bus.InScope(taskScope))
 	t.must(err)
 	t.commands[name] = id
 }

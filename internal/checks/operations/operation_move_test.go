@@ -7,7 +7,7 @@ import (
 )
 
 // unfinishedWork is what a move or an adoption names when it refuses a tenant.
-var unfinishedWork = []string{"has a dead letter", "has failed: retry or dismiss it", "has the unfinished instance", "queued commands: 1"}
+var unfinishedWork = []string{"has a dead letter", "has failed: retry or dismiss it", "has the unfinished instance", "queued commands: 1", "queued commands: 3"}
 
 // move takes the tenant to a new shard.
 var move = operation{

@@ -85,10 +85,14 @@ func (t *tenant) watchRows(op schema.Operation) (check func()) {
 }
 
 // mayChange reports whether a row can change for a reason that has nothing to do with its tenant. The cleanup runs when a
-// process starts, and a rebuild of statements writes all its dead letters anew.
+// process starts, and a rebuild of statements writes all its dead letters anew. A lane without commands is removed after a while.
 func (t *tenant) mayChange(pool *pgxpool.Pool, table, row string) bool {
 	if table == "outbox" {
 		return livetest.QueryValue[bool](t, pool, "SELECT ($1::text::jsonb -> 'first_position')::bigint <= outbox_cleaned FROM daybook.store", row)
+	}
+	if table == "command_lanes" {
+		return livetest.QueryValue[bool](t, pool, `
+SELECT NOT EXISTS (SELECT FROM daybook.queued_commands WHERE type = $1::text::jsonb ->> 'type' AND owner = $1::text::jsonb ->> 'owner' AND due_at IS NOT NULL)`, row)
 	}
 	return belongsTo(row, "statements")
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // catchUp waits until the workers have done all that they can. Unlike App.WaitIdle, it accepts dead letters and commands
-// that wait for a retry, and it waits for schedules and inboxes.
+// that wait for a retry or are paused, and it waits for schedules and inboxes.
 func (w *world) catchUp() {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), livetest.Timeout)
@@ -79,7 +79,9 @@ UNION ALL SELECT 'request to ' || action || ' a command' FROM daybook.command_ac
 UNION ALL SELECT 'command ' || type FROM daybook.outbox m
            WHERE topic = 'commands' AND first_position > coalesce((SELECT min(floor) FROM daybook.segments WHERE consumer = 'commands'), 0)
              AND id NOT IN (SELECT id FROM daybook.operations WHERE finished_at IS NOT NULL OR retry_at > now() + interval '30 minutes')
-             AND id NOT IN (SELECT command FROM daybook.saga_commands WHERE state <> 'sent')`
+             AND id NOT IN (SELECT command FROM daybook.saga_commands WHERE state <> 'sent')
+UNION ALL SELECT 'waiting command ' || type FROM daybook.queued_commands
+           WHERE due_at <= now() + interval '30 minutes' AND (line = 4 OR type NOT IN (SELECT type FROM daybook.command_types WHERE paused_at IS NOT NULL))`
 
 // awaitService waits until the process has noticed that a refused operation has given the tenant back.
 func (t *tenant) awaitService() {
