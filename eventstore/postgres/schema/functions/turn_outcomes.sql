@@ -9,6 +9,8 @@ CREATE OR REPLACE FUNCTION {schema}.turn_outcomes(keep interval, now timestamp w
  LANGUAGE plpgsql
  SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
  SET lock_timeout TO '50ms'
 AS $function$
 DECLARE
