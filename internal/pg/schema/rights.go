@@ -11,8 +11,6 @@ import (
 type Right string
 
 const (
-	// OfferCommands lets dispatchers share commands.
-	OfferCommands Right = `has_table_privilege(to_regclass('{schema}.command_offers'), 'DELETE')`
 	// KeepFailedCommands lets a dispatcher keep failed commands, and serve the requests of operators.
 	KeepFailedCommands Right = `has_table_privilege(to_regclass('{schema}.failed_commands'), 'INSERT')
    AND has_table_privilege(to_regclass('{schema}.command_actions'), 'UPDATE')`

@@ -23,7 +23,7 @@ func TestRightsFollowTheGrants(t *testing.T) {
 		}
 	}
 	granted := []schema.Right{
-		schema.OfferCommands, schema.KeepFailedCommands, schema.ReadFailedCommands, schema.RecordActions, schema.RecordSources,
+		schema.KeepFailedCommands, schema.ReadFailedCommands, schema.RecordActions, schema.RecordSources,
 		schema.MoveErasureMarks, schema.ReadDiscards, schema.TrackReaders, schema.EraseAllCopies, schema.RemoveTenants,
 	}
 	check(worker, true, granted...)
@@ -33,6 +33,6 @@ func TestRightsFollowTheGrants(t *testing.T) {
 	livetest.Exec(t, owner, "REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM "+role+"; REVOKE ALL ON ALL FUNCTIONS IN SCHEMA daybook FROM "+role)
 	check(worker, false, granted...)
 
-	livetest.Exec(t, owner, "DROP TABLE daybook.command_offers, daybook.erasures CASCADE")
-	check(owner, false, schema.OfferCommands, schema.TrackReaders)
+	livetest.Exec(t, owner, "DROP TABLE daybook.failed_commands, daybook.erasures CASCADE")
+	check(owner, false, schema.ReadFailedCommands, schema.TrackReaders)
 }
