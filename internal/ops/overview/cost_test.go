@@ -19,7 +19,8 @@ func TestReadScansABoundedNumberOfRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newSystem(t)
-	s.exec(build(1, "active", "auto"), consumer("outbox-relay", "relay", 1), events(15_000), messages("mail", 15_000), "ANALYZE events, outbox")
+	s.exec(build(1, "active", "auto"), consumer("outbox-relay", "relay", 1), events(15_000), messages("mail", 15_000),
+		waiting("mail", "", 15_000), waiting("charge", "", 1), "ANALYZE events, outbox, queued_commands")
 
 	var plans []string
 	cfg := s.owner.Config()

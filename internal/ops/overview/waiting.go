@@ -8,11 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
@@ -210,24 +207,17 @@ func (r *reader) readPauses(ctx context.Context) (all []pausedType, err error) {
 	if err != nil || len(pauses) == 0 {
 		return nil, err
 	}
+	records, err := commandadmin.Admin{DB: r.pool, Schema: r.Schema}.LastPauses(ctx)
 	for _, p := range pauses {
-		all = append(all, pausedType{Pause: p})
-	}
-	var commandType, actor, reason string
-	rows, _ := r.pool.Query(ctx, pgsql.Expand(pausedBySQL, r.Schema), uuid.Nil.String())
-	_, err = pgx.ForEachRow(rows, []any{&commandType, &actor, &reason}, func() error {
-		if i := slices.IndexFunc(all, func(p pausedType) bool { return p.Type == commandType }); i >= 0 {
-			all[i].actor = actor
-			all[i].reason = reason
+		paused := pausedType{Pause: p}
+		if i := slices.IndexFunc(records, func(o commandadmin.PauseRecord) bool { return o.Type == p.Type }); i >= 0 {
+			paused.actor = records[i].Actor
+			paused.reason = records[i].Reason
 		}
-		return nil
-	})
+		all = append(all, paused)
+	}
 	return all, r.tolerate(err, "command_actions")
 }
-
-// pausedBySQL reads the latest pause of each type. An action on a whole type has the nil UUID as its command.
-const pausedBySQL = `
-SELECT DISTINCT ON (a.type) a.type, a.actor, a.reason FROM {schema}.command_actions a WHERE a.command = $1::uuid AND a.action = 'pause' ORDER BY a.type, a.at DESC`
 
 func (r *Reading) checkPausedTypes() {
 	for _, p := range r.pauses {

@@ -45,14 +45,9 @@ type Group struct {
 // The lanes share maxSampled rows for each of their lines, but each gets at least minSampled.
 const maxSampled, minSampled = 10_000, 10
 
-// Batcher is a pool, a connection or a transaction.
-type Batcher interface {
-	SendBatch(context.Context, *pgx.Batch) pgx.BatchResults
-}
-
 // ReadWaits summarizes the queue. Its cost depends on the number of lanes, and not on that of commands. In a transaction,
 // it changes the planner's settings.
-func (t Table) ReadWaits(ctx context.Context, db Batcher) (w Waits, err error) {
+func (t Table) ReadWaits(ctx context.Context, db pgsql.DB) (w Waits, err error) {
 	b := &pgx.Batch{}
 	b.Queue(`SELECT ` + pgsql.IndexScansSQL + `, ` + pgsql.NoBitmapScanSQL)
 	b.Queue(t.sql(waitsSQL), maxSampled, minSampled).Query(func(rows pgx.Rows) (err error) {

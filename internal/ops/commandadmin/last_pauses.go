@@ -1,0 +1,23 @@
+package commandadmin
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// PauseRecord says who has paused a command type, and why.
+type PauseRecord struct{ Type, Actor, Reason string }
+
+// LastPauses returns the latest pause of each type that has ever been paused.
+func (a Admin) LastPauses(ctx context.Context) ([]PauseRecord, error) {
+	rows, _ := a.DB.Query(ctx, pgsql.Expand(lastPausesSQL, a.Schema), uuid.Nil.String())
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[PauseRecord])
+}
+
+// In lastPausesSQL, the nil UUID is the command of an action on a whole type.
+const lastPausesSQL = `
+SELECT DISTINCT ON (a.type) a.type, a.actor, a.reason FROM {schema}.command_actions a WHERE a.command = $1::uuid AND a.action = 'pause' ORDER BY a.type, a.at DESC`
