@@ -23,7 +23,7 @@ func (d *Dispatcher) OnlyStepsWait(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("commands: read the unfinished commands: %w", err)
 	}
-	return !unread && next.Type != "" && !next.Due && (d.clock.exact || next.OnlySteps), nil
+	return !unread && next.Type != "" && !next.Due, nil
 }
 
 // NextRetry returns the type of the command whose wait ends first, and the time at which it does. The time is zero
@@ -48,7 +48,11 @@ func (d *Dispatcher) readNext(ctx context.Context) (next queue.Next, unread bool
 	b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
 	d.table.SetClock(b, d.clock.inTable())
 	b.Queue(d.expand(unreadSQL)).QueryRow(func(row pgx.Row) error { return row.Scan(&unread) })
-	d.table.ReadNext(b, wire.HeaderRetry, &next)
+	policy := wire.HeaderRetry
+	if d.clock.exact {
+		policy = ""
+	}
+	d.table.ReadNext(b, policy, &next)
 	b.Queue("COMMIT")
 	err = d.lifecycle.DB(d.pool).SendBatch(ctx, b).Close()
 	return next, unread, err
