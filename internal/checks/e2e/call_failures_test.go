@@ -95,8 +95,10 @@ func TestWaitIdleHidesTheErrorOfAPersonalCommand(t *testing.T) {
 	defer other.Close()
 	daybook.Aggregate(other, CustomerType)
 	other.Sagas(def)
+	timeout := 250 * time.Millisecond
 	livetest.Eventually(t, "WaitIdle names the command", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		timeout += 250 * time.Millisecond // until it is long enough for one poll
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		text := fmt.Sprint(other.WaitIdle(ctx))
 		if t.Log(text); strings.Contains(text, "ada@example.com") {

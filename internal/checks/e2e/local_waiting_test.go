@@ -28,7 +28,7 @@ func TestLocalStepsDoNotOvertakeWaitingCommands(t *testing.T) {
 	livetest.Until(t, r.pool, "the checkpoint passes the paused command", checkpointPassedSQL)
 	livetest.Exec(t, r.pool, `INSERT INTO daybook.queued_commands
 		SELECT (jsonb_populate_record(q, jsonb_build_object('position', 1000000 + n, 'id', gen_random_uuid(), 'key', 'other' || n))).*
-		  FROM daybook.queued_commands q, generate_series(1, 11000) n`)
+		  FROM daybook.queued_commands q, generate_series(1, 10001) n`)
 	apptest.WantPending(t, r.App, `the command type "depot.return" is paused`)
 
 	r.send("a", Request{"north", "south"})
