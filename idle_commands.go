@@ -30,7 +30,9 @@ func (a *App) hasWaitingCommands(ctx context.Context) (waiting bool, err error) 
 func (a *App) describeRetry(ctx context.Context) string {
 	var found queue.Trouble
 	b := &pgx.Batch{}
-	queue.Table{Schema: a.cfg.Schema}.ReadTrouble(b, &found)
+	table := queue.Table{Schema: a.cfg.Schema}
+	table.SetClock(b, queue.Clock{})
+	table.ReadTrouble(b, queue.Cursor{}, &found)
 	if a.pool.SendBatch(ctx, b).Close() != nil || found.Retrying == 0 {
 		return ""
 	}

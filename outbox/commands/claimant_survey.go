@@ -22,8 +22,10 @@ const (
 	announcedFor  = 3 * time.Second
 	// A lane loses its row after dropAfter without commands, and is forgotten after forgetAfter.
 	dropAfter, forgetAfter = 5 * time.Second, time.Minute
-	// rewindEvery is how often the cursors start again, because a clock that was set back invalidates them.
-	rewindEvery = time.Minute
+	// A clock that is set back invalidates the cursors. A large step is noticed. For a small one, they go back to at least
+	// stepBack before the present, every stepBackEvery. They start again every rewindEvery.
+	stepBack, stepBackEvery = 8 * time.Second, 5 * time.Second
+	rewindEvery             = 10 * time.Minute
 )
 
 // surveyor is the state with which a claimant finds the changes that other processes have made to the table.
@@ -35,8 +37,10 @@ type surveyor struct {
 	incomplete bool
 	newLanes   bool // the last survey has found lanes, but not yet their commands
 
-	sweptAt, announcedAt, droppedAt, rewoundAt time.Time
-	handledAt                                  map[string]time.Time // by type that has a lane
+	sweptAt, announcedAt, droppedAt time.Time
+	steppedBackAt, rewoundAt        time.Time
+	deadlinesFrom                   queue.Cursor
+	handledAt                       map[string]time.Time // by type that has a lane
 }
 
 // untilSurvey returns the time until the next survey. A leader knows when the table is empty, and needs none then.
@@ -126,14 +130,9 @@ func (c *claimant) queueSurvey(b *pgx.Batch, now time.Time, found *queue.Survey)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	leading := c.leading != nil
-	rewind := c.clock.simulated || isTime(&c.rewoundAt, rewindEvery) // each process has its own simulated clock
+	c.rewindCursors()
 	cursors := map[queue.LineOf]queue.Cursor{}
 	for _, lane := range c.board.Lanes {
-		for i := range lane.Lines {
-			if line := &lane.Lines[i]; rewind {
-				line.From = queue.Cursor{}
-			}
-		}
 		if lane.Stored && !lane.Suspended {
 			addCursors(cursors, lane)
 		}
@@ -142,7 +141,7 @@ func (c *claimant) queueSurvey(b *pgx.Batch, now time.Time, found *queue.Survey)
 		trouble = new(queue.Trouble)
 		c.table.Lock(b, c.clock.inTable())
 		c.queueSweep(b)
-		c.table.ReadTrouble(b, trouble)
+		c.table.ReadTrouble(b, c.trouble.from, trouble)
 	} else {
 		c.table.Share(b, c.clock.inTable())
 	}
@@ -151,6 +150,27 @@ func (c *claimant) queueSurvey(b *pgx.Batch, now time.Time, found *queue.Survey)
 	}
 	c.table.Survey(b, c.identity, cursors, now, found)
 	return trouble
+}
+
+// rewindCursors moves the cursors back if it is time. The caller holds mu.
+func (c *claimant) rewindCursors() {
+	var to queue.Cursor
+	switch {
+	case c.clock.simulated || isTime(&c.rewoundAt, rewindEvery): // each process has its own simulated clock
+		c.deadlinesFrom = to
+		c.trouble.from = to
+	case isTime(&c.steppedBackAt, stepBackEvery):
+		to = c.tableTime.Add(-stepBack)
+	default:
+		return
+	}
+	for _, lane := range c.board.Lanes {
+		for i := range lane.Lines {
+			if line := &lane.Lines[i]; line.From.After(to) {
+				line.From = to
+			}
+		}
+	}
 }
 
 func (d *Dispatcher) lacks(commandType string) bool { return !d.handles(commandType) }
@@ -172,7 +192,7 @@ func addCursors(cursors map[queue.LineOf]queue.Cursor, lane *fair.Lane[*chain]) 
 
 // queueSweep adds the leader's statements that end waits and remove what is left over. The caller holds mu.
 func (c *claimant) queueSweep(b *pgx.Batch) {
-	c.table.Expire(b, queue.Arrivals{}) // the survey finds the arrivals
+	c.table.Expire(b, &c.deadlinesFrom, queue.Arrivals{}) // the survey finds the arrivals
 	var unserved []string
 	for commandType, at := range c.handledAt {
 		if time.Since(at) > announcedFor && !c.board.Paused[commandType] {
@@ -202,7 +222,10 @@ func (c *claimant) queueSweep(b *pgx.Batch) {
 func (c *claimant) apply(found queue.Survey, now time.Time) {
 	c.setSwitches(found.Switches)
 	if !found.At.IsZero() {
-		c.claims.rebase = c.claims.rebase || found.At.Before(c.tableTime.Add(-time.Second))
+		if found.At.Before(c.tableTime.Add(-time.Second)) {
+			c.claims.rebase = true
+			c.rewoundAt = time.Time{}
+		}
 		c.tableTime = found.At
 	}
 	c.newLanes = false

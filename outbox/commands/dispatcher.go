@@ -34,12 +34,11 @@ const (
 )
 
 // Dispatcher executes the commands in the outbox on a bus. Run one in any number of processes. The dispatcher that
-// holds the lease orders the commands. When its workers are busy, or it lacks a handler, it offers commands to the
-// others. Their sources may differ, because they all act as the store's consumer "commands".
+// holds the lease reads the commands, and starts those that it can. A command that has to wait moves to a table, from
+// which any dispatcher claims it. Their sources may differ, because they all act as the store's consumer "commands".
 //
-// The package documentation lists the guarantees. The checkpoint never passes an unfinished command, and no transaction
-// of the dispatcher waits for a handler. Commands without a target run on any free worker. A command's idempotency key
-// is its ID unless the sender set one.
+// The package documentation lists the guarantees. No transaction of the dispatcher waits for a handler. Commands without
+// a target run on any free worker. A command's idempotency key is its ID unless the sender set one.
 //
 // A Dispatcher is safe for concurrent use, but only one call of Run may be active.
 //
@@ -52,6 +51,10 @@ const (
 // Refusals and errors marked by [bus.Permanent] are not retried. A panic is retried like an error if a saga or reactor
 // sent the command, and otherwise fails it. An error that needs a change of code, such as an [*eventstore.DecodeError],
 // gets only Config.Attempts in quick succession.
+//
+// Each command type has a retry budget and a circuit breaker per tenant. Beyond 100 failed retries in 10 s, and a fifth
+// of the first attempts, retries wait. After the first attempts for 20 targets have failed in a row, one attempt starts
+// per second, until one succeeds or is refused. Neither wait uses an attempt, and [bus.RetryAfter] counts for neither.
 //
 // # Failed commands
 //
@@ -72,9 +75,7 @@ const (
 //
 // # Limits
 //
-// Reading pauses while 10,000 commands or 32 MiB are buffered. Commands that wait behind another command of their
-// target fill at most about half of that, and the calls of sagas and commands without a target at most 2,000 per type.
-// An idle process checks for offered commands once a second.
+// The number of waiting commands has no limit, and does not affect memory. An idle process looks for them once a second.
 //
 // One process at a time runs the commands under a [bus.Limit], so its Config.Workers bound them too. If it cannot renew
 // its lease on a limit that has a Concurrency, it cancels their handlers.
@@ -227,8 +228,9 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 
 // Health returns the dispatcher's state in this process, without accessing the database. The dispatcher is not ready if
 // it is waiting for the database, has stopped, has too many hung handlers, or has found that the bus lacks
-// [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs offered
-// commands. The dispatcher with the lease is ready and in state "degraded" while commands are being retried.
+// [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs waiting
+// commands. The dispatcher with the lease is ready and in state "degraded" while commands are being retried, wait
+// for a handler, or have an open circuit breaker.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	if !d.lifecycle.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}

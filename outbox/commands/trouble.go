@@ -22,9 +22,10 @@ const storedWithin = time.Second
 
 // trouble is the leader's knowledge of the waits that degrade its health. scheduler.mu guards it.
 type trouble struct {
-	retries  int       // the number of commands that have failed attempts
-	oldest   string    // describes the first of them
-	failedAt time.Time // when the first was noted, unless a survey found it
+	retries  int          // the number of commands that have failed attempts
+	oldest   string       // describes the first of them
+	failedAt time.Time    // when the first was noted, unless a survey found it
+	from     queue.Cursor // no command in the table first failed earlier
 	blocked  string
 	// handovers has the latest reason why this process could not run a command, by type.
 	handovers map[string]notedHandover
@@ -80,6 +81,9 @@ func (t *trouble) describeRetries() string {
 // that has a lane. The caller holds mu.
 func (s *scheduler) noteTrouble(found queue.Trouble, handledAt map[string]time.Time) {
 	t := &s.trouble
+	if !found.From.IsZero() {
+		t.from = found.From
+	}
 	if o := found.Oldest; found.Retrying > 0 {
 		t.retries = found.Retrying
 		t.oldest = describeRetry(o.Type, o.ID, o.Failures, personal.LoggableRetry(o.Data, o.Reason))

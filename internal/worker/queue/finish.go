@@ -33,6 +33,7 @@ next AS MATERIALIZED (
    WHERE k.first IS NOT NULL),
 changed AS (
   UPDATE {schema}.queued_commands q SET behind = false, due_at = coalesce(q.due_at, ` + nowSQL + `), changed_at = ` + nowSQL + `,
+         line = CASE WHEN q.deadline < now() AND q.due_at IS NULL THEN 4 ELSE q.line END,
          hung_through = CASE WHEN q.position <= n.hung_through THEN n.hung_through ELSE 0 END, time_left = ` + intervalSQL("n.time_left") + `
     FROM next n WHERE q.position = n.position AND q.position = ANY (ARRAY(SELECT position FROM next))
   RETURNING q.type, q.owner, q.line, q.due_at),` + addLanesSQL

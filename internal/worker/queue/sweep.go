@@ -25,12 +25,23 @@ WITH changed AS (
   RETURNING q.type, q.owner, q.line, q.due_at),` + addLanesSQL
 }
 
-// Expire moves the commands whose deadlines have passed to the line Check.
-func (t Table) Expire(b *pgx.Batch, into Arrivals) { b.Queue(t.sql(expireSQL)).Query(into.collect) }
+// Expire moves the commands whose deadlines have passed to the line Check. It skips the deadlines before from, and sets
+// from for the next call.
+func (t Table) Expire(b *pgx.Batch, from *Cursor, into Arrivals) {
+	b.Queue(t.sql(expireSQL), *from).Query(into.collect)
+	b.Queue(t.sql(firstDeadlineSQL), *from, lateRows.Microseconds()).QueryRow(func(row pgx.Row) error { return row.Scan(from) })
+}
 
-var expireSQL = toCheckSQL(`
-SELECT q.position FROM {schema}.queued_commands q
- WHERE q.deadline < now() AND q.due_at IS NOT NULL AND q.line <> 4 AND NOT ` + ClaimedSQL + ` ORDER BY q.deadline LIMIT ` + sweptSQL)
+// lateRows is how far the cursors of deadlines and failures stay behind the present. A row with an earlier time may be
+// on its way to the table.
+const lateRows = 2 * time.Second
+
+const pastDeadlineSQL = `FROM {schema}.queued_commands q WHERE q.deadline >= $1 AND q.deadline < now() AND q.due_at IS NOT NULL AND q.line <> 4`
+
+var (
+	expireSQL        = toCheckSQL(`SELECT q.position ` + pastDeadlineSQL + ` AND NOT ` + ClaimedSQL + ` ORDER BY q.deadline LIMIT ` + sweptSQL)
+	firstDeadlineSQL = `SELECT least((SELECT q.deadline ` + pastDeadlineSQL + ` ORDER BY q.deadline LIMIT 1), now() - ` + intervalSQL("$2::bigint") + `)`
+)
 
 // EndHandovers moves commands to the line Check if they have waited long enough for other code, or if their type is
 // among unknown and they have not begun such a wait. It considers only the given types.
@@ -103,6 +114,8 @@ type Trouble struct {
 		Reason   string
 		Data     []byte
 	}
+	// From is the cursor for the next call of ReadTrouble.
+	From Cursor
 	// Handovers has the first end of a wait for other code, by type.
 	Handovers map[string]time.Time
 }
@@ -110,10 +123,11 @@ type Trouble struct {
 // MaxRetrying limits Trouble.Retrying.
 const MaxRetrying = 10_000
 
-// ReadTrouble fills into.
-func (t Table) ReadTrouble(b *pgx.Batch, into *Trouble) {
+// ReadTrouble fills into. It skips the commands that first failed before from. Call it after [Table.SetClock].
+func (t Table) ReadTrouble(b *pgx.Batch, from Cursor, into *Trouble) {
 	*into = Trouble{Handovers: map[string]time.Time{}}
-	b.Queue(t.sql(retryingSQL), MaxRetrying).Query(func(rows pgx.Rows) error {
+	b.Queue(t.sql(firstFailureSQL), from, lateRows.Microseconds()).QueryRow(func(row pgx.Row) error { return row.Scan(&into.From) })
+	b.Queue(t.sql(retryingSQL), from, MaxRetrying).Query(func(rows pgx.Rows) error {
 		o := &into.Oldest
 		_, err := pgx.ForEachRow(rows, []any{&into.Retrying, &o.ID, &o.Type, &o.Failures, &o.Reason, &o.Data}, func() error { return nil })
 		return err
@@ -129,10 +143,12 @@ func (t Table) ReadTrouble(b *pgx.Batch, into *Trouble) {
 	})
 }
 
+var firstFailureSQL = `SELECT least((SELECT q.failing_since ` + failingSQL + ` LIMIT 1), ` + nowSQL + ` - ` + intervalSQL("$2::bigint") + `)`
+
 const (
-	failingSQL  = `FROM {schema}.queued_commands q WHERE q.failing_since IS NOT NULL ORDER BY q.failing_since`
+	failingSQL  = `FROM {schema}.queued_commands q WHERE q.failing_since >= $1 ORDER BY q.failing_since`
 	retryingSQL = `
-SELECT (SELECT count(*)::int FROM (SELECT ` + failingSQL + ` LIMIT $1) q), q.id::text, q.type, q.failures,
+SELECT (SELECT count(*)::int FROM (SELECT ` + failingSQL + ` LIMIT $2) q), q.id::text, q.type, q.failures,
        coalesce((SELECT o.reason FROM {schema}.operations o WHERE o.id = q.id), ''), q.data
   FROM (SELECT q.id, q.type, q.failures, q.data ` + failingSQL + ` LIMIT 1) q`
 
