@@ -294,7 +294,7 @@ func TestCancelOfRunningCommandIsTooLate(t *testing.T) {
 		<-resume
 		return bus.Reply{}, nil
 	})
-	f.run(Config{Workers: 1})
+	f.run(Config{Workers: 1, Timeout: time.Hour})
 	id := f.send(anything{"x"})
 	<-running
 	late := f.cancel(id)

@@ -188,7 +188,7 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	var first *Line[T]
 	now := b.cfg.Now()
 	for l := range b.waiting {
-		if !b.hasWorker(l.Lane, crowded) || first != nil && b.compare(l, first) >= 0 {
+		if !b.hasWorker(l, crowded) || first != nil && b.compare(l, first) >= 0 {
 			continue
 		}
 		if in := b.itemDelay(l, now); in > 0 {
@@ -249,14 +249,19 @@ func (b *Board[T]) Finish(t Ticket[T]) {
 	}
 }
 
-// hasWorker reports whether a worker is free for a lane. A type may take a spare worker while it uses fewer workers than
+// hasWorker reports whether a worker is free for a line. A type may take a spare worker while it uses fewer workers than
 // are left, so each slow type leaves half of them to the others. So may a tenant, but not the last quarter.
-func (b *Board[T]) hasWorker(lane *Lane[T], crowded bool) bool {
+// A command that may be over can take any of the first half, so that its type's hanging calls delay no cancellation.
+func (b *Board[T]) hasWorker(l *Line[T], crowded bool) bool {
+	lane := l.Lane
 	if b.busy < b.cfg.Workers && !crowded {
 		return true
 	}
 	spare := min(b.cfg.Workers/4+1, maxSpare)
 	left := min(b.cfg.Workers+spare-b.busy, spare)
+	if l.Kind == queue.Check && !crowded && left > spare/2 {
+		return true
+	}
 	return len(b.types) > 1 && lane.commandType.running < left || len(b.tenants) > 1 && lane.tenant.running < left-spare/4
 }
 

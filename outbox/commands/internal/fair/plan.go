@@ -85,7 +85,7 @@ func (b *Board[T]) simulate(lines []*Line[T], now time.Time) (starts map[*Line[T
 		l := slices.MinFunc(lines, b.compare)
 		lane := l.Lane
 		seat := b.seatOf(l)
-		ok := b.hasWorker(lane, false) && (starts[l] < len(l.items) || l.HasDue(now))
+		ok := b.hasWorker(l, false) && (starts[l] < len(l.items) || l.HasDue(now))
 		if ok && l.Kind != queue.Check {
 			var in time.Duration
 			if seat != nil && time.Duration(planned[seat].All)*min(seat.Interval(), time.Hour) > horizon {
