@@ -60,6 +60,9 @@ func printTrace(out io.Writer, t browse.Trace, _ time.Time) error {
 	w := newTable(out, "TIME", "EVENT OR COMMAND", "STREAM OR SENDER", "PAYLOAD OR RESULT")
 	for _, n := range t.Nodes {
 		name, source, detail := n.Type, "to "+n.Target, "-"
+		if n.Tenant != "" {
+			source += " in tenant " + n.Tenant
+		}
 		if e := n.Event; e != nil {
 			name, source, detail = typeLabel(*e), fmt.Sprintf("%s v%d", e.Stream, e.Version), sanitize(string(e.Payload), 60)
 		} else if s := n.Step; s != nil {

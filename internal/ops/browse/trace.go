@@ -11,9 +11,11 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -176,18 +178,19 @@ func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error
 	}
 	t.Through = page.Through.Ordinal()
 	sql := `
-SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FROM {schema}.outbox
+SELECT first_position, id::text, causation_id, type, topic, key, ` + ownerSQL + `, recorded_at FROM {schema}.outbox
  WHERE ` + match + ` AND first_position BETWEEN $2 AND $3 AND data IS NOT NULL AND type <> $5`
 	if readable, err := inventory.ReadQueuedCommands.Held(ctx, r.DB, r.Schema); err != nil {
 		return nil, wrap("waiting commands", err)
 	} else if readable {
 		sql += `
- UNION SELECT position, id::text, causation_id, type, 'commands', key, recorded_at FROM {schema}.queued_commands
+ UNION SELECT position, id::text, causation_id, type, 'commands', key, owner, recorded_at FROM {schema}.queued_commands
  WHERE ` + match + ` AND position BETWEEN $2 AND $3`
 	}
 	messages, err := collect[struct {
 		Position                    int64
 		ID, Cause, Type, Topic, Key string
+		Tenant                      string
 		At                          time.Time
 	}]("outbox messages", r.query(ctx, sql+` ORDER BY first_position FETCH FIRST ($4::bigint) ROWS WITH TIES`, t.ID, t.From, t.Through, limit, commands.ReplyType))
 	if len(messages) >= limit {
@@ -202,7 +205,9 @@ SELECT first_position, id::text, causation_id, type, topic, key, recorded_at FRO
 	for _, m := range messages {
 		n := &Node{Kind: "message", ID: m.ID, CausationID: m.Cause, Type: m.Type, At: m.At.UTC(), Target: m.Topic}
 		if m.Topic == commands.Topic {
-			n.Kind, n.Target = "command", m.Key
+			n.Kind = "command"
+			n.Target = tenancy.TrimKey(m.Tenant, m.Key)
+			n.Tenant = m.Tenant
 		}
 		if nodes.byID[m.ID] == nil { // a retry sends the same ID again
 			nodes.add(n)
@@ -260,6 +265,9 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 }
 
 const (
+	// ownerSQL is the tenant in the stored key of an outbox message.
+	ownerSQL = `CASE WHEN ` + tenantsql.HasTenantsSQL + ` THEN tenant ELSE '' END`
+
 	// An index of a partitioned table is valid once every partition has it.
 	indexedSQL = `
 SELECT count(*) = 2 FROM pg_index
@@ -301,6 +309,7 @@ type Node struct {
 	Type        string    `json:"type"`
 	At          time.Time `json:"at"`
 	Target      string    `json:"target,omitempty"` // a command's addressee, or a message's topic
+	Tenant      string    `json:"tenant,omitempty"` // of a command that the outbox or the queue still has
 	Event       *Event    `json:"event,omitempty"`
 	Step        *Step     `json:"sent_by,omitempty"`
 	// Note marks a command that succeeded but has no events in an incomplete trace.
