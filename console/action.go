@@ -34,6 +34,7 @@ type action struct {
 	Title, Text string
 	Facts       []fact
 	Inputs      []input // the fields above the reason
+	Hidden      []fact  // the fields that the form sends back unchanged
 	Button      string
 	Danger      bool
 	// Back is the page that shows the result.

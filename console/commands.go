@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -56,19 +58,78 @@ func (c commandView) cancelLabel() string {
 	return "Cancel"
 }
 
+// commandQuery returns the filter in the address.
+func (r *request) commandQuery() (q commandadmin.Query, err error) {
+	text := func(name string) string { return strings.TrimSpace(r.param(name)) }
+	q = commandadmin.Query{Tenant: r.tenant(), State: r.param("state"), Type: text("type"), Target: text("target"), Code: text("code")}
+	if q.Until, err = browse.ParseTime("Older than", text("until"), time.Now()); err != nil {
+		return q, badRequest("%v.", err)
+	}
+	q.Until = q.Until.Truncate(time.Second)
+	return q, nil
+}
+
+// commandsLink returns the address of a route with a filter. An age becomes a time, so that the selection cannot grow.
+func commandsLink(route string, q commandadmin.Query) string {
+	var until string
+	if !q.Until.IsZero() {
+		until = q.Until.UTC().Format(time.RFC3339)
+	}
+	return link(route, "state", q.State, "type", q.Type, "tenant", q.Tenant, "target", q.Target, "code", q.Code, "until", until)
+}
+
+type commandList struct {
+	commandadmin.Query
+	TypedUntil string
+	States     []string
+	Commands   []commandView
+	Pager      pager
+}
+
+// Tab links to the list of another state. Only failed commands have a code.
+func (l commandList) Tab(state string) string {
+	l.State = state
+	if state != "" && state != commandadmin.Failed {
+		l.Code = ""
+	}
+	return commandsLink("commands", l.Query)
+}
+
+// Narrowed reports whether more than the state and the tenant are filtered.
+func (l commandList) Narrowed() bool {
+	return l.Query != commandadmin.Query{State: l.State, Tenant: l.Tenant}
+}
+
+// Buttons returns the actions on all commands that match the filter. Without a filter there are none.
+func (l commandList) Buttons() (all []button) {
+	if l.Query == (commandadmin.Query{}) || len(l.Commands) == 0 && l.Pager.Next == "" {
+		return nil
+	}
+	if l.State != commandadmin.Queued {
+		all = append(all, button{"Retry all that match", commandsLink("commands-retry", l.Query), ""})
+	}
+	label := "Cancel all that match"
+	if l.State == commandadmin.Failed {
+		label = "Dismiss all that match"
+	}
+	return append(all, button{label, commandsLink("commands-cancel", l.Query), "danger"})
+}
+
 func commandsPage(ctx context.Context, r *request) (page, error) {
-	q := commandadmin.Query{Tenant: r.tenant(), State: r.param("state"), Type: strings.TrimSpace(r.param("type")), After: r.param("after")}
+	filter, err := r.commandQuery()
+	if err != nil {
+		return page{}, err
+	}
+	q := filter
+	q.After = r.param("after")
 	found, err := r.commands().List(ctx, q)
 	var rows []commandView
 	for _, c := range found.Commands {
 		rows = append(rows, r.viewCommand(ctx, c))
 	}
-	return page{Template: "commands", Title: "Commands", Subtitle: "Asynchronous commands that have failed, are running, or wait in the queue.", Data: struct {
-		commandadmin.Query
-		States   []string
-		Commands []commandView
-		Pager    pager
-	}{q, []string{"", commandadmin.Failed, commandadmin.Running, commandadmin.Queued}, rows, r.pager("after", found.Next)}}, err
+	states := []string{"", commandadmin.Failed, commandadmin.Running, commandadmin.Queued}
+	return page{Template: "commands", Title: "Commands", Subtitle: "Asynchronous commands that have failed, are running, or wait in the queue.",
+		Data: commandList{filter, r.param("until"), states, rows, r.pager("after", found.Next)}}, err
 }
 
 func readCommand(ctx context.Context, r *request) (commandView, []activity, error) {
@@ -100,8 +161,17 @@ func commandActivity(ctx context.Context, r *request, id uuid.UUID) (all []activ
 	actions, err := r.commands().History(ctx, id)
 	for _, a := range actions {
 		entry := activity{At: a.At, Actor: a.Actor, Action: a.Action, Reason: a.Reason, State: a.State, Result: a.Result}
-		if id == uuid.Nil && a.Command != uuid.Nil {
-			entry.Target, entry.URL = "command "+a.Type, link("command", "id", a.Command)
+		switch {
+		case id != uuid.Nil:
+		case a.Command != uuid.Nil:
+			entry.Target = "command " + a.Type
+			entry.URL = link("command", "id", a.Command)
+		case a.Selection != "":
+			entry.Target = "commands with " + a.Selection
+			entry.URL = link("commands", "type", a.Type)
+		case a.Type != "":
+			entry.Target = "command type " + a.Type
+			entry.URL = link("command-types")
 		}
 		all = append(all, entry)
 	}
@@ -118,6 +188,9 @@ func commandAction(verb string) actionFunc {
 			Button: "Retry", Back: link("command", "id", c.ID), State: fmt.Sprint(c.State == commandadmin.Failed, len(history)),
 			Text:  "A worker executes the command again now. If it calls another system, check that the failed attempts did not take effect there.",
 			Facts: []fact{{"Command", c.Type + " " + c.Target}, {"State", c.Status()}},
+		}
+		if c.Tenant != "" {
+			a.Facts = append(a.Facts, fact{"Tenant", c.Tenant})
 		}
 		allowed, apply := c.CanRetry(), r.commands().Retry
 		if verb == "cancel" {

@@ -86,6 +86,47 @@ func TestCommandsAreCancelledAndDismissed(t *testing.T) {
 	d.get("activity").want(200, "sent by post done", "no longer needed done")
 }
 
+func TestCommandTypeIsPausedAndItsCommandsAreChanged(t *testing.T) {
+	testscale.Long(t)
+	d := newDepot(t)
+	d.broken.Store(true)
+	enqueue, start := d.installMailer()
+	for _, target := range []string{"1", "2", awkwardKey} {
+		enqueue(target)
+	}
+	pause := d.get("command-types").want(200, "no dispatcher running (3)").linkTo("command-pause?")
+	d.get("command-pause?type=parcel.mial").want(404, "parcel.mail")
+	d.get("command-resume?type=parcel.mail").want(409)
+	d.act(pause, "incident").want(200, "type paused (3)", "Resume")
+	start()
+
+	cancel := d.get("commands?state=queued&target=1").want(200, "type paused").linkTo("commands-cancel?")
+	readOnly := visit(t, d.app, viewer)
+	readOnly.get("command-types").want(200, "type paused").lacks("command-resume", "command-pause")
+	readOnly.get("commands?state=queued").want(200).lacks("commands-cancel")
+	form := d.get(cancel).want(200, "Cancel 1 command?").form("duplicate")
+	for _, address := range []string{cancel, "commands-retry?state=failed", pause, "command-resume?type=parcel.mail"} {
+		readOnly.send(http.MethodPost, address, form).want(403)
+	}
+	later := enqueue("1")
+	d.send(http.MethodPost, cancel, form)
+	d.get("command?id="+later).want(200, "Why it waits").lacks("requested")
+
+	d.act("command-resume?type=parcel.mail", "over").want(200)
+	d.await("command?id="+later, "not retried automatically")
+	d.await("commands-retry?state=failed", "Retry 3 commands?")
+	form = d.get("commands-retry?state=failed").form("fixed")
+	form.Set("count", "2")
+	d.send(http.MethodPost, "commands-retry?state=failed", form).want(409, "3 commands are selected by now, not 2")
+	d.broken.Store(false)
+	d.act("commands-retry?state=failed", "fixed").want(200)
+	d.await("command-types", "Nothing waits")
+	d.get("activity").want(200, "ada pause command type parcel.mail incident done", "duplicate done", "Commands retried: 3.")
+	for address, status := range map[string]int{"commands-cancel": 400, "commands-cancel?state=failed": 409, "commands?until=x": 400, "command-pause": 400} {
+		d.get(address).want(status)
+	}
+}
+
 func TestCommandOfSagaLinksToIt(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)

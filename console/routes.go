@@ -65,6 +65,12 @@ var routes = map[string]route{
 	"command-retry":  {section: "commands", action: commandAction("retry")},
 	"command-cancel": {section: "commands", action: commandAction("cancel")},
 
+	"commands-retry":  {section: "commands", action: selectionAction("retry")},
+	"commands-cancel": {section: "commands", action: selectionAction("cancel")},
+	"command-types":   {section: "commands", page: withTenants(commandTypesPage)},
+	"command-pause":   {section: "commands", action: commandTypeAction("pause")},
+	"command-resume":  {section: "commands", action: commandTypeAction("resume")},
+
 	"workers":  {section: "workers", page: workersPage},
 	"findings": {section: "findings", page: findingsPage},
 	"activity": {section: "activity", page: activityPage},

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,8 +22,37 @@ func (s *settings) withCommands(ctx context.Context, requireExplicit bool, f fun
 	return s.addRemedy(s.withDatabase(ctx, requireExplicit, func(db *pgxpool.Pool) error { return f(commandadmin.Admin{DB: db, Schema: s.schema}) }))
 }
 
+// commandFilter holds the flags that select commands.
+type commandFilter struct {
+	commandadmin.Query
+	since, until string
+}
+
+func (c *commandFilter) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&c.State, "state", "", "filter by state: queued, running or failed")
+	f.StringVar(&c.Type, "type", "", "filter by command type")
+	f.StringVar(&c.Tenant, "tenant", "", "only commands of the tenant with this `NAME`")
+	f.StringVar(&c.Target, "target", "", "filter by target, as it was sent")
+	f.StringVar(&c.Code, "code", "", "only failed commands with this code, such as timeout")
+	f.StringVar(&c.Error, "error", "", "only commands whose latest error contains `TEXT`")
+	f.StringVar(&c.since, "since", "", "enqueued at or after `TIME`: 2006-01-02T15:04:05Z, or an age such as 2h")
+	f.StringVar(&c.until, "until", "", "enqueued before `TIME`; 2h selects the commands that are older than that")
+}
+
+// query returns the filter, and makes s check its names.
+func (c *commandFilter) query(s *settings) (commandadmin.Query, error) {
+	s.require(browse.TenantNames, c.Tenant)
+	s.require(browse.CommandTypeNames, c.Type)
+	q, now := c.Query, time.Now()
+	var sinceErr, untilErr error
+	q.Since, sinceErr = browse.ParseTime("--since", c.since, now)
+	q.Until, untilErr = browse.ParseTime("--until", c.until, now)
+	return q, errors.Join(sinceErr, untilErr)
+}
+
 func commandListCommand(s *settings) *cobra.Command {
-	var q commandadmin.Query
+	var filter commandFilter
 	var pages paging
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -34,11 +65,10 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 		Example: examples("command list --state failed", "command list --type order.place -o json"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := pages.validate(); err != nil {
+			q, err := filter.query(s)
+			if err := cmp.Or(pages.validate(), err); err != nil {
 				return err
 			}
-			s.require(browse.TenantNames, q.Tenant)
-			s.require(browse.CommandTypeNames, q.Type)
 			return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) error {
 				all, next, err := readPages(pages, func(after string, limit int) ([]commandadmin.Command, string, error) {
 					q.After, q.Limit = after, limit
@@ -49,9 +79,7 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&q.State, "state", "", "filter by state: queued, running or failed")
-	cmd.Flags().StringVar(&q.Type, "type", "", "filter by command type")
-	cmd.Flags().StringVar(&q.Tenant, "tenant", "", "only commands of the tenant with this `NAME`")
+	filter.addFlags(cmd)
 	pages.addFlags(cmd, "maximum number of commands")
 	s.addOutputFlag(cmd)
 	return cmd
@@ -61,28 +89,24 @@ func printCommands(out io.Writer, page commandadmin.Page, now time.Time) error {
 	if len(page.Commands) == 0 {
 		return printLine(out, "no commands")
 	}
-	w := newTable(out, "COMMAND", "TYPE", "TARGET", "STATE", "ATTEMPTS", "AGE", "RETRY", "SAGA", "ERROR")
+	headers := []string{"COMMAND", "TYPE", "TARGET", "STATE", "ATTEMPTS", "AGE", "RETRY", "WHY IT WAITS", "SAGA", "ERROR"}
+	tenants := slices.ContainsFunc(page.Commands, func(c commandadmin.Command) bool { return c.Tenant != "" })
+	if tenants {
+		headers = slices.Insert(headers, 2, "TENANT")
+	}
+	w := newTable(out, headers...)
 	for _, c := range page.Commands {
-		printf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", c.ID, sanitize(c.Type, 60), sanitize(orDash(c.Target), 60), c.State, c.Attempts,
-			formatAge(c.EnqueuedAt, now), formatAge(c.RetryAt, now), orDash(withDetail(c.Saga, c.SagaKey)), sanitize(orDash(c.Error), 100))
+		printf(w, "%s\t%s\t", c.ID, sanitize(c.Type, 60))
+		if tenants {
+			printf(w, "%s\t", sanitize(orDash(c.Tenant), 60))
+		}
+		printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", sanitize(orDash(c.Target), 60), c.State, c.Attempts, formatAge(c.EnqueuedAt, now),
+			formatAge(c.RetryAt, now), orDash(c.WaitsFor.Text()), orDash(withDetail(c.Saga, c.SagaKey)), sanitize(orDash(c.Error), 100))
 	}
 	if page.Next != "" {
 		printf(w, "more: %s\n", safetext.Command("--after %s", page.Next))
 	}
 	return w.Flush()
-}
-
-// commandByID returns a subcommand that calls f with the ID in its argument.
-func (s *settings) commandByID(verb, short string, f func(context.Context, commandadmin.Admin, uuid.UUID) error) *cobra.Command {
-	cmd := &cobra.Command{Use: verb + " COMMAND", Short: short, Args: namedArgs("COMMAND"), RunE: func(cmd *cobra.Command, args []string) error {
-		id, err := parseID("command", args[0])
-		if err != nil {
-			return err
-		}
-		return s.withCommands(cmd.Context(), verb != "show", func(a commandadmin.Admin) error { return f(cmd.Context(), a, id) })
-	}}
-	s.addOutputFlag(cmd)
-	return cmd
 }
 
 type commandDetail struct {
@@ -91,13 +115,22 @@ type commandDetail struct {
 }
 
 func commandShowCommand(s *settings) *cobra.Command {
-	return withHelp(s.commandByID("show", "Show a command's state, error and operator actions", func(ctx context.Context, a commandadmin.Admin, id uuid.UUID) (err error) {
-		var d commandDetail
-		if d.Command, err = a.Get(ctx, id); err == nil {
-			d.Actions, err = a.History(ctx, id)
+	cmd := &cobra.Command{Use: "show COMMAND", Short: "Show a command's state, error and operator actions", Args: namedArgs("COMMAND")}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		id, err := parseID("command", args[0])
+		if err != nil {
+			return err
 		}
-		return printResult(s, d, err, printCommand)
-	}), `Show a command's state, its last error, and who has retried or cancelled it.
+		return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) (err error) {
+			var d commandDetail
+			if d.Command, err = a.Get(cmd.Context(), id); err == nil {
+				d.Actions, err = a.History(cmd.Context(), id)
+			}
+			return printResult(s, d, err, printCommand)
+		})
+	}
+	s.addOutputFlag(cmd)
+	return withHelp(cmd, `Show a command's state, its last error, and who has retried or cancelled it.
 COMMAND is an ID from "daybook command list".
 
 Exit codes: 0 done, 1 failed, 2 not found.`, "command show 0190f5fe-7c00-7a00-8000-000000000000")
@@ -106,7 +139,8 @@ Exit codes: 0 done, 1 failed, 2 not found.`, "command show 0190f5fe-7c00-7a00-80
 func printCommand(out io.Writer, d commandDetail, now time.Time) error {
 	w, line := newFieldList(out)
 	for _, f := range [][2]string{
-		{"command", d.ID.String()}, {"type", d.Type}, {"target", d.Target}, {"state", withDetail(d.State, d.Code)}, {"requested", d.Requested},
+		{"command", d.ID.String()}, {"type", d.Type}, {"tenant", d.Tenant}, {"target", d.Target},
+		{"state", withDetail(d.State, d.Code)}, {"why it waits", d.WaitsFor.Text()}, {"requested", d.Requested},
 		{"saga", withDetail(d.Saga, d.SagaKey)}, {"correlation", d.CorrelationID}, {"enqueued", formatTime(d.EnqueuedAt, now)},
 		{"failed attempts", fmt.Sprint(d.Attempts)}, {"failing since", formatTime(d.FailingSince, now)}, {"next attempt", formatTime(d.RetryAt, now)},
 		{"finished", formatTime(d.FinishedAt, now)}, {"error", d.Error},
@@ -121,40 +155,41 @@ func printCommand(out io.Writer, d commandDetail, now time.Time) error {
 	return w.Flush()
 }
 
-// commandActionCommand returns the command that retries or cancels an asynchronous command.
-func (s *settings) commandActionCommand(verb, short, long string, request func(commandadmin.Admin, context.Context, uuid.UUID, string, string) (commandadmin.Action, error)) *cobra.Command {
-	var act actionFlags
-	var w waitFlags
-	cmd := s.commandByID(verb, short, func(ctx context.Context, a commandadmin.Admin, id uuid.UUID) error {
-		action, err := request(a, ctx, id, act.options().Actor, act.reason)
-		if err == nil && w.waits() {
-			waiting, cancel := context.WithTimeout(ctx, 30*time.Second)
-			defer cancel()
-			advice := fmt.Sprintf("the request stays stored: see `%s`", safetext.Command("daybook command show %s", id))
-			if action, err = a.Wait(waiting, action); ctx.Err() != nil {
-				return &exitError{exitInterrupted, errors.New("no longer waiting; " + advice)}
-			} else if err != nil && waiting.Err() != nil {
-				return errors.New("no dispatcher has applied the request in 30s: check `daybook worker list`; " + advice)
-			}
-		}
-		return printResult(s, action, err, func(out io.Writer, a commandadmin.Action, _ time.Time) error {
-			return printLine(out, a.Result)
+type commandHistory struct {
+	Actions []commandadmin.Action `json:"actions"`
+}
+
+func commandHistoryCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{Use: "history", Short: "List the operator actions on commands and their types", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+		return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) error {
+			actions, err := a.History(cmd.Context(), uuid.Nil)
+			return printResult(s, commandHistory{actions}, err, printCommandHistory)
 		})
-	})
-	act.addAuditFlags(cmd, false)
-	w.addWaitFlags(cmd, "the request", true)
-	return withHelp(cmd, long+`
+	}}
+	s.addOutputFlag(cmd)
+	return withHelp(cmd, `List the latest 100 retries, cancellations, pauses and resumptions, newest first.
+An action on a selection is one entry.
 
-By default, the command waits up to 30s for a dispatcher to apply the request.
-For the commands of a saga, use "daybook saga" instead.
+Exit codes: 0 done, 1 failed.`, "command history")
+}
 
-Exit codes: 0 done, 1 failed, 2 refused or not found, 130 the wait was interrupted.`, "command "+verb+` 0190f5fe-7c00-7a00-8000-000000000000 --reason "ticket 1093"`)
+func printCommandHistory(out io.Writer, h commandHistory, _ time.Time) error {
+	if len(h.Actions) == 0 {
+		return printLine(out, "no actions")
+	}
+	w := newTable(out, "TIME", "BY", "ACTION", "ON", "REASON", "STATE", "RESULT")
+	for _, a := range h.Actions {
+		on := cmp.Or(a.Selection, a.Type)
+		if a.Command != uuid.Nil {
+			on += " " + a.Command.String()
+		}
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", a.At.Format(time.RFC3339), sanitize(a.Actor, 60), a.Action, sanitize(orDash(on), 200),
+			sanitize(orDash(a.Reason), 100), a.State, a.Result)
+	}
+	return w.Flush()
 }
 
 func commandCommand(s *settings) *cobra.Command {
-	return listingCommand(s, "command", "List, retry and cancel asynchronous commands", commandListCommand, commandShowCommand(s),
-		s.commandActionCommand("retry", "Run a failed or waiting command again", `Run a failed command again, or end the backoff of one that waits for a retry.
-Fix the cause first. "daybook command show" has the result of the new attempt.`, commandadmin.Admin.Retry),
-		s.commandActionCommand("cancel", "Cancel an unfinished command, or dismiss a failed one", `Cancel a command that has not been executed. For a failed command, dismiss the
-failure, so that "daybook status" no longer reports it.`, commandadmin.Admin.Cancel))
+	return listingCommand(s, "command", "List, pause, retry and cancel asynchronous commands", commandListCommand, commandShowCommand(s),
+		commandTypesCommand(s), commandHistoryCommand(s), commandRetryCommand(s), commandCancelCommand(s), commandPauseCommand(s), commandResumeCommand(s))
 }

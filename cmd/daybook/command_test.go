@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -81,6 +82,67 @@ func TestCommandsAreListedRetriedAndCancelled(t *testing.T) {
 		t.Errorf("got %+v, want a finished cancellation with its reason", action)
 	}
 	expect(0, `"commands": []`, "command", "list", "-o", "json")
+}
+
+func TestCommandTypesArePausedAndSelectionsChanged(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type notify struct{}
+	type unused struct{}
+	var repaired atomic.Bool
+	app := daybooktest.Start(t, daybook.Config{Tenants: true}, func(app *daybook.App) {
+		daybook.Handle(app, "mail.unused", func(context.Context, string, unused) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
+		daybook.Handle(app, "mail.notify", func(context.Context, string, notify) (bus.Reply, error) {
+			if !repaired.Load() {
+				return bus.Reply{}, bus.Permanent(errors.New("mailbox full"))
+			}
+			return bus.Reply{}, nil
+		}, bus.WithoutKey())
+	})
+	url := pgtest.URL(app.Pool)
+	expect := commandChecker(t, url)
+	check := func(code int, want, line string) string {
+		t.Helper()
+		return expect(code, want, strings.Fields(line)...)
+	}
+	for _, tenant := range []string{"acme", "globex"} {
+		check(0, "", "tenant add "+tenant)
+		for _, target := range []string{"a", "pay-7f-3c"} {
+			ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{CorrelationID: tenant + target})
+			_, err := app.Enqueue(daybook.WithTenant(ctx, tenant), target, notify{})
+			livetest.Check(t, err)
+		}
+	}
+	awaitOutput(t, url, `"failed": 4`, "command types -o json")
+	wantContains(t, check(0, `"tenant": "acme"`, "command list --tenant acme -o json"), `"target": "a"`, `"target": "pay-7f-3c"`)
+	if out := check(0, "TENANT", "command list --target a"); strings.Contains(out, "acme/") || strings.Count(out, "mail.notify") != 2 {
+		t.Errorf("want the two commands for the target a as they were sent, got:\n%s", out)
+	}
+	check(0, "to a in tenant acme", "trace acmea")
+
+	check(1, "--reason is missing", "command pause mail.notify")
+	check(exitRefused, "types: mail.notify", "command pause mail.notfy --reason x")
+	check(exitRefused, "not paused", "command resume mail.notify --reason x")
+	check(0, "paused", "command pause mail.unused --actor ada --reason incident")
+	check(0, "mail.unused", "command types --tenant acme")
+	check(0, "resumed", "command resume mail.unused --reason over")
+
+	check(1, "COMMAND is missing", "command retry")
+	check(1, "--reason is missing", "command retry --state failed")
+	check(1, "not both", "command retry 0190f5fe-7c00-7a00-8000-000000000000 --state failed")
+	wantContains(t, check(0, "4 commands", "command retry --state failed --error MAILBOX --dry-run"), "pay-7f-3c", "nothing was changed")
+	check(exitRefused, "give --yes", "command retry --state failed --reason x")
+	check(exitRefused, "no failed or unfinished command matches", "command cancel --until 1h --reason x")
+	check(exitRefused, "no failed or unfinished command matches", "command cancel --code timeout --reason x")
+	check(0, "dismissed: 1", "command cancel --tenant acme --target a --code permanent --since 1h --reason obsolete --wait")
+	repaired.Store(true)
+	check(0, `"commands": 3`, "command retry --type mail.notify --reason emptied --yes --rate 1000 -o json")
+	awaitOutput(t, url, "no failed or unfinished commands, and no paused types", "command types")
+	out := check(0, "incident", "command history")
+	wantContains(t, out, "ada", `tenant "acme", target "a"`, "Commands retried: 3.")
+	if n := strings.Count(out, "emptied"); n != 1 {
+		t.Errorf("the retry has %d entries, want one:\n%s", n, out)
+	}
 }
 
 func TestEventsAndWorkersOfAnApp(t *testing.T) {

@@ -134,6 +134,9 @@ func visitPages(b *browser) {
 		{"events", "events?category=order", "order.confirmed"},
 		{"event-types", "event-types", "checkout"},
 		{"commands", "commands", "Commands"},
+		{"command-types", "command-types", "Pause another type"},
+		{"commands-failed", "commands?state=failed", "Older than"},
+		{"command-pause", "command-pause?type=order.cancel", "use no attempt"},
 		{"workers", "workers", "holds the lease"},
 		{"overview", "", "812"},
 	} {

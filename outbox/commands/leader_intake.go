@@ -41,6 +41,8 @@ type intake struct {
 	// interrupts lists the commands in the table whose undo or resend has arrived.
 	interrupts []queue.Interruption
 
+	requests requestState
+
 	buffered, bufferedBytes int // of the commands in memory that have no row
 }
 
@@ -93,6 +95,9 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	}
 	entries, err := l.decodeEntries(l.work, events, l.horizon)
 	if err != nil {
+		return err
+	}
+	if err := l.findCancelled(entries); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -53,43 +56,61 @@ func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 	return true, err
 }
 
-// serveRequests applies the retries and cancellations that operators have asked for. A leader calls it before it reads
-// any command, so a command that was cancelled while no dispatcher ran never starts.
+// requestState is what the leader knows of the operators' requests. It holds no request, because there may be one for
+// each command in the outbox.
+type requestState struct {
+	readable  bool  // a copy of leader.servesRequests for the reader
+	delivered int64 // the highest position that was read
+	// No request had a later position than last at the time checkedAt.
+	last      int64
+	checkedAt time.Time
+}
+
+// serveRequests applies the operators' requests for the commands that have been read. Their commands were in memory, or
+// on their way to the table, when the operator acted.
 func (l *leader) serveRequests() (err error) {
 	ctx, cancel := l.latency.WithTimeout(l.held, settleTimeout)
 	defer cancel()
 	admin := commandadmin.Admin{DB: l.db, Schema: l.schema}
 	if !l.servesRequests {
-		if l.servesRequests, err = inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema); !l.servesRequests {
-			return err
-		}
+		l.servesRequests, err = inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema)
 	}
-	requests, err := admin.Requests(ctx)
-	if err != nil {
+	l.mu.Lock()
+	l.requests.readable = l.servesRequests
+	through := l.requests.delivered
+	l.mu.Unlock()
+	if !l.servesRequests {
+		return err
+	}
+	if err := admin.ServeRequests(ctx, through, func(page []commandadmin.Request) error { return l.applyRequests(ctx, admin, page) }); err != nil {
 		l.servesRequests = false // the privileges may have been revoked
-		return fmt.Errorf("commands: read the requests of operators: %w", err)
+		return fmt.Errorf("commands: apply the requests of operators: %w", err)
 	}
-	l.noteCancellations(requests)
-	if len(requests) == 0 {
-		return nil
-	}
+	return nil
+}
+
+func (l *leader) applyRequests(ctx context.Context, admin commandadmin.Admin, requests []commandadmin.Request) error {
+	l.cancelInMemory(requests)
 	var cancelled, retried, hurried []string
 	var cancelledThrough, retriedThrough []int64
 	for _, r := range requests {
-		if r.Cancel {
+		if r.Stored && r.Cancel {
 			cancelled = append(cancelled, r.Command.String())
 			cancelledThrough = append(cancelledThrough, r.Position)
-		} else {
+		} else if r.Stored {
 			retried = append(retried, r.Command.String())
 			retriedThrough = append(retriedThrough, r.Position)
 		}
+	}
+	if len(cancelled)+len(retried) == 0 {
+		return nil
 	}
 	if err := l.transact(ctx, l.db, func(b *pgx.Batch) {
 		l.table.Lock(b, l.clock.inTable())
 		l.table.Cancel(b, cancelled, cancelledThrough, queue.Arrivals{})
 		l.table.Hurry(b, retried, retriedThrough, &hurried)
 	}); err != nil {
-		return fmt.Errorf("commands: apply the requests of operators: %w", err)
+		return err
 	}
 	l.mu.Lock()
 	l.surveySoon()
@@ -104,27 +125,58 @@ func (l *leader) serveRequests() (err error) {
 	return nil
 }
 
-// noteCancellations marks the cancelled commands that are in memory, and remembers the others until they are read.
-func (l *leader) noteCancellations(requests []commandadmin.Request) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	clear(l.cancelled)
+func (l *leader) cancelInMemory(requests []commandadmin.Request) {
+	through := map[uuid.UUID]int64{}
 	for _, r := range requests {
 		if r.Cancel {
-			l.cancelled[r.Command] = max(l.cancelled[r.Command], r.Position)
+			through[r.Command] = max(through[r.Command], r.Position)
 		}
 	}
-	if len(l.cancelled) == 0 {
-		return
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for e := range l.entries {
-		if l.isCancelled(e) {
+		if e.position() <= through[e.command.ID] {
 			l.markCancelled(e)
 		}
 	}
 }
 
-// isCancelled reports whether an operator has asked to cancel e. The caller holds mu.
+// findCancelled sets l.cancelled for a batch from the source, so that a command that was cancelled before it was read
+// never starts. While there are no requests, it makes at most one query per pollEvery.
+func (l *leader) findCancelled(entries []*entry) error {
+	l.mu.Lock()
+	known := l.requests
+	l.cancelled = nil
+	for _, e := range entries {
+		l.requests.delivered = max(l.requests.delivered, e.position())
+	}
+	l.mu.Unlock()
+	stale := time.Since(known.checkedAt) > pollEvery
+	var ids []string
+	for _, e := range entries {
+		if stale || e.position() <= known.last {
+			ids = append(ids, e.command.ID.String())
+		}
+	}
+	if len(ids) == 0 || !known.readable {
+		return nil
+	}
+	began := time.Now()
+	cancelled, last, err := commandadmin.Admin{DB: l.db, Schema: l.schema}.Cancellations(l.work, ids)
+	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return fmt.Errorf("commands: read the requests of operators: %w", err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cancelled = cancelled
+	l.requests.last = last
+	if stale {
+		l.requests.checkedAt = began
+	}
+	return nil
+}
+
+// isCancelled reports whether an operator has asked to cancel e, which was just read. The caller holds mu.
 func (l *leader) isCancelled(e *entry) bool { return e.position() <= l.cancelled[e.command.ID] }
 
 // markCancelled keeps a command in memory from starting. In the table, it does not wait for its turn. The caller holds mu.

@@ -75,3 +75,9 @@ CREATE TABLE {schema}.command_types (
 SELECT {schema}.copy_grants('{schema}.operations', '{schema}.queued_commands'),
        {schema}.copy_grants('{schema}.operations', '{schema}.command_lanes'),
        {schema}.copy_grants('{schema}.operations', '{schema}.command_types');
+
+-- An action can concern a whole type, or all commands that match a filter. Its command is then the nil UUID.
+ALTER TABLE {schema}.command_actions
+  ADD COLUMN selection text NOT NULL DEFAULT '',  -- describes the filter
+  ADD COLUMN commands  int NOT NULL DEFAULT 0,    -- how many of the selected commands it has reached
+  ADD COLUMN part_of   uuid;                      -- the action on a selection that has reached this command

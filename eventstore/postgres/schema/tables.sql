@@ -25,16 +25,19 @@ CREATE TABLE {schema}.checkpoints (
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 
 CREATE TABLE {schema}.command_actions (
-  id       uuid NOT NULL DEFAULT gen_random_uuid(),
-  command  uuid NOT NULL,
-  position bigint NOT NULL,  -- of the command's latest copy in the outbox
-  type     text COLLATE "C" NOT NULL,
-  action   text NOT NULL,  -- retry, cancel or dismiss
-  actor    text NOT NULL,
-  reason   text NOT NULL,
-  at       timestamptz NOT NULL DEFAULT clock_timestamp(),
-  result   text NOT NULL,  -- a code; empty while the action waits for a dispatcher
-  tenant   text NOT NULL DEFAULT ''::text,  -- of the command
+  id        uuid NOT NULL DEFAULT gen_random_uuid(),
+  command   uuid NOT NULL,
+  position  bigint NOT NULL,  -- of the command's latest copy in the outbox
+  type      text COLLATE "C" NOT NULL,
+  action    text NOT NULL,  -- retry, cancel or dismiss
+  actor     text NOT NULL,
+  reason    text NOT NULL,
+  at        timestamptz NOT NULL DEFAULT clock_timestamp(),
+  result    text NOT NULL,  -- a code; empty while the action waits for a dispatcher
+  tenant    text NOT NULL DEFAULT ''::text,  -- of the command
+  selection text NOT NULL DEFAULT ''::text,  -- describes the filter
+  commands  integer NOT NULL DEFAULT 0,  -- how many of the selected commands it has reached
+  part_of   uuid,  -- the action on a selection that has reached this command
   PRIMARY KEY (id)
 );
 CREATE INDEX command_actions_history ON {schema}.command_actions (at);

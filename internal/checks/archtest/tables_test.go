@@ -22,18 +22,17 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	".": {reads: "operations"},
 	"eventstore/postgres": {
-		reads: "projection_versions",
+		reads: "projection_versions queued_commands",
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas",
+		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions queued_commands saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "erasures event_tags events failed_commands letters operations outbox outbox_tails redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails queued_commands redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {
-		reads: "operations outbox outcomes saga_commands",
+		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
 	"internal/ops/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},
@@ -64,7 +63,7 @@ var tableRules = map[string]tableRule{
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/testkit/banktest":     {reads: "events"},
 	"internal/worker/timers":        {reads: "tenants"},
-	"internal/evolution/shapecheck": {reads: "letters operations saga_commands saga_inputs saga_names sagas stream_snapshots"},
+	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},

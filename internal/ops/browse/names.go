@@ -44,7 +44,7 @@ var (
 	SagaNames        = NameKind{"saga", "sagas", sagasSQL, nil}
 	TopicNames       = NameKind{"topic", "topics", topicsSQL, nil}
 	EventTypeNames   = NameKind{"event type", "event types", eventlog.TypesSQL, Reader.declaredEvents}
-	CommandTypeNames = NameKind{"command type", "command types", commandsSQL + ` UNION ALL SELECT type FROM {schema}.failed_commands`, nil}
+	CommandTypeNames = NameKind{"command type", "command types", commandsSQL + ` UNION ALL SELECT type FROM {schema}.failed_commands UNION ALL SELECT type FROM {schema}.command_types`, nil}
 	MessageTypeNames = NameKind{"message type", "message types",
 		`SELECT type FROM {schema}.letters UNION ALL ` + commandsSQL + ` UNION ALL ` + eventlog.TypesSQL, Reader.declaredEvents}
 )

@@ -25,25 +25,39 @@ import (
 // ErrRefused means that an action is not possible in the command's state. The error's text says why.
 var ErrRefused = errors.New("refused")
 
-// Action is an operator's action on a command.
+// Action is an operator's action on a command, on a [Selection], or on a type.
 type Action struct {
 	ID uuid.UUID `json:"id"`
-	// Command is zero if a dispatcher dismissed the failed commands that exceeded the limit.
+	// Command is zero unless the action concerns one command.
 	Command uuid.UUID `json:"command"`
 	Type    string    `json:"type"`
-	// Action is retry, cancel or dismiss.
+	// Selection describes the filter of an action on a selection, and Commands counts the commands that it has reached.
+	Selection string `json:"selection,omitempty"`
+	Commands  int    `json:"commands,omitempty"`
+	// Action is retry, cancel, dismiss, pause or resume.
 	Action string    `json:"action"`
 	Actor  string    `json:"actor"`
 	Reason string    `json:"reason,omitempty"`
 	At     time.Time `json:"at"`
-	// State is waiting, done or refused. Result explains it in a sentence, and never quotes a payload.
+	// State is waiting, done, refused or, for a selection, incomplete. Result explains it in a sentence, and never quotes
+	// a payload.
 	State  string `json:"state"`
 	Result string `json:"result"`
 }
 
 // describe converts a stored result, which is a constant of this package or the state in which the command finished.
-func describe(action, result string) (state, text string) {
+func describe(action, result string, commands int) (state, text string) {
 	switch {
+	case result == "begun":
+		return "incomplete", fmt.Sprintf("Commands reached so far: %d. The action is still running, or was interrupted.", commands)
+	case result == "ended" && action == "cancel":
+		return "done", fmt.Sprintf("Commands cancelled or dismissed: %d. One that had started may still take effect.", commands)
+	case result == "ended":
+		return "done", fmt.Sprintf("Commands retried: %d.", commands)
+	case result == "paused":
+		return "done", "The type is paused. Its queued commands stop starting within about a second."
+	case result == "resumed":
+		return "done", "The type is resumed."
 	case result == "" && action == "cancel":
 		return "waiting", "The cancellation waits for a dispatcher, or for a running attempt to end. The command may still take effect."
 	case result == "":
@@ -69,6 +83,14 @@ func (c Command) CanRetry() bool { return c.refusal("retry") == "" }
 
 // CanCancel reports whether [Admin.Cancel] accepts the command.
 func (c Command) CanCancel() bool { return c.refusal("cancel") == "" }
+
+// Check returns [ErrRefused], with the reason, unless the action retry or cancel is possible.
+func (c Command) Check(action string) error {
+	if why := c.refusal(action); why != "" {
+		return fmt.Errorf("%s command %s: %w: %s", action, c.ID, ErrRefused, why)
+	}
+	return nil
+}
 
 // refusal returns why an action is not possible, or "".
 func (c Command) refusal(action string) string {
@@ -110,8 +132,12 @@ func (a Admin) Cancel(ctx context.Context, id uuid.UUID, actor, reason string) (
 	return a.act(ctx, "cancel", id, actor, reason)
 }
 
-// lockTimeout limits an operator's wait for any lock.
-const lockTimeout = 10 * time.Second
+const (
+	// lockTimeout limits an operator's wait for any lock.
+	lockTimeout = 10 * time.Second
+	// lockPrefix and a command's ID name the lock of its actions.
+	lockPrefix = "daybook command "
+)
 
 func checkOperator(v bulk.Validator, actor, reason string) error {
 	return cmp.Or(v.Required("actor", actor, 200, "name the operator"), v.Text("reason", reason, 2000, "give a short text"))
@@ -128,19 +154,19 @@ func (a Admin) act(ctx context.Context, action string, id uuid.UUID, actor, reas
 	}
 	err = bulk.Tx{LockTimeout: lockTimeout}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) error {
 		a := Admin{DB: tx, Schema: a.Schema}
-		if err := bulk.Lock(ctx, tx, "daybook command "+id.String()); err != nil {
+		if err := bulk.Lock(ctx, tx, lockPrefix+id.String()); err != nil {
 			return err
 		}
 		if c, err = a.Get(ctx, id); err != nil {
 			return err
 		}
-		switch why := c.refusal(action); {
-		case why != "":
-			return fmt.Errorf("%s: %w: %s", v, ErrRefused, why)
+		switch refused := c.Check(action); {
+		case refused != nil:
+			return refused
 		case !c.kept:
 			return nil
 		case action == "retry":
-			if err = a.requeue(ctx, tx, id); err == nil {
+			if err = a.requeue(ctx, tx, []string{id.String()}); err == nil {
 				done, err = a.readAction(ctx, recordSQL, record(action, "queued")...)
 			}
 		default:
@@ -183,14 +209,12 @@ func changeRows(b *pgx.Batch, t queue.Table, action string, ids []string, throug
 // the queue's lock.
 func (a Admin) changeQueue(ctx context.Context, record func(*pgx.Batch), change func(*pgx.Batch, queue.Table)) error {
 	table := queue.Table{Schema: a.Schema}
-	b := &pgx.Batch{}
-	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
-	b.Queue(fmt.Sprintf("SELECT set_config('lock_timeout', '%d', true), %s", lockTimeout.Milliseconds(), pgsql.IndexScansSQL))
-	record(b)
-	table.Lock(b, queue.Clock{})
-	change(b, table)
-	b.Queue("COMMIT")
-	return a.DB.SendBatch(ctx, b).Close()
+	return a.send(ctx, func(b *pgx.Batch) {
+		b.Queue(`SELECT set_config('lock_timeout', $1::bigint::text, true)`, lockTimeout.Milliseconds())
+		record(b)
+		table.Lock(b, queue.Clock{})
+		change(b, table)
+	})
 }
 
 // queueAction is [Admin.readAction] in a batch.
@@ -201,38 +225,45 @@ func (a Admin) queueAction(b *pgx.Batch, into *Action, sql string, args ...any) 
 	})
 }
 
-// requeue moves a failed command back to the outbox.
-func (a Admin) requeue(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
+// requeue moves failed commands back to the outbox, in the given order.
+func (a Admin) requeue(ctx context.Context, tx pgx.Tx, ids []string) error {
 	// An earlier request must get its result from the operation before that is reopened.
-	if err := a.exec(ctx, settleSQL+` AND a.command = $1::uuid`, id.String()); err != nil {
+	if err := a.exec(ctx, settleSQL+` AND a.command = ANY ($1::text[]::uuid[])`, ids); err != nil {
 		return err
 	}
-	if err := a.exec(ctx, `SELECT {schema}.reopen_command($1::uuid)`, id.String()); err != nil {
+	if err := a.exec(ctx, `SELECT {schema}.reopen_command(id::uuid) FROM unnest($1::text[]) id ORDER BY id`, ids); err != nil {
 		return err
 	}
-	m := outbox.Message{Topic: "commands", ID: id}
-	var headers []byte
-	meta := &m.Metadata
-	var tenants bool
-	err := tx.QueryRow(ctx, pgsql.Expand(takeSQL, a.Schema), id.String()).Scan(
-		&m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data, &tenants)
+	messages, err := pgx.CollectRows(a.query(ctx, takeSQL, ids), scanFailed)
 	if err != nil {
 		return err
-	} else if tenants { // the outbox adds the tenant again
-		m.Key = tenancy.TrimKey(meta.Tenant, m.Key)
+	} else if len(messages) < len(ids) {
+		return errors.New("a failed command was removed meanwhile: try again")
 	}
-	stored, err := eventstore.DecodeHeaders(headers)
-	if err != nil {
-		return err
-	}
-	meta.Headers = map[string]string{}
-	maps.Copy(meta.Headers, stored)
-	meta.Headers[HeaderRetried] = uuid.NewString()
 	// Enqueue merges the metadata of its context. The operator's would change the command's tenant, actor and scope.
 	bare, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	return outbox.Schema(a.Schema).Enqueue(bare, tx, m)
+	return outbox.Schema(a.Schema).Enqueue(bare, tx, messages...)
+}
+
+// scanFailed returns the message that sends a failed command again.
+func scanFailed(row pgx.CollectableRow) (outbox.Message, error) {
+	m := outbox.Message{Topic: "commands"}
+	meta := &m.Metadata
+	var headers []byte
+	var tenants bool
+	if err := row.Scan(&m.ID, &m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data, &tenants); err != nil {
+		return m, err
+	}
+	if tenants { // the outbox adds the tenant again
+		m.Key = tenancy.TrimKey(meta.Tenant, m.Key)
+	}
+	stored, err := eventstore.DecodeHeaders(headers)
+	meta.Headers = map[string]string{}
+	maps.Copy(meta.Headers, stored)
+	meta.Headers[HeaderRetried] = uuid.NewString()
+	return m, err
 }
 
 // Wait polls until an action no longer waits. It returns [ErrRefused] if the action came too late. If ctx ends first,
@@ -250,9 +281,10 @@ func (a Admin) Wait(ctx context.Context, action Action) (Action, error) {
 	return action, err
 }
 
-// History returns the latest 100 actions on a command, newest first. If command is zero, it covers all commands.
+// History returns the latest 100 actions on a command, newest first. If command is zero, it covers all commands,
+// selections and types.
 func (a Admin) History(ctx context.Context, command uuid.UUID) ([]Action, error) {
-	rows := a.query(ctx, actionsSQL+` WHERE $1::boolean OR a.command = $2::uuid ORDER BY a.at DESC LIMIT 100`, command == uuid.Nil, command.String())
+	rows := a.query(ctx, actionsSQL+` WHERE $1::boolean AND a.part_of IS NULL OR a.command = $2::uuid ORDER BY a.at DESC LIMIT 100`, command == uuid.Nil, command.String())
 	all, err := pgx.CollectRows(rows, scanAction)
 	if err != nil {
 		return nil, fmt.Errorf("read the actions on commands: %w", err)
@@ -265,8 +297,8 @@ func (a Admin) readAction(ctx context.Context, sql string, args ...any) (Action,
 }
 
 func scanAction(row pgx.CollectableRow) (x Action, err error) {
-	err = row.Scan(bulk.Into(&x.ID, &x.Command, &x.Type, &x.Action, &x.Actor, &x.Reason, &x.At, &x.Result)...)
-	x.State, x.Result = describe(x.Action, x.Result)
+	err = row.Scan(bulk.Into(&x.ID, &x.Command, &x.Type, &x.Selection, &x.Commands, &x.Action, &x.Actor, &x.Reason, &x.At, &x.Result)...)
+	x.State, x.Result = describe(x.Action, x.Result, x.Commands)
 	return x, err
 }
 
@@ -275,17 +307,17 @@ const (
 	resultSQL = `coalesce(nullif(a.result, ''),
        (SELECT CASE WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN o.code ELSE o.state END
           FROM {schema}.operations o WHERE o.id = a.command AND o.finished_at IS NOT NULL),
-       CASE WHEN a.position <= ` + checkpointSQL + `
-             AND (SELECT true FROM {schema}.queued_commands q WHERE q.id = a.command AND (q.position <= a.position) IS TRUE LIMIT 1) IS NULL THEN 'result unknown' ELSE '' END)`
+       CASE WHEN a.position <= ` + checkpointSQL + ` AND NOT ` + hasRowSQL + ` THEN 'result unknown' ELSE '' END)`
 	settleSQL = `UPDATE {schema}.command_actions a SET result = ` + resultSQL + ` WHERE a.result = '' AND ` + resultSQL + ` <> ''`
 
-	actionColumns = `a.id::text, a.command::text, a.type, a.action, a.actor, a.reason, a.at, ` + resultSQL
+	actionColumns = `a.id::text, a.command::text, a.type, a.selection, a.commands, a.action, a.actor, a.reason, a.at, ` + resultSQL
 	actionsSQL    = `SELECT ` + actionColumns + ` FROM {schema}.command_actions a`
 	recordSQL     = `
 INSERT INTO {schema}.command_actions AS a (command, position, type, action, actor, reason, result, tenant) VALUES ($1::uuid, $2, $3, $4, $5, $6, $7, $8)
 RETURNING ` + actionColumns
 
 	takeSQL = `
-DELETE FROM {schema}.failed_commands WHERE id = $1::uuid
-RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data, ` + tenantsql.HasTenantsSQL
+WITH taken AS (DELETE FROM {schema}.failed_commands WHERE id = ANY ($1::text[]::uuid[]) RETURNING *)
+SELECT id::text, key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data, ` + tenantsql.HasTenantsSQL + `
+  FROM taken ORDER BY array_position($1::text[], id::text)`
 )

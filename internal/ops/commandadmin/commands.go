@@ -1,4 +1,4 @@
-// Package commandadmin lists, retries and cancels asynchronous commands for the CLI and the console. It needs neither
+// Package commandadmin lists, pauses, retries and cancels asynchronous commands for the CLI and the console. It needs neither
 // the application's code nor its encryption keys.
 //
 // An unfinished command has a row in the table of package queue, or is in the outbox after the dispatcher's checkpoint.
@@ -20,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -52,7 +51,9 @@ type Command struct {
 	Tenant string `json:"tenant,omitempty"`
 	// State is Queued, Running or Failed. [Admin.Get] also returns done, refused, expired, cancelled and dismissed.
 	State string `json:"state"`
-	Code  string `json:"code,omitempty"`
+	// WaitsFor is set while the command is unfinished and does not run.
+	WaitsFor Cause  `json:"waits_for,omitempty"`
+	Code     string `json:"code,omitempty"`
 	// Error is the latest error. It can quote the payload.
 	Error string `json:"error,omitempty"`
 	// Attempts counts the failed attempts.
@@ -78,19 +79,8 @@ type Command struct {
 
 func (c *Command) scanTargets() []any {
 	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
-		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.stored, &c.keyUsed, &c.pastDeadline, &c.Tenant}
-}
-
-// Query selects a page of commands.
-type Query struct {
-	// State is Queued, Running or Failed. If it is empty, the failed commands are followed by the unfinished ones.
-	State, Type string
-	// Tenant, if set, selects the commands of one tenant.
-	Tenant string
-	// After is the Next of the previous page.
-	After string
-	// Limit is at most 1,000. Default 50.
-	Limit int
+		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.stored, &c.keyUsed, &c.pastDeadline, &c.Tenant,
+		&c.WaitsFor}
 }
 
 // Page lists failed commands newest first, and unfinished ones oldest first.
@@ -109,8 +99,7 @@ type cursor struct {
 func (a Admin) List(ctx context.Context, q Query) (Page, error) {
 	const v = bulk.Validator("list commands")
 	at, err := bulk.DecodeCursor(v, q.After, func(c cursor) bool { return q.State == "" || c.Failed == (q.State == Failed) })
-	if err := cmp.Or(err, v.Limit(q.Limit), v.Text("type", q.Type, 0, "give the name of a command type"), v.Text("tenant", q.Tenant, 0, "give the name of a tenant"),
-		v.That(slices.Contains([]string{"", Queued, Running, Failed}, q.State), "state", q.State, "is unknown", "use queued, running or failed")); err != nil {
+	if err := cmp.Or(err, v.Limit(q.Limit), q.validate(v)); err != nil {
 		return Page{}, err
 	}
 	at, q.Limit = cmp.Or(at, &cursor{Failed: q.State == "" || q.State == Failed}), cmp.Or(q.Limit, defaultLimit)
@@ -127,18 +116,18 @@ func (a Admin) List(ctx context.Context, q Query) (Page, error) {
 }
 
 func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err error) {
-	s, from := bulk.Query{Order: "m.position"}, failedSQL
+	s := bulk.Query{Order: "m.position"}
+	var from string
 	if at.Failed {
 		s.Order = "m.position DESC"
 		s.Seek(at.Position > 0, "m.position < %s", at.Position)
+		from = failedSQL
 	} else {
 		from = unfinishedSQL(&s, q, at.Position)
 		s.Filter(true, "o.finished_at IS NULL AND coalesce(s.state, 'sent') = 'sent'")
-		s.Filter(q.State != "", stateSQL+" = %s", q.State)
 	}
-	s.Filter(q.Tenant != "", "m.tenant = %s", q.Tenant)
-	s.Filter(q.Type != "", "m.type = %s", q.Type)
-	sql := s.PageSQL(columnsSQL, "("+from+") m"+joinsSQL, q.Limit)
+	s.Residual = append(s.Residual, q.conditions(&s)...)
+	sql := s.PageSQL(columnsSQL+", "+causeSQL, "("+from+") m"+joinsSQL, q.Limit)
 	err = bulk.Tx{ReadOnly: true}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) (err error) { // its settings prevent a scan of the outbox
 		a.DB = tx
 		page.Commands, page.Next, err = bulk.ReadPage(a.query(ctx, sql, s.Args...), q.Limit, (*Command).scanTargets,
@@ -161,18 +150,11 @@ func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err err
 // cannot match, because that is much cheaper than the joins of a page.
 func unfinishedSQL(s *bulk.Query, q Query, after int64) string {
 	page := s.Bind(" WHERE m.position > %s", after)
-	var possible string
-	if q.Type != "" {
-		possible += s.Bind(" AND m.type = %s", q.Type)
-	}
-	if q.Tenant != "" {
-		possible += s.Bind(" AND m.tenant = %s", q.Tenant)
-	}
-	if q.State != "" {
-		possible += s.Bind(" AND (m.running OR m.attempts > 0) = %s", q.State == Running)
-	}
 	limit := fmt.Sprint(" ORDER BY m.position LIMIT ", bulk.MaxScanned, ")")
-	return "(SELECT * FROM (" + storedSQL + ") m" + page + possible + limit + " UNION ALL (SELECT * FROM (" + unreadSQL + ") m" + page + limit
+	q.Code = "" // these need the operations
+	q.Error = ""
+	return "(SELECT * FROM (" + storedSQL + ") m" + page + " AND " + q.conditions(s).String() + limit +
+		" UNION ALL (SELECT * FROM (" + unreadSQL + ") m" + page + limit
 }
 
 // Get returns a command in any state, or [ErrNotFound].
@@ -220,18 +202,22 @@ const (
 	checkpointSQL = `coalesce(` + registry.DispatcherCheckpointSQL + `, 0)`
 
 	// failedSQL, storedSQL and unreadSQL are the sources of the rows m. failed_at is null unless the command is kept. The
-	// columns from stored on describe a row of the queue.
-	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant, ` + notStoredSQL + ` FROM {schema}.failed_commands`
+	// columns from stored on describe a row of the queue, whose position stored is. They call no volatile function, so
+	// that the planner merges them into the outer query.
+	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant, ` + retriedSQL + `,
+       ` + notStoredSQL + ` FROM {schema}.failed_commands`
 	storedSQL = `
 SELECT q.id, q.position, q.type, q.key, q.correlation_id, q.recorded_at, NULL::timestamptz AS failed_at, q.failures AS attempts, false AS key_used, q.tenant,
-       true AS stored, NOT q.behind AND ` + queue.ClaimedSQL + ` AS running, q.cancelled,
-       CASE WHEN q.failures > 0 AND NOT q.cancelled AND NOT ` + queue.ClaimedSQL + ` THEN q.due_at END AS retry_at
+       ` + retriedSQL + `, q.position AS stored, NOT q.behind AND (q.claimed_until > now()) IS TRUE AS running, q.cancelled,
+       CASE WHEN q.failures > 0 AND NOT q.cancelled AND (q.claimed_until > now()) IS NOT TRUE THEN q.due_at END AS retry_at
   FROM {schema}.queued_commands q`
 	unreadSQL = `
-SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used, tenant, ` + notStoredSQL + `
+SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used, tenant,
+       ` + retriedSQL + `, ` + notStoredSQL + `
   FROM {schema}.outbox WHERE topic = 'commands' AND data IS NOT NULL AND first_position > ` + checkpointSQL + `
    AND (SELECT true FROM {schema}.queued_commands q WHERE q.position = first_position) IS NULL`
-	notStoredSQL = `false AS stored, false AS running, false AS cancelled, NULL::timestamptz AS retry_at`
+	retriedSQL   = `position('` + HeaderRetried + `'::bytea IN headers) > 0 AS retried`
+	notStoredSQL = `NULL::bigint AS stored, false AS running, false AS cancelled, NULL::timestamptz AS retry_at`
 
 	joinsSQL = `
   LEFT JOIN LATERAL (SELECT * FROM {schema}.operations WHERE id = m.id LIMIT 1) o ON true
@@ -241,7 +227,7 @@ SELECT id, first_position AS position, type, key, correlation_id, recorded_at, N
             WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN 'cancelled'
             WHEN o.state = 'failed' AND (SELECT true FROM {schema}.command_actions a WHERE a.command = m.id AND a.action = 'dismiss' LIMIT 1) THEN 'dismissed'
             WHEN o.finished_at IS NULL AND s.state <> 'sent' THEN s.state
-            WHEN m.stored AND o.finished_at IS NULL THEN CASE WHEN m.running OR m.attempts > 0 THEN 'running' ELSE 'queued' END
+            WHEN m.stored IS NOT NULL AND o.finished_at IS NULL THEN CASE WHEN m.running OR m.attempts > 0 THEN 'running' ELSE 'queued' END
             WHEN o.state <> 'accepted' THEN o.state ELSE 'queued' END`
 )
 
@@ -255,24 +241,24 @@ var (
        coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
        CASE WHEN m.cancelled THEN 'cancel'
             ELSE coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), '') END,
-       coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN m.stored THEN m.retry_at WHEN o.finished_at IS NULL THEN o.retry_at END,
-       coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL, m.stored,
+       coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN m.stored IS NOT NULL THEN m.retry_at WHEN o.finished_at IS NULL THEN o.retry_at END,
+       coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL, m.stored IS NOT NULL,
        m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false),
        CASE WHEN m.position <= 0 AND ` + tenantsql.HasTenantsSQL + ` THEN coalesce(substring(coalesce(o.scope, s.key) FROM '^([^/]*)/'), '') ELSE m.tenant END`
 
 	// getSQL searches the outbox only for an unfinished command, because no index has the ID. Of several copies, it
 	// describes the first in the queue.
 	getSQL = `
-SELECT ` + columnsSQL + ` FROM (
+SELECT ` + columnsSQL + `, ` + causeSQL + ` FROM (
   SELECT id, max(position) OVER () AS position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant, stored, running, cancelled, retry_at
     FROM (` + failedSQL + ` WHERE id = $1::uuid
       UNION ALL SELECT * FROM (` + storedSQL + ` UNION ALL ` + unreadSQL + `) m
                  WHERE id = $1::uuid AND NOT EXISTS (SELECT FROM {schema}.operations WHERE id = $1::uuid AND finished_at IS NOT NULL)
-      UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false, '', ` + notStoredSQL + ` FROM {schema}.saga_commands WHERE command = $1::uuid
-      UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false, '', ` + notStoredSQL + ` FROM {schema}.operations WHERE id = $1::uuid) m
-   ORDER BY m.failed_at IS NULL, CASE WHEN m.stored THEN m.position END, m.position DESC LIMIT 1) m` + joinsSQL
+      UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false, '', false, ` + notStoredSQL + ` FROM {schema}.saga_commands WHERE command = $1::uuid
+      UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false, '', false, ` + notStoredSQL + ` FROM {schema}.operations WHERE id = $1::uuid) m
+   ORDER BY m.failed_at IS NULL, m.stored, m.position DESC LIMIT 1) m` + joinsSQL
 
 	failuresSQL = `
-SELECT ` + columnsSQL + `, n.* FROM (` + failedSQL + ` ORDER BY position DESC LIMIT 1) m` + joinsSQL + `,
+SELECT ` + columnsSQL + `, '', n.* FROM (` + failedSQL + ` ORDER BY position DESC LIMIT 1) m` + joinsSQL + `,
        (SELECT count(*), min(failed_at) FROM {schema}.failed_commands) n`
 )

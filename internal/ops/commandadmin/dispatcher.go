@@ -72,29 +72,10 @@ func (a Admin) Release(ctx context.Context, id uuid.UUID) error {
 	return a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
 }
 
-// Request is an action that waits for the dispatcher. It applies to the copies of its command up to Position.
-type Request struct {
-	ID, Command uuid.UUID
-	Position    int64
-	Cancel      bool // otherwise it is a retry
-}
-
-// Requests returns the waiting actions on unfinished commands.
-func (a Admin) Requests(ctx context.Context) ([]Request, error) {
-	return pgx.CollectRows(a.query(ctx, `
-SELECT a.id::text, a.command::text, a.position, a.action = 'cancel' FROM {schema}.command_actions a
- WHERE a.result = '' AND `+resultSQL+` = '' ORDER BY a.position`), pgx.RowToStructByPos[Request])
-}
-
-// MarkDue records that the dispatcher has ended a wait, as the request asked.
-func (a Admin) MarkDue(ctx context.Context, r Request) error {
-	return a.exec(ctx, `UPDATE {schema}.command_actions SET result = 'due' WHERE id = $1::uuid`, r.ID.String())
-}
-
 // Clean stores the results of requests, so call it before removing operations. It also dismisses the failed commands
 // that exceed the limits, records that as an action, and returns their number.
 func (a Admin) Clean(ctx context.Context) (dismissed int, err error) {
-	if err := a.exec(ctx, settleSQL); err != nil {
+	if err := a.ServeRequests(ctx, 0, func([]Request) error { return nil }); err != nil {
 		return 0, err
 	}
 	err = pgsql.ReadCommitted(a.DB).QueryRow(ctx, pgsql.Expand(trimSQL, a.Schema), pgx.QueryExecModeExec, maxKept, maxKeptBytes).Scan(&dismissed)

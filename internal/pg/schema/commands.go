@@ -77,7 +77,7 @@ var commandTables = []Table{
 	{
 		Name: "command_actions", Owner: "internal/ops/commandadmin", Worker: readWrite,
 		TenantRows: inTenantColumn + " OR command IN (SELECT id FROM {schema}.operations WHERE " + inPrefix("scope") + ")",
-		Columns:    Columns{Identifier: "tenant", OperatorText: "actor reason", Label: "type action result"},
+		Columns:    Columns{Identifier: "tenant", OperatorText: "actor reason selection", Label: "type action result"},
 		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},
 	},
 }
