@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -193,7 +192,6 @@ func (c *claimant) claim() (wait time.Duration, err error) {
 	}); err != nil {
 		return 0, fmt.Errorf("commands: claim waiting commands: %w", err)
 	}
-	rows = withoutHeld(rows, held)
 	entries, now := make([]*entry, len(rows)), c.clock.now()
 	for i, row := range rows {
 		entries[i] = c.newEntry(row.Event)
@@ -210,15 +208,6 @@ func (c *claimant) claim() (wait time.Duration, err error) {
 	c.placeClaimed(entries, rows)
 	c.schedule()
 	return 0, err
-}
-
-// withoutHeld removes the commands that this process has from an earlier claim, and those that follow them.
-func withoutHeld(rows []queue.Claimed, held []int64) []queue.Claimed {
-	skip := false
-	return slices.DeleteFunc(rows, func(row queue.Claimed) bool {
-		skip = row.Follows && (skip || row.Expired && slices.Contains(held, row.Position))
-		return skip
-	})
 }
 
 // noteClaim updates the lines after a claim. The caller holds mu.
@@ -249,11 +238,16 @@ func (c *claimant) noteClaim(wants []queue.Want, rows []queue.Claimed, now time.
 func (c *claimant) placeClaimed(entries []*entry, rows []queue.Claimed) {
 	var chains []*chain
 	var current *chain
+	foreign := false // the key has reached a command that is left to the processes with its handler
 	for i, e := range entries {
 		c.remember(e)
 		c.lastPosition = max(c.lastPosition, rows[i].LastPosition)
 		if !rows[i].Follows {
 			current = nil
+		}
+		if foreign = rows[i].Follows && (foreign || c.lacks(e.event.Type)); foreign {
+			c.leave(e)
+			continue
 		}
 		if rows[i].Finished { // it is a copy, or an earlier leader has finished it
 			e.result = &result{state: bus.OperationRefused, stored: true}

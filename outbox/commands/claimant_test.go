@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -81,6 +83,63 @@ func TestUnknownCommandDelaysOnlyItsKey(t *testing.T) {
 	f.run(Config{})
 	f.awaitState(behind, bus.OperationDone)
 	f.wantNumbers("a", 2)
+}
+
+func TestClaimLeavesLaterCommandsToTheProcessWithTheirHandler(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.startWithoutPut()
+	f.send(put{"a", 1})
+	behind := f.send(add{"a", 2})
+	f.awaitRows(2)
+	onlyPut := bus.New(bus.Config{}, bus.Idempotent(f.store))
+	bus.Handle(onlyPut, putType, func(ctx context.Context, c put) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, c.Till, add(c).Decide)
+		return bus.Reply{}, err
+	})
+	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), onlyPut, Config{})
+	livetest.Check(t, err)
+	f.start(d)
+	f.awaitState(behind, bus.OperationDone)
+	f.wantNumbers("a", 2)
+}
+
+// A new leader adds a command again if its row is removed between the leader's read and its commit.
+func TestFinishedCommandThatIsAddedAgainTakesNoClaimOfItsKey(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.startWithoutPut()
+	finished := f.send(add{"a", 1})
+	f.awaitState(finished, bus.OperationDone)
+	f.send(put{"a", 2})
+	livetest.Until(t, f.pool, "only the second command waits", "SELECT array_agg(type) IS NOT DISTINCT FROM '{till.put}' FROM daybook.queued_commands")
+	other := uuid.New()
+	f.exec("UPDATE daybook.queued_commands SET claim = $1, claimed_until = now() + interval '1 hour'", other)
+	f.exec(`WITH lane AS (INSERT INTO daybook.command_lanes (type, owner) VALUES ('till.add', '') ON CONFLICT DO NOTHING)
+		INSERT INTO daybook.queued_commands
+		SELECT c.* FROM daybook.queued_commands q, jsonb_populate_record(q, jsonb_build_object('position', q.position - 1, 'id', $1::uuid,
+		       'type', 'till.add', 'due_at', now() + interval '100 ms', 'claim', NULL, 'claimed_until', NULL, 'handover_until', NULL)) c`, finished)
+	f.awaitRows(1)
+	if !queryValue[bool](f, "SELECT claim IS NOT DISTINCT FROM $1 FROM daybook.queued_commands", other) {
+		t.Error("the running command has lost its claim")
+	}
+}
+
+func TestCommandWithoutAHandlerFailsBehindAnOpenBreaker(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	stop := f.startWithoutPut()
+	id := f.send(put{"a", 1})
+	f.awaitRows(1)
+	livetest.Check(t, stop())
+	f.exec("UPDATE daybook.queued_commands SET handover_until = NULL")
+	f.exec("UPDATE daybook.command_lanes SET opened_at = now(), probe_at = now()")
+	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{})
+	livetest.Check(t, err)
+	f.start(d)
+	if o := f.awaitState(id, bus.OperationFailed); o.Code != CodeUnknownType {
+		t.Errorf("the command failed with the code %q, want %q", o.Code, CodeUnknownType)
+	}
 }
 
 func TestClaimOutlastsItsLeader(t *testing.T) {

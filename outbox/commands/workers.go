@@ -25,8 +25,10 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 	s.running[e] = struct{}{}
 	e.chain.since = time.Now()
 	e.tried = true
+	// A command without a handler reaches no provider, and no probe would ever let it through an open breaker.
+	admitted := ticket.Line.Kind != queue.Check || s.lacks(e.command.Type) && !s.board.Paused[e.command.Type]
 	e.turn = turn{
-		lane: ticket.Line.Lane, admitted: ticket.Line.Kind != queue.Check, limited: ticket.Limited, claimed: e.claimed(), cancelled: e.cancelled,
+		lane: ticket.Line.Lane, admitted: admitted, limited: ticket.Limited, claimed: e.claimed(), cancelled: e.cancelled,
 	}
 	if e.recheck {
 		e.sagaReadAt = time.Time{}

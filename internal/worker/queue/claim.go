@@ -50,6 +50,8 @@ type Claimed struct {
 
 // Claim claims commands, about one page of bytes at most, and adds them to into. It skips the positions in held. A
 // claimed command leaves the line Check, so that [Table.Release] notices if it is moved there again.
+//
+// The followers of a command end before the first one that has a due time or a claim.
 func (t Table) Claim(b *pgx.Batch, by Claimant, wants []Want, held []int64, into *[]Claimed) {
 	for _, newest := range []bool{false, true} {
 		var types, tenants []string
@@ -139,8 +141,11 @@ chosen AS MATERIALIZED (
       SELECT h.n, h.due_at, h.position AS head, h.position, false AS follows, h.expired, h.size FROM heads h
       UNION ALL
       SELECT h.n, h.due_at, h.position, q.position, true, q.expired, q.size FROM heads h, LATERAL (
-        SELECT q.position, q.claim IS NOT NULL AS expired, octet_length(q.data) + octet_length(q.headers) AS size FROM {schema}.queued_commands q
-         WHERE NOT q.cancelled AND ` + afterSQL("h.key", "h.position") + ` LIMIT h.followers) q) c) c
+        SELECT q.*, bool_and(q.free) OVER (ORDER BY q.position) AS reached FROM (
+          SELECT q.position, q.claim IS NOT NULL AS expired, octet_length(q.data) + octet_length(q.headers) AS size,
+                 q.due_at IS NULL AND ` + claimableSQL + ` AND q.position <> ALL ($3::bigint[]) AS free FROM {schema}.queued_commands q
+           WHERE ` + afterSQL("h.key", "h.position") + ` LIMIT h.followers) q) q
+       WHERE q.reached) c) c
    WHERE c.bytes_before < $4::bigint),
 claimed AS (
   UPDATE {schema}.queued_commands q SET claim = $1::uuid, claimed_until = clock_timestamp() + ` + intervalSQL("$2::bigint") + `,
