@@ -67,7 +67,7 @@ func (s *Store) append(ctx context.Context, link *chain.Link, writes []eventstor
 
 // afterCommit wakes readers and starts any maintenance that is due.
 func (s *Store) afterCommit(p *plan) {
-	if p.events > 0 {
+	if p.events > 0 && !s.passOnEvents(p) {
 		s.announceAppend(p.last, p)
 	}
 	if p.once != nil {
@@ -113,6 +113,7 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan, brief bool) error {
 	}
 	defer conn.Release()
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
+		s.markTail(p)
 		b := s.newAppendBatch(brief)
 		if p.queueAlone(b) {
 			if err := conn.SendBatch(ctx, b).Close(); err != nil {

@@ -93,12 +93,14 @@ func collectRows(rows pgx.Rows) (list []logtail.Row, err error) {
 }
 
 const (
-	// newsSQL returns the headers and the data only of rows that are one message of at most 4 KiB.
+	// newsColumns has the headers and the data only of rows that are one message of at most 4 KiB.
+	newsColumns = `o.last_position, o.topic, o.first_position, 0::bigint, o.recorded_at, o.id, o.partition, o.schema_version, o.flags, ''::text, o.key, o.type,
+       o.content_type, o.tenant, o.correlation_id, o.causation_id, o.actor, CASE WHEN x.whole THEN o.headers END, CASE WHEN x.whole THEN o.data END`
+	newsWhole = `LATERAL (SELECT octet_length(o.data) + octet_length(o.headers) <= 4096 AS whole) x`
+
 	newsSQL = `
-SELECT o.last_position, o.topic, o.first_position, 0::bigint, o.recorded_at, o.id, o.partition, o.schema_version, o.flags, ''::text, o.key, o.type,
-       o.content_type, o.tenant, o.correlation_id, o.causation_id, o.actor, CASE WHEN x.whole THEN o.headers END, CASE WHEN x.whole THEN o.data END
-  FROM {schema}.outbox o,
-       LATERAL (SELECT octet_length(o.data) + octet_length(o.headers) <= 4096 AS whole) x
+SELECT ` + newsColumns + `
+  FROM {schema}.outbox o, ` + newsWhole + `
  WHERE o.first_position >= $3::bigint AND o.first_position <= $2::bigint AND o.last_position > $1::bigint AND o.topic = ANY ($4::text[])
    AND o.first_position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
  ORDER BY o.first_position LIMIT $5`

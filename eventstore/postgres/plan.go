@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 // Outside these years, the driver's 64-bit count of microseconds would silently wrap around.
@@ -38,6 +39,9 @@ type plan struct {
 	rejected chain.Rejection // why a group did not store a linked append
 	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
 	inSavepoint bool
+	// If marked is set, mark is the end of the consumers' buffer before the commit.
+	mark   logtail.Mark
+	marked bool
 }
 
 type writeState struct {

@@ -125,6 +125,11 @@ func (s *Store) Wake() {
 
 func (s *Store) wakeReaders() {
 	s.wake.Broadcast()
+	s.notifySoon()
+}
+
+// notifySoon asks for a notification to other processes.
+func (s *Store) notifySoon() {
 	select {
 	case s.notify <- struct{}{}:
 	default: // one is pending already

@@ -251,7 +251,7 @@ type statements struct {
 	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
-	outboxSettings, news, beforeNews, afterNews                                       string
+	outboxSettings, news, beforeNews, afterNews, readBack                             string
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
 
@@ -275,7 +275,7 @@ func newStatements(schema string) statements {
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
 		outbox: x(outboxAllSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
 		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
-		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL),
+		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL), readBack: x(readBackSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),

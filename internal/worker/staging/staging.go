@@ -20,7 +20,14 @@ type Executor struct {
 	Route func(commandType string) stage.Info
 	// Dispatch passes a command to the bus, as a dispatcher would.
 	Dispatch func(ctx context.Context, c Command)
+	// ReadBack is nil if the outbox cannot pass commands to a dispatcher.
+	ReadBack ReadBack
 }
+
+// ReadBack adds to b a read of the messages with the given IDs, which earlier statements of its transaction enqueue. Call
+// passOn after the commit. If it reports true, the readers of this process have the messages without a query, and all
+// readers were woken. passOn is nil if nothing was added to b.
+type ReadBack func(b *pgx.Batch, ids []uuid.UUID) (passOn func() bool)
 
 // Command is an encoded command of a saga.
 type Command struct {
