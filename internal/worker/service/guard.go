@@ -118,7 +118,18 @@ func (c *call) run(f func(context.Context) error, done chan<- error) {
 		}
 		done <- err
 	}()
+	growStack(0)
 	err = f(c)
+}
+
+// growStack grows the stack of a new goroutine to the size that a handler and its middleware need. One copy of an empty
+// stack costs far less than several copies of a deep one.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [20 << 10]byte
+	frame[i] = 1
+	return frame[len(frame)-1-i]
 }
 
 type callKey struct{}
