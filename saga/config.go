@@ -76,7 +76,8 @@ type Config struct {
 	// default is the database's clock.
 	Clock func() time.Time
 	// Wake, if set, is called after each commit that sent commands, and must not block. Pass store.Wake to have the
-	// commands dispatched immediately, instead of at the dispatcher's next poll.
+	// commands dispatched immediately, instead of at the dispatcher's next poll. It is not called if the store has
+	// already woken its readers.
 	Wake func()
 	// Logger, if set, receives the manager's state changes, but no line per event. It also receives an error for each
 	// instance that becomes stuck, with its key, run, reason and step. These errors are limited to ten per second, and

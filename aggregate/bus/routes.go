@@ -43,7 +43,7 @@ func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...Ty
 	updated.byName[name] = &route{
 		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger, strict: true,
 		validate: func(any) error { return nil }, handle: h,
-		info: stage.Info{Call: true, Limit: (*stage.Limit)(config.limit), Receiver: new(atomic.Pointer[stage.Receiver])},
+		info: stage.Info{Call: true, Limit: (*stage.Limit)(config.limit), Receiver: new(atomic.Pointer[stage.Receiver]), Sent: new(stage.Sent)},
 	}
 	b.routes.Store(updated)
 	return nil

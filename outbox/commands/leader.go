@@ -35,6 +35,7 @@ type leader struct {
 	wake       chan struct{}   // wakes the loop
 	room       chan struct{}   // wakes the reader
 	horizon    int64           // no earlier leader saw a later position
+	tookOver   time.Time       // no earlier leader saw a command that was committed later
 
 	// Used by the loop only.
 	lastCommit, nextSkip time.Time
@@ -47,6 +48,7 @@ type leader struct {
 	reading    bool
 	readErr    error
 	runErr     error
+	lent       int                 // results that wait for their sagas without a worker
 	handedOver int                 // results that their sagas have committed since the last observation
 	cancelled  map[uuid.UUID]int64 // by command, the position up to which an operator has cancelled its copies
 }
@@ -91,6 +93,7 @@ func (l *leader) takeOver() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leading = l
+	l.tookOver = time.Now()
 	l.switchesAt = time.Time{}
 	l.trouble = trouble{}
 	l.claims.rebase = l.floor != queue.Empty

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
@@ -15,8 +16,12 @@ func (s *SagaSender) Staging() *staging.Executor {
 	if rows, ok := s.rows.(interface{ Staging() staging.Store }); ok {
 		store = rows.Staging()
 	}
+	var readBack staging.ReadBack
+	if rows, ok := s.rows.(interface{ ReadBack(string) staging.ReadBack }); ok {
+		readBack = rows.ReadBack(Topic)
+	}
 	return &staging.Executor{
-		Store: store, Route: s.bus.RouteInfo,
+		Store: store, Route: s.bus.RouteInfo, ReadBack: readBack,
 		Dispatch: func(ctx context.Context, c staging.Command) {
 			// The saga learns the result from the command's stage. A dispatcher meets any error again, and reports it.
 			_, _ = s.bus.Dispatch(ctx, bus.Command{
@@ -27,21 +32,74 @@ func (s *SagaSender) Staging() *staging.Executor {
 	}
 }
 
+// assumeSagaRows sets the rows of entries without a query, and reports whether it did. That is possible if all of them are
+// calls that a manager in this process has committed during the lease term. Each row counts as read at that commit, so
+// [maxSagaRowAge] applies. An undo or a second copy is never assumed, so its batch is read.
+func (d *Dispatcher) assumeSagaRows(entries []*entry) bool {
+	sentAt := make([]time.Time, len(entries))
+	for i, e := range entries {
+		if sent := d.bus.RouteInfo(e.command.Type).Sent; sent != nil {
+			sentAt[i] = sent.Take(e.command.ID)
+		}
+	}
+	s := d.scheduler.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, e := range entries {
+		if s.leading == nil || e.claimed() || !sentAt[i].After(s.leading.tookOver) || time.Since(sentAt[i]) > maxSagaRowAge/2 {
+			return false
+		}
+	}
+	for i, e := range entries {
+		c := e.command
+		e.sagaRow = &sagaRow{state: "sent", command: bus.Command{ID: c.ID, Type: c.Type, Target: c.Target, ContentType: c.ContentType, Scope: c.Scope}}
+		e.sagaReadAt = sentAt[i]
+	}
+	return true
+}
+
 // handResultToSaga passes the success of a call to a manager in this process, and reports whether the saga has committed
 // it. The saga's row then records the result, so the command needs neither an operation nor a reply.
 //
 // A command that has failed before has an operation, and takes the usual path to finish it. So does a call whose result
 // is omitted, because only a reply carries the reason.
-func (d *Dispatcher) handResultToSaga(ctx context.Context, e *entry, res result) bool {
+func (s *scheduler) handResultToSaga(ctx context.Context, e *entry, res result) bool {
 	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || res.reason != "" || e.retry.failures > 0 {
 		return false
 	}
-	route := d.bus.RouteInfo(e.command.Type).Receiver
+	route := s.bus.RouteInfo(e.command.Type).Receiver
 	if route == nil {
 		return false
 	}
 	receive := route.Load()
-	return receive != nil && (*receive)(ctx, stage.Result{
+	if receive == nil {
+		return false
+	}
+	defer s.lendWorker(e, res)()
+	return (*receive)(ctx, stage.Result{
 		Command: e.command.ID, ContentType: res.contentType, Data: res.value, Headers: e.command.Metadata.Headers,
 	})
+}
+
+// maxLentResult is the largest result for whose commit no worker waits.
+const maxLentResult = 16 << 10
+
+// lendWorker lets another command start while a result waits for its saga's commit, and returns the function that ends
+// this. Otherwise the workers would limit the number of results per commit, and all wait for it.
+func (s *scheduler) lendWorker(e *entry, res result) (end func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.leading
+	if l == nil || len(s.finished)+l.lent >= s.cfg.BatchSize || len(res.value) > maxLentResult {
+		return func() {}
+	}
+	l.lent++
+	reclaim := s.board.Lend(e.turn.lane)
+	s.schedule()
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		l.lent--
+		reclaim()
+	}
 }

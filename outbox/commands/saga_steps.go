@@ -59,7 +59,7 @@ type sagaRow struct {
 // always read after the step was closed.
 func (d *Dispatcher) loadSagaRows(ctx context.Context, entries []*entry) error {
 	sagaEntries := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !e.fromSaga })
-	if len(sagaEntries) == 0 {
+	if len(sagaEntries) == 0 || d.assumeSagaRows(sagaEntries) {
 		return nil
 	}
 	var ids, undone []string

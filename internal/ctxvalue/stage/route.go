@@ -17,6 +17,8 @@ type Info struct {
 	Limit *Limit
 	// Receiver is nil unless Call is set. It holds a value while a manager in this process runs the call's saga.
 	Receiver *atomic.Pointer[Receiver]
+	// Sent is nil unless Call is set.
+	Sent *Sent
 }
 
 // Receiver passes the result of a call to its saga, and reports whether the saga has committed it.

@@ -39,6 +39,7 @@ type txn struct {
 	counts  [counters]int64
 	stuck   []stuckChange
 	removed int // the number of buffered inputs removed
+	sent    announcement
 
 	appended   *stepAppend                 // the stored local steps, or nil
 	localShare float64                     // the part of the capacity for local steps that was used
@@ -130,7 +131,7 @@ func (t *txn) Committed() {
 		t.appended.committed()
 	}
 	if t.counts[Sent] > t.counts[Local] {
-		t.cfg.Wake()
+		t.announce()
 	}
 	if t.timerSoon {
 		t.timers.Wake()
@@ -205,7 +206,11 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	t.Store.Write(b, &t.changes)
 	t.writeTimers(b)
-	return t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx)
+	if err := t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx); err != nil {
+		return err
+	}
+	t.prepareAnnouncement(b)
+	return nil
 }
 
 // save records an instance's newly buffered inputs, or else its new state. Only a new instance can have both.

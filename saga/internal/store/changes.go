@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -15,6 +16,9 @@ type Changes struct {
 	inputs, inputCounts, early    columns
 	sent, resent, closed, replied columns
 	rerun                         columns
+
+	// AllNew is set when the batch has run, unless a command that is sent for the first time already had a row.
+	AllNew bool
 }
 
 // Write queues one statement for each kind of change.
@@ -27,7 +31,12 @@ func (s Store) Write(b *pgx.Batch, c *Changes) {
 	s.queueRows(b, addEarlySQL, c.early, s.Saga, now)
 	s.queueRows(b, bufferSQL, c.inputs, s.Saga, now)
 	s.queueRows(b, countBufferedSQL, c.inputCounts, s.Saga, now)
-	s.queueRows(b, insertCommandsSQL+" ON CONFLICT (command) DO NOTHING", c.sent, s.Saga, now)
+	if len(c.sent) > 0 {
+		b.Queue(s.sql(insertCommandsSQL+" ON CONFLICT (command) DO NOTHING"), c.sent.appendTo(s.Saga, now)...).Exec(func(tag pgconn.CommandTag) error {
+			c.AllNew = tag.RowsAffected() == int64(c.sent[0].Len())
+			return nil
+		})
+	}
 	s.queueRows(b, resentSQL, c.resent, now)
 	s.queueRows(b, rerunSQL, c.rerun)
 	s.queueRows(b, closeSQL, c.closed)
