@@ -170,6 +170,9 @@ func prefixEnd(prefix string) string {
 
 // CancelRanges queues the removal of timers, like [Cancel]. It sorts ranges, so that rows are locked in name order.
 func CancelRanges(b *pgx.Batch, schema, queue string, ranges []Range) *pgx.QueuedQuery {
+	if len(ranges) == 1 {
+		return b.Queue(pgsql.Expand(cancelRangeSQL, schema), queue, ranges[0].First, ranges[0].End)
+	}
 	slices.SortFunc(ranges, func(x, y Range) int { return cmp.Compare(x.First, y.First) })
 	first, end := make([]string, len(ranges)), make([]string, len(ranges))
 	for i, r := range ranges {
@@ -196,6 +199,9 @@ func Revive(ctx context.Context, tx pgx.Tx, schema, queue string, r Range, now *
 }
 
 const (
+	// cancelRangeSQL needs no earlier lock, because its parameters bound the index scan.
+	cancelRangeSQL = `DELETE FROM {schema}.timers WHERE queue = $1 AND name >= $2 AND name < $3`
+
 	// lockRangesSQL waits for claims in progress, so that the rows keep their ctid.
 	lockRangesSQL = `
 SELECT FROM unnest($2::text[], $3::text[]) AS u(first, behind)
