@@ -58,6 +58,8 @@ func (s *Store) passOnEvents(p *plan) bool {
 	state := p.states[0]
 	events := make([]eventstore.RecordedEvent, p.events)
 	for i, e := range p.writes[0].Events {
+		e.Replaces = "" // it is not stored, and neither are the tags
+		e.Tags = nil
 		e.Data = bytes.Clone(pgsql.NotNull(e.Data))
 		e.Metadata.Headers = maps.Clone(e.Metadata.Headers)
 		if len(e.Metadata.Headers) == 0 {

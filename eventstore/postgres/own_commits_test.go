@@ -64,7 +64,7 @@ func TestOwnCommitsReachFollowersWithoutAQuery(t *testing.T) {
 	}
 	plain := eventstore.EventData{Type: "placed", Metadata: eventstore.Metadata{Headers: map[string]string{}}}
 	full := eventstore.EventData{
-		Type: "paid", SchemaVersion: 2, ContentType: "text/plain", Data: []byte("x"),
+		Type: "paid", SchemaVersion: 2, ContentType: "text/plain", Data: []byte("x"), Replaces: "charged",
 		Metadata: eventstore.Metadata{CorrelationID: "a", CausationID: "b", Actor: "c", Headers: map[string]string{"h": "v"}},
 	}
 	read()
