@@ -48,7 +48,6 @@ type leader struct {
 	reading    bool
 	readErr    error
 	runErr     error
-	lent       int                 // results that wait for their sagas without a worker
 	handedOver int                 // results that their sagas have committed since the last observation
 	cancelled  map[uuid.UUID]int64 // by command, the position up to which an operator has cancelled its copies
 }

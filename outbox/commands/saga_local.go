@@ -89,17 +89,16 @@ const maxLentResult = 16 << 10
 func (s *scheduler) lendWorker(e *entry, res result) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.leading
-	if l == nil || len(s.finished)+l.lent >= s.cfg.BatchSize || len(res.value) > maxLentResult {
+	if s.uncommitted() >= s.cfg.BatchSize || len(res.value) > maxLentResult {
 		return func() {}
 	}
-	l.lent++
+	s.lent++
 	reclaim := s.board.Lend(e.turn.lane)
 	s.schedule()
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		l.lent--
+		s.lent--
 		reclaim()
 	}
 }

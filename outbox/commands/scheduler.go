@@ -45,6 +45,7 @@ type scheduler struct {
 	running     map[*entry]struct{}
 	finished    []*entry // their results are not committed yet
 	leaving     []*entry // they are not stored or released yet
+	lent        int      // results that wait for their sagas without a worker
 	resultBytes int      // total size of the values in finished
 	timerAt     time.Time
 	// lastPosition is at least that of every command that was sent before those in memory were read.
@@ -208,13 +209,16 @@ func (s *scheduler) wakeOwner(e *entry) {
 	}
 }
 
+// uncommitted counts the results that have no worker and are not committed yet.
+func (s *scheduler) uncommitted() int { return len(s.finished) + s.lent }
+
 // schedule starts commands on the free workers.
 func (s *scheduler) schedule() {
 	wait := fair.Never
-	for len(s.finished) < 2*s.cfg.BatchSize && s.resultBytes < pagesize.BufferBytes {
+	for s.uncommitted() < 2*s.cfg.BatchSize && s.resultBytes < pagesize.BufferBytes {
 		var c *chain
 		var ticket fair.Ticket[*chain]
-		if c, ticket, wait = s.board.Next(len(s.finished) >= s.cfg.BatchSize || s.resultBytes >= pagesize.Bytes); c == nil {
+		if c, ticket, wait = s.board.Next(s.uncommitted() >= s.cfg.BatchSize || s.resultBytes >= pagesize.Bytes); c == nil {
 			break
 		}
 		c.line = nil
