@@ -41,6 +41,8 @@ type surveyor struct {
 	steppedBackAt, rewoundAt        time.Time
 	deadlinesFrom                   queue.Cursor
 	handledAt                       map[string]time.Time // by type that has a lane
+
+	offers offerWatch
 }
 
 // untilSurvey returns the time until the next survey. A leader knows when the table is empty, and needs none then.
@@ -86,6 +88,9 @@ func (c *claimant) survey() error {
 		if err := c.transact(c.held, db, func(b *pgx.Batch) { trouble = c.queueSurvey(b, now, &found) }); err != nil {
 			return fmt.Errorf("commands: look at the waiting commands: %w", err)
 		}
+	}
+	if found.HasOffers {
+		defer c.touchOffers()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,7 +238,7 @@ func (c *claimant) apply(found queue.Survey, now time.Time) {
 	for id, state := range found.Lanes {
 		c.board.Lane(id)
 		if c.handledAt[id.Type] = state.HandledAt; !state.HandledAt.IsZero() {
-			c.ranElsewhere.Store(id.Type, state.HandledAt)
+			c.ranElsewhere.Store(id.Type, c.waitStart(id.Type, state.HandledAt))
 		}
 	}
 	for id, lane := range c.board.Lanes {

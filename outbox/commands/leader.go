@@ -42,6 +42,8 @@ type leader struct {
 	nextReport, nextPoll time.Time
 	servesRequests       bool // the role may read the requests of operators
 
+	older olderRelease
+
 	// Guarded by mu.
 	intake
 	read       lease.Progress
@@ -86,6 +88,7 @@ func (l *leader) takeOver() error {
 	if err := l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
 		b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 		l.table.Floor(b, 0, &l.floor)
+		l.takeOverOffers(b)
 	}); err != nil {
 		return fmt.Errorf("commands: take over the waiting commands: %w", err)
 	}
@@ -210,6 +213,7 @@ func (l *leader) resume() (last bool) {
 
 // step does the leader's work, and returns how long the loop may sleep unless it is woken.
 func (l *leader) step() (pause time.Duration, err error) {
+	l.watchOlder()
 	pause, err = l.commit()
 	l.reportProgress(l.work, false, &l.nextReport)
 	if l.poll(); !l.nextPoll.IsZero() {

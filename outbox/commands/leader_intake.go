@@ -89,6 +89,10 @@ func (in *intake) noteDiverted(e *entry) {
 // deliver places a batch from the source, and waits until there is room for another.
 func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress) error {
 	// A command whose row is missing has finished before, so the rows are read before the operations.
+	events, err := l.withoutStored(events)
+	if err != nil {
+		return err
+	}
 	stored, err := l.lookUp(events)
 	if err != nil {
 		return err
@@ -166,7 +170,7 @@ func (l *leader) place(e *entry, stored map[string]bool) {
 	}
 	key := e.event.PartitionKey
 	inTable := func(name string) bool { return stored[name] || l.diverted[name] != 0 }
-	waits := false
+	waits := l.claimedByOlder(e)
 	if e.fromSaga {
 		_, e.recheck = e.sagaRow.finalResult()
 		if l.evictUnfinished(e.command.ID) || inTable(key) { // it may be a resend

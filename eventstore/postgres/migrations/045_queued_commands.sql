@@ -44,7 +44,7 @@ CREATE INDEX queued_commands_key ON {schema}.queued_commands (key, position);
 CREATE INDEX queued_commands_id ON {schema}.queued_commands (id);
 CREATE INDEX queued_commands_deadline ON {schema}.queued_commands (deadline) WHERE deadline IS NOT NULL AND due_at IS NOT NULL AND line <> 4;
 CREATE INDEX queued_commands_failing ON {schema}.queued_commands (failing_since) WHERE failing_since IS NOT NULL;
-CREATE INDEX queued_commands_handover ON {schema}.queued_commands (type, handover_until) WHERE handover_until IS NOT NULL;
+CREATE INDEX queued_commands_handover ON {schema}.queued_commands (type, handover_until, position) WHERE handover_until IS NOT NULL;
 
 -- A lane is the commands of one type and tenant. It has a row at least while one of its commands has a due_at.
 CREATE TABLE {schema}.command_lanes (

@@ -81,6 +81,8 @@ CREATE TABLE {schema}.command_types (
   wanted_at   timestamptz,  -- when that process last asked
   PRIMARY KEY (type)
 );
+CREATE TRIGGER refuse_ignored_pause BEFORE INSERT OR UPDATE OF paused_at ON {schema}.command_types
+  FOR EACH ROW WHEN (new.paused_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_pause();
 
 -- Consumers of the log: projections, later sagas and relays.
 CREATE TABLE {schema}.consumers (
@@ -532,20 +534,21 @@ CREATE TABLE {schema}.placements (
 
 -- Only the primary key has an index, and pages are half empty, so renewing a row needs no new space on disk.
 CREATE TABLE {schema}.processes (
-  id         text COLLATE "C" NOT NULL,
-  host       text NOT NULL,
-  pid        integer NOT NULL,
-  build      text NOT NULL,
-  version    text NOT NULL,
-  roles      text[] NOT NULL,
-  started_at timestamptz NOT NULL,
-  seen_at    timestamptz NOT NULL,
-  expires_at timestamptz NOT NULL,
-  stopped    boolean NOT NULL DEFAULT false,
-  workers    jsonb NOT NULL,  -- its times are by the clock of the process
-  skew       interval NOT NULL,  -- the database's clock minus that of the process
-  unwritten  text NOT NULL DEFAULT ''::text,  -- the SQLSTATE, while workers cannot be replaced
-  erased_at  timestamptz,  -- the latest erasure; older error texts are not stored again
+  id          text COLLATE "C" NOT NULL,
+  host        text NOT NULL,
+  pid         integer NOT NULL,
+  build       text NOT NULL,
+  version     text NOT NULL,
+  roles       text[] NOT NULL,
+  started_at  timestamptz NOT NULL,
+  seen_at     timestamptz NOT NULL,
+  expires_at  timestamptz NOT NULL,
+  stopped     boolean NOT NULL DEFAULT false,
+  workers     jsonb NOT NULL,  -- its times are by the clock of the process
+  skew        interval NOT NULL,  -- the database's clock minus that of the process
+  unwritten   text NOT NULL DEFAULT ''::text,  -- the SQLSTATE, while workers cannot be replaced
+  erased_at   timestamptz,  -- the latest erasure; older error texts are not stored again
+  knows_queue boolean NOT NULL DEFAULT false,
   PRIMARY KEY (id)
 ) WITH (fillfactor=50);
 
@@ -674,7 +677,7 @@ CREATE INDEX queued_commands_by_tenant ON {schema}.queued_commands (owner) WHERE
 CREATE INDEX queued_commands_deadline ON {schema}.queued_commands (deadline) WHERE deadline IS NOT NULL AND due_at IS NOT NULL AND line <> 4;
 CREATE INDEX queued_commands_due ON {schema}.queued_commands (type, owner, line, due_at, "position") WHERE due_at IS NOT NULL;
 CREATE INDEX queued_commands_failing ON {schema}.queued_commands (failing_since) WHERE failing_since IS NOT NULL;
-CREATE INDEX queued_commands_handover ON {schema}.queued_commands (type, handover_until) WHERE handover_until IS NOT NULL;
+CREATE INDEX queued_commands_handover ON {schema}.queued_commands (type, handover_until, "position") WHERE handover_until IS NOT NULL;
 CREATE INDEX queued_commands_id ON {schema}.queued_commands (id);
 CREATE INDEX queued_commands_key ON {schema}.queued_commands (key, "position");
 
@@ -940,6 +943,8 @@ CREATE TABLE {schema}.segments (
   PRIMARY KEY (consumer, version, segment) WITH (deduplicate_items=off),
   CONSTRAINT segments_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, fillfactor=10);
+CREATE TRIGGER fence_older_dispatcher BEFORE UPDATE OF owner ON {schema}.segments
+  FOR EACH ROW WHEN (new.consumer = 'commands'::text AND new.owner ~ '/[0-9]+/[0-9a-f]{12}$'::text) EXECUTE FUNCTION {schema}.fence_older_dispatcher();
 CREATE TRIGGER fence_projection AFTER UPDATE OF owner, committed_at ON {schema}.segments
   FOR EACH ROW WHEN (new.owner <> ALL (ARRAY[''::text, 'hold'::text, 'operator'::text])) EXECUTE FUNCTION {schema}.fence_projection();
 CREATE TRIGGER fence_timeline BEFORE UPDATE OF epoch, expires_at, committed_at ON {schema}.segments

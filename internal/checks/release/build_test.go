@@ -28,9 +28,10 @@ const (
 	workingTree = "working tree"
 
 	// The source of these programs always comes from the working tree. Only the library is that of the release.
-	bank  = "internal/checks/release/bank"
-	shop  = "internal/checks/release/shop"
-	fleet = "internal/checks/release/fleet"
+	bank    = "internal/checks/release/bank"
+	shop    = "internal/checks/release/shop"
+	fleet   = "internal/checks/release/fleet"
+	courier = "internal/checks/release/courier"
 
 	// The source of these programs is that of the release.
 	cli    = "cmd/daybook"
@@ -53,8 +54,8 @@ var buildDir string
 var builds = map[string]func() (string, error){
 	release.First:  buildOnce(release.First, bank, cli),
 	release.Second: buildOnce(release.Second, bank, shop, cli),
-	release.Commit: buildOnce(release.Commit, bank, shop, fleet, ledger),
-	workingTree:    buildOnce(workingTree, bank, shop, fleet, ledger),
+	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, ledger),
+	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, ledger, cli),
 }
 
 func TestMain(m *testing.M) {

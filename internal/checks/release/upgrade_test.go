@@ -91,7 +91,7 @@ func TestReleaseObeysAnEnforcedTag(t *testing.T) {
 	}
 }
 
-func TestRollbackWithOpenOffers(t *testing.T) {
+func TestRollbackAfterACrash(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
@@ -99,7 +99,9 @@ func TestRollbackWithOpenOffers(t *testing.T) {
 	current := program(t, workingTree, bank)
 	output(t, command(t, url, current, "migrate"))
 	output(t, command(t, url, current, "crash"))
-	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = ''") // avoids waiting for the lease to expire
+	// This avoids waiting for the lease and the claims to expire.
+	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = ''; UPDATE daybook.queued_commands SET claimed_until = now()")
+	output(t, command(t, url, program(t, workingTree, cli), "command", "hand-back"))
 	if got, want := output(t, command(t, url, program(t, release.Commit, bank), "drain")), "a1b2c3d4"; got != want {
 		t.Errorf("got balances %q, want %q", got, want)
 	}

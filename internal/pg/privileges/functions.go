@@ -14,6 +14,7 @@ var closedFunctions = []string{
 	"erase_copies(text)",
 	"erase_reports()",
 	"erase_tags()",
+	"fence_older_dispatcher()",
 	"fence_projection()",
 	"finish_subscriber()",
 	"first_not_passed(text, bigint)",

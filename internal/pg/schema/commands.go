@@ -57,7 +57,7 @@ var commandTables = []Table{
 		Columns: Columns{Label: "type"},
 	},
 	{
-		Name: "command_offers", Owner: "outbox/commands", Worker: readWrite,
+		Name: "command_offers", Owner: queueOwner, Worker: readWrite,
 		TenantRows: "position IN (SELECT first_position FROM {schema}.outbox WHERE tenant = $1)",
 		Columns:    Columns{Label: "type declined"},
 		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: {Action: Awaited}},

@@ -107,6 +107,9 @@ const (
 	DispatcherEpochSQL = `(SELECT g.epoch FROM {schema}.segments_of('commands', 1) g, {schema}.consumers c
    WHERE g.segment = 0 AND c.consumer = 'commands' AND c.version = 1 AND g.expires_at > clock_timestamp() AND c.state = 'running')`
 
+	// DispatcherOwnerSQL is the name of the dispatcher's leader, or NULL if the lease has ended.
+	DispatcherOwnerSQL = `(SELECT g.owner FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0 AND g.expires_at > clock_timestamp())`
+
 	// LeasesSQL selects every segment with its restarts and its latest commit. The owner is NULL unless it is leased.
 	LeasesSQL = `
 SELECT s.consumer, s.version, s.segment, CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END AS owner,

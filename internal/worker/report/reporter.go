@@ -206,6 +206,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 		host, _ := os.Hostname()
 		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), BuildID(), version()
 		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, withFormat(d.workers)
+		row["knows_queue"] = true
 	} else {
 		d.workers = nil
 	}

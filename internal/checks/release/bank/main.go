@@ -40,7 +40,7 @@ func main() {
 	case "begin":
 		s.begin(ctx)
 	case "crash":
-		s.crashWithOffers(ctx)
+		s.crashWithClaims(ctx)
 	case "drain":
 		s.drain(ctx)
 	case "serve":

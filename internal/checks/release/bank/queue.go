@@ -12,9 +12,9 @@ import (
 
 var queuedAccounts = []string{"a", "b", "c", "d"}
 
-// crashWithOffers exits the process while commands are in flight. One command has been offered to other processes, and
-// another has finished although the checkpoint has not reached it.
-func (s *service) crashWithOffers(ctx context.Context) {
+// crashWithClaims exits the process while commands are in flight. One command has finished, two run under claims, and one
+// waits for a worker.
+func (s *service) crashWithClaims(ctx context.Context) {
 	b := bus.New(bus.Config{}, bus.Idempotent(s.store))
 	bus.HandleAddressed(b, bus.TypeOf[post]("account.post"), s.accounts, func(p post, a account) ([]event, error) {
 		if p != (post{2}) {
@@ -29,7 +29,7 @@ func (s *service) crashWithOffers(ctx context.Context) {
 	}
 	go func() { check(dispatcher.Run(ctx)) }()
 	s.awaitCount(ctx, 1, "daybook.operations WHERE state = 'done'")
-	s.awaitCount(ctx, 1, "daybook.command_offers")
+	s.awaitCount(ctx, 3, "daybook.queued_commands")
 	os.Exit(0)
 }
 

@@ -1,0 +1,152 @@
+package release_test
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+)
+
+// depot is a store of the program courier, which the latest release has installed.
+type depot struct {
+	*testing.T
+	pool *pgxpool.Pool
+}
+
+func newDepot(t *testing.T) depot {
+	program(t, workingTree, courier) // a later build would outlast the calls that hang
+	d := depot{t, pgtest.Empty(t)}
+	d.migrate(release.Commit)
+	return d
+}
+
+func (d depot) migrate(commit string) {
+	output(d.T, command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), "migrate"))
+}
+
+// courierProcess is a running courier.
+type courierProcess struct {
+	t    *testing.T
+	pid  int
+	in   io.Writer
+	out  io.Reader
+	log  livetest.LogBuffer
+	stop func()
+}
+
+func (d depot) start(commit, name string, flags ...string) *courierProcess {
+	cmd := command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), append(flags, "-name", name)...)
+	p := &courierProcess{t: d.T}
+	cmd.Stderr = &p.log
+	in, err := cmd.StdinPipe()
+	livetest.Check(d, err)
+	p.in = in
+	p.out, err = cmd.StdoutPipe()
+	livetest.Check(d, err)
+	livetest.Check(d, cmd.Start())
+	p.pid = cmd.Process.Pid
+	wait := sync.OnceValue(cmd.Wait)
+	p.stop = func() {
+		_ = in.Close() // wait reports a failure
+		livetest.Check(d, wait())
+	}
+	d.Cleanup(func() {
+		if err := wait(); d.Failed() { // the end of the test's context kills it
+			d.Logf("%s: %v\n%s", name, err, p.log.String())
+		}
+	})
+	return p
+}
+
+// send enqueues the commands first to last of a target, and returns the ID of the last.
+func (p *courierProcess) send(tenant, kind, target string, first, last int) (id string) {
+	p.t.Helper()
+	for n := first; n <= last; n++ {
+		fmt.Fprintln(p.in, tenant, kind, target, n)
+		_, err := fmt.Fscanln(p.out, &id)
+		livetest.Check(p.t, err)
+	}
+	return id
+}
+
+func (d depot) until(description, sql string, args ...any) {
+	d.Helper()
+	livetest.Until(d.T, d.pool, description, sql, args...)
+}
+
+func (d depot) require(description, sql string) {
+	d.Helper()
+	if !livetest.QueryValue[bool](d, d.pool, sql) {
+		d.Fatalf("not true: %s", description)
+	}
+}
+
+// setMood sets the provider's answer for the targets.
+func (d depot) setMood(mood string, targets ...string) {
+	livetest.Exec(d, d.pool, "INSERT INTO moods SELECT unnest($1::text[]), $2 ON CONFLICT (target) DO UPDATE SET mood = $2", targets, mood)
+}
+
+// awaitCalls waits until each target has a call with the outcome from a process whose name has the prefix.
+func (d depot) awaitCalls(prefix, outcome string, targets ...string) {
+	d.Helper()
+	d.until(fmt.Sprintf("%v have calls by %s that are %s", targets, prefix, outcome),
+		"SELECT count(DISTINCT target) = cardinality($3::text[]) FROM calls WHERE process ^@ $1 AND outcome = $2 AND target = ANY ($3)", prefix, outcome, targets)
+}
+
+func (d depot) awaitLeader(p *courierProcess) {
+	d.Helper()
+	d.until("the process leads", "SELECT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'commands' AND split_part(owner, '/', 2) = $1)", fmt.Sprint(p.pid))
+}
+
+func (d depot) awaitReport(p *courierProcess) {
+	d.Helper()
+	d.until("the process reports its dispatcher", `SELECT EXISTS (SELECT FROM daybook.processes WHERE pid = $1 AND workers @> '[{"name": "commands"}]')`, p.pid)
+}
+
+// forgetOlderProcesses lets the time pass for which an ended process of the release holds the checkpoint.
+func (d depot) forgetOlderProcesses() {
+	livetest.Exec(d, d.pool, "UPDATE daybook.processes SET expires_at = now() - interval '16 minutes' WHERE NOT knows_queue")
+}
+
+func (d depot) cancel(id string) {
+	_, err := commandadmin.Admin{DB: d.pool, Schema: "daybook"}.Cancel(d.Context(), uuid.MustParse(id), "test", "")
+	livetest.Check(d, err)
+}
+
+// documentedHandBack runs the command that the upgrade guide gives for the way back.
+func (d depot) documentedHandBack() (string, error) {
+	guide, err := os.ReadFile(filepath.Join(root, "docs/operations/upgrades.md"))
+	livetest.Check(d, err)
+	found := regexp.MustCompile("(?s)### Roll back to b12a9cb\n.*?```sh\n *daybook (.*?)\n").FindSubmatch(guide)
+	if found == nil {
+		d.Fatal("the upgrade guide has no command for the way back")
+	}
+	out, err := command(d.T, pgtest.URL(d.pool), program(d.T, workingTree, cli), strings.Fields(string(found[1]))...).CombinedOutput()
+	return string(out), err
+}
+
+// checkCalls compares the calls with want, which has a line for each target. The calls that the provider was too busy
+// for are left out, but must keep the order too.
+func (d depot) checkCalls(want string) {
+	d.Helper()
+	got := livetest.QueryValue[string](d, d.pool, `
+SELECT string_agg(target || ': ' || calls || E'\n', '' ORDER BY target COLLATE "C") FROM (
+  SELECT target, string_agg(n || CASE WHEN outcome = 'ok' THEN '' ELSE '=' || outcome END, ' ' ORDER BY id) AS calls
+    FROM calls WHERE outcome <> 'busy' GROUP BY target) t`)
+	if want = strings.TrimPrefix(want, "\n"); got != want {
+		d.Errorf("got the calls:\n%swant:\n%s", got, want)
+	}
+	d.require("no call precedes that of an earlier command", "SELECT NOT EXISTS (SELECT FROM calls a JOIN calls b USING (target) WHERE a.id < b.id AND a.n > b.n)")
+}
