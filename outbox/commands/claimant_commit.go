@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
@@ -25,6 +26,7 @@ type claimantCommit struct {
 	lanes             []*fair.Lane[*chain]
 	breakers          []fair.Breaker // of lanes, as they were
 	now               time.Time
+	partial           bool // it has results, and other claimed commands are unfinished
 }
 
 func (c *claimant) prepareCommit() (next claimantCommit) {
@@ -33,6 +35,7 @@ func (c *claimant) prepareCommit() (next claimantCommit) {
 	next.now = c.clock.now()
 	if c.claims.count > 0 {
 		next.finished, next.leaving = c.take(true)
+		next.partial = len(next.finished) > 0 && c.claims.count > len(next.finished)
 	}
 	for _, e := range next.finished {
 		next.removals = append(next.removals, queue.Removal{Position: e.position(), Hung: e.budget.stored()})
@@ -83,6 +86,10 @@ func (c *claimant) commit(ctx context.Context) error {
 	}
 	held, err := c.store(ctx, plan, positions)
 	if err == nil {
+		c.cfg.probe(consumer.ProbeCommitted)
+		if next.partial {
+			c.cfg.probe(probePartial)
+		}
 		plan.Committed()
 	}
 	if !errors.Is(err, errClaimLost) {
@@ -151,6 +158,7 @@ func (c *claimant) store(ctx context.Context, plan *commitPlan, positions []int6
 			return err
 		}
 		last.Queue("COMMIT")
+		c.cfg.probe(consumer.ProbeApplied)
 		return conn.SendBatch(ctx, last).Close()
 	})
 	return held, err
