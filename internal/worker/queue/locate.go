@@ -58,7 +58,7 @@ const (
  WHERE q.failing_since >= $2 AND (q.failing_since > $2 OR q.position > $3) ORDER BY q.failing_since, q.position LIMIT $4`
 	// HandedOver has the commands that have begun to wait for a process with other code.
 	HandedOver Selection = `SELECT q.id, q.type, q.handover_until AS at, q.position FROM {schema}.queued_commands q
- WHERE q.handover_until IS NOT NULL AND (q.type, q.handover_until) >= ($1, $2) AND ((q.type, q.handover_until) > ($1, $2) OR q.position > $3)
+ WHERE q.handover_until IS NOT NULL AND (q.type, q.handover_until, q.position) > ($1, $2, $3)
  ORDER BY q.type, q.handover_until, q.position LIMIT $4`
 )
 
