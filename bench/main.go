@@ -137,7 +137,7 @@ var groups = []group{
 	{"peers/burst", sagaBurstFigures(orderSetup{steps: localSteps})},
 	{"peers/basket", sagaPeerFigures(orderSetup{steps: basketSteps}, false, rateAtLeast(1.5))},
 	{"peers/basket-burst", sagaBurstFigures(orderSetup{steps: basketSteps})},
-	{"peers/calls", sagaPeerFigures(orderSetup{steps: functionSteps}, false, latencyAtMost(3), rateAtLeast(1.2), slowStepRate)},
+	{"peers/calls", sagaPeerFigures(orderSetup{steps: functionSteps}, false, latencyAtMost(2.5), rateAtLeast(1.3), slowStepRate)},
 	{"peers/calls-proxy", sagaPeerFigures(orderSetup{steps: functionSteps}, true, latencyAtMost(1), rateAtLeast(2))},
 	{"peers/definitions", sagaDefinitionFigures},
 	{"queue/rate", queueFigures(queue.Rate)},
