@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -41,6 +42,7 @@ type surveyor struct {
 	steppedBackAt, rewoundAt        time.Time
 	deadlinesFrom                   queue.Cursor
 	handledAt                       map[string]time.Time // by type that has a lane
+	foundAt                         map[string]time.Time // when each of those types got its lanes
 
 	offers offerWatch
 }
@@ -62,7 +64,7 @@ func (c *claimant) untilSurvey() time.Duration {
 		}
 		pause = forgetAfter
 	}
-	return time.Until(c.surveyedAt.Add(pause))
+	return time.Until(c.surveyedAt.Add(max(pause, 5*c.took))) // a slow survey leaves the lock to others
 }
 
 // survey updates the board from the table, if it is time.
@@ -81,9 +83,7 @@ func (c *claimant) survey() error {
 	}
 	var trouble *queue.Trouble
 	if len(c.handledAt) > 0 || found.HasLanes {
-		if err := c.rebaseIfNeeded(); err != nil {
-			return err
-		}
+		c.rebaseIfNeeded()
 		db := c.reader()
 		if err := c.transact(c.held, db, func(b *pgx.Batch) { trouble = c.queueSurvey(b, now, &found) }); err != nil {
 			return fmt.Errorf("commands: look at the waiting commands: %w", err)
@@ -109,24 +109,28 @@ func (c *claimant) survey() error {
 }
 
 // rebaseIfNeeded makes the leader correct the due times after the clock may have been set back.
-func (c *claimant) rebaseIfNeeded() error {
+func (c *claimant) rebaseIfNeeded() {
 	c.mu.Lock()
 	needed := c.claims.rebase && c.leading != nil
+	c.claims.rebase = false
 	c.mu.Unlock()
 	if !needed {
-		return nil
+		return
 	}
-	if err := c.transact(c.held, c.db, func(b *pgx.Batch) {
-		c.table.Lock(b, c.clock.inTable())
-		c.table.Rebase(b)
-	}); err != nil {
-		return fmt.Errorf("commands: check the times of the waiting commands: %w", err)
+	err := c.transact(c.held, c.db, func(b *pgx.Batch) {
+		c.table.SetClock(b, c.clock.inTable())
+		c.table.NeedsRebase(b, &needed)
+	})
+	if err == nil && needed {
+		c.rewoundAt = time.Time{}
+		err = c.transact(c.held, c.db, func(b *pgx.Batch) {
+			c.table.Lock(b, c.clock.inTable())
+			c.table.Rebase(b)
+		})
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.claims.rebase = false
-	c.rewoundAt = time.Time{}
-	return nil
+	if err != nil && c.held.Err() == nil { // no command is lost, so the others go on
+		c.log.Warn("dispatcher: checking the times of the waiting commands failed; if the clock was set back, they wait longer", "error", err.Error())
+	}
 }
 
 // queueSurvey adds the statements of a survey, and those of the other work that is due. It returns where the leader's
@@ -205,7 +209,10 @@ func (c *claimant) queueSweep(b *pgx.Batch) {
 		}
 	}
 	if len(unserved) > 0 {
-		c.table.EndHandovers(b, unserved, slices.DeleteFunc(slices.Clone(unserved), c.handles), queue.Arrivals{})
+		unknown := slices.DeleteFunc(slices.Clone(unserved), func(commandType string) bool { // others need time to announce a new lane
+			return c.handles(commandType) || time.Since(c.foundAt[commandType]) < announcedFor
+		})
+		c.table.EndHandovers(b, unserved, unknown, queue.Arrivals{})
 	}
 	idle, tenants := map[queue.LineOf]queue.Cursor{}, false
 	drop := isTime(&c.droppedAt, dropAfter)
@@ -235,8 +242,11 @@ func (c *claimant) apply(found queue.Survey, now time.Time) {
 	}
 	c.newLanes = false
 	c.handledAt = map[string]time.Time{}
+	foundAt := c.foundAt
+	c.foundAt = map[string]time.Time{}
 	for id, state := range found.Lanes {
 		c.board.Lane(id)
+		c.foundAt[id.Type] = cmp.Or(foundAt[id.Type], time.Now())
 		if c.handledAt[id.Type] = state.HandledAt; !state.HandledAt.IsZero() {
 			c.ranElsewhere.Store(id.Type, c.waitStart(id.Type, state.HandledAt))
 		}

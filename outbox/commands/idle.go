@@ -60,6 +60,6 @@ func (d *Dispatcher) readNext(ctx context.Context) (next queue.Next, unread bool
 
 var unreadSQL = `
 SELECT EXISTS (SELECT FROM ` + eventlog.CommandsSQL("o.id, o.first_position, o.data", registry.DispatcherCheckpointSQL) + ` e
- WHERE e.data IS NOT NULL AND (SELECT true FROM {schema}.queued_commands q WHERE q.position = e.first_position) IS NULL
+ WHERE e.data IS NOT NULL AND NOT ` + queue.HasPositionSQL("e.first_position") + `
    AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
    AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent')`

@@ -1,6 +1,9 @@
 package commands
 
-import "github.com/daybook-go/daybook/internal/ops/commandadmin"
+import (
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/worker/queue"
+)
 
 // finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply is
 // sent once.
@@ -43,11 +46,11 @@ SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NUL
 // cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
 // also skips the operations of failed commands, which hold their errors, and those of commands that have a waiting copy,
 // which would run again.
-const cleanSQL = `
+var cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
    WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
-     AND (SELECT true FROM {schema}.queued_commands q WHERE q.id = o.id LIMIT 1) IS NULL
+     AND NOT ` + queue.HasCommandSQL("o.id") + `
    ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)

@@ -53,6 +53,8 @@ type Claimed struct {
 //
 // The followers of a command end before the first one that has a due time or a claim.
 func (t Table) Claim(b *pgx.Batch, by Claimant, wants []Want, held []int64, into *[]Claimed) {
+	// A large result makes the server wait for the client before it commits. A frozen one must not keep the lock.
+	b.Queue(`SELECT set_config('tcp_user_timeout', $1::bigint::text, true)`, min(by.Lease, time.Minute).Milliseconds())
 	for _, newest := range []bool{false, true} {
 		var types, tenants []string
 		var lines []int16

@@ -82,6 +82,15 @@ DELETE FROM {schema}.queued_commands WHERE position = ANY (ARRAY(
          LATERAL (SELECT q.key FROM {schema}.queued_commands q WHERE q.type = l.type AND q.owner = l.owner AND q.due_at IS NOT NULL LIMIT ` + sweptSQL + `) h,
          LATERAL (SELECT q.position FROM {schema}.queued_commands q WHERE ` + afterSQL("h.key", "0") + ` OFFSET 0) k))`
 
+// NeedsRebase finds whether a wait began in the future. It reads all commands, and needs no lock.
+func (t Table) NeedsRebase(b *pgx.Batch, needs *bool) {
+	const sql = `
+SELECT EXISTS (SELECT FROM {schema}.queued_commands q WHERE q.changed_at > ` + nowSQL + ` + interval '1 second')
+    OR EXISTS (SELECT FROM {schema}.command_lanes l WHERE ` + futureLaneSQL + `)`
+	b.Queue(`SELECT set_config('enable_seqscan', 'on', true)`)
+	b.Queue(t.sql(sql)).QueryRow(func(row pgx.Row) error { return row.Scan(needs) })
+}
+
 // Rebase moves the waits that began in the future to the present, after the clock was set back. It reads all commands.
 func (t Table) Rebase(b *pgx.Batch) {
 	b.Queue(`SELECT set_config('enable_seqscan', 'on', true)`)
@@ -97,9 +106,8 @@ UPDATE {schema}.queued_commands q
   FROM (SELECT ` + nowSQL + ` AS now) n WHERE q.changed_at > n.now`
 
 	// No probe and no retry is ever put off for a minute.
-	rebaseLanesSQL = `
-UPDATE {schema}.command_lanes l SET opened_at = NULL, probe_at = NULL, recovered_at = NULL, retries_at = NULL
- WHERE greatest(l.probe_at, l.recovered_at, l.retries_at) > ` + nowSQL + ` + interval '1 minute'`
+	futureLaneSQL  = `greatest(l.probe_at, l.recovered_at, l.retries_at) > ` + nowSQL + ` + interval '1 minute'`
+	rebaseLanesSQL = `UPDATE {schema}.command_lanes l SET opened_at = NULL, probe_at = NULL, recovered_at = NULL, retries_at = NULL WHERE ` + futureLaneSQL
 )
 
 // Trouble describes the commands that wait because something is wrong.
