@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/queue"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // pollEvery is how often the leader looks for operators' requests while commands are unfinished.
@@ -169,11 +171,12 @@ func (l *leader) loop() error {
 		l.readErr = nil
 		l.runErr = nil
 		running := l.countRunning()
+		keepsResults := err != nil && service.Unavailable(err) && slices.ContainsFunc(l.finished, func(e *entry) bool { return !e.claimed() })
 		l.mu.Unlock()
 		switch {
-		case err != nil && (running == 0 || lease.EndsTerm(err)):
+		case err != nil && (running == 0 && !keepsResults || lease.EndsTerm(err)):
 			return err
-		case err != nil: // ending the lease term would cancel the running handlers
+		case err != nil: // ending the lease term would cancel the running handlers, and repeat the finished ones
 			l.trackOutage(err)
 			delay.Sleep(l.work)
 			l.trackOutage(nil)

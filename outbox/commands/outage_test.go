@@ -127,3 +127,22 @@ func TestRetryWaitsAfterConnectionError(t *testing.T) {
 	f.run(Config{Attempts: 2})
 	f.awaitState(f.send(anything{"a"}), bus.OperationDone)
 }
+
+func TestLostConnectionRepeatsNoFinishedCommand(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	calls := f.failWith(nil)
+	var cut atomic.Bool
+	f.run(Config{Lease: time.Hour, probe: func(point string) {
+		if point == probeReplied && !cut.Swap(true) {
+			f.exec(`SELECT pg_terminate_backend(pid, 60000) FROM pg_locks
+			         WHERE relation = 'daybook.operations'::regclass AND mode = 'RowExclusiveLock'
+			           AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+			           AND pid IN (SELECT pid FROM pg_stat_activity WHERE state = 'idle in transaction')`)
+		}
+	}})
+	f.awaitState(f.send(anything{"a"}), bus.OperationDone)
+	if n := calls.Load(); n != 1 {
+		t.Errorf("the command ran %d times", n)
+	}
+}
