@@ -101,7 +101,7 @@ func printCommands(out io.Writer, page commandadmin.Page, now time.Time) error {
 			printf(w, "%s\t", sanitize(orDash(c.Tenant), 60))
 		}
 		printf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", sanitize(orDash(c.Target), 60), c.State, c.Attempts, formatAge(c.EnqueuedAt, now),
-			formatAge(c.RetryAt, now), orDash(c.WaitsFor.Text()), orDash(withDetail(c.Saga, c.SagaKey)), sanitize(orDash(c.Error), 100))
+			formatRetry(c.RetryAt, now), orDash(c.WaitsFor.Text()), orDash(withDetail(c.Saga, c.SagaKey)), sanitize(orDash(c.Error), 100))
 	}
 	if page.Next != "" {
 		printf(w, "more: %s\n", safetext.Command("--after %s", page.Next))
@@ -192,4 +192,12 @@ func printCommandHistory(out io.Writer, h commandHistory, _ time.Time) error {
 func commandCommand(s *settings) *cobra.Command {
 	return listingCommand(s, "command", "List, pause, retry and cancel asynchronous commands", commandListCommand, commandShowCommand(s), commandHandBackCommand(s),
 		commandTypesCommand(s), commandHistoryCommand(s), commandRetryCommand(s), commandCancelCommand(s), commandPauseCommand(s), commandResumeCommand(s))
+}
+
+// formatRetry returns when the next attempt is due. The age of a past time would read like a countdown.
+func formatRetry(at, now time.Time) string {
+	if !at.IsZero() && !at.After(now) {
+		return "due"
+	}
+	return formatAge(at, now)
 }

@@ -100,7 +100,7 @@ func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 	// These commands take effect before they return.
 	immediate := []string{
 		"deadletter discard", "deadletter undo", "deadletter cancel", "projection pause", "projection resume", "projection drop",
-		"saga cancel-plan", "saga withdraw", "saga retire", "retire", "tenant suspend", "tenant resume",
+		"saga cancel-plan", "saga withdraw", "saga retire", "retire", "tenant suspend", "tenant resume", "command pause", "command resume",
 	}
 	// These commands write no audit record of their own, so a reason would be lost.
 	unaudited := []string{"deadletter plans", "saga plans", "erasure import"}

@@ -161,14 +161,17 @@ func (r *Reading) checkWaiting(c Consumer) {
 		case w.Cause == queue.ForHandler:
 			r.report(about, severityAfter(about.Age), HandlerMissing,
 				fmt.Sprintf("No running process can run %s of type %s, the oldest from %s ago.", lag.describe("command"), name, Span(lag.Age)),
-				"Start a process that has the Workers role, the handler, and code that can read these commands. They fail when Commands.WaitForHandler has passed.")
+				"Start a process that has the Workers role, the handler, and code that can read these commands. They fail when Commands.WaitForHandler has passed (2 minutes by default), unless their type is paused.")
 		case w.Cause == queue.ForLimit && lag.Age >= keepingUp:
 			r.report(about, Info, CommandsLimited,
 				fmt.Sprintf("The limit of command type %s (%s) holds %s, the oldest from %s ago.", name, w.describeLimit(), lag.describe("command"), Span(lag.Age)),
-				"They run as fast as their bus.Limit allows. If that is too slow, raise the limit.")
+				"If `daybook command list --state running` shows calls that do not end, restore the service that they call. Otherwise, if the limit is too low, raise it."+withFollowers)
 		}
 	}
 }
+
+// withFollowers ends the remedies of problems that count the commands behind those of a type.
+const withFollowers = " Later commands of their targets wait too, whatever their types, and are counted."
 
 // severityAfter returns the severity of a fault that may pass by itself.
 func severityAfter(age time.Duration) Severity {
@@ -232,6 +235,6 @@ func (r *Reading) checkPausedTypes() {
 			summary += ", which holds " + held.describe("command")
 		}
 		r.report(about, escalate(min(held.Age, about.Age) >= lagLimit, Info, Warning), WorkPaused, summary+".",
-			"Resume it with "+suggest("daybook command resume %s --reason WHY", p.Type)+".")
+			"Resume it with "+suggest("daybook command resume %s --reason WHY", p.Type)+"."+withFollowers)
 	}
 }

@@ -57,7 +57,9 @@ SELECT ` + runningSQL + ` IS NOT FALSE, ARRAY(SELECT t.type FROM {schema}.comman
        EXISTS (SELECT FROM {schema}.command_offers)`
 
 // Scan reads the row of [SwitchesSQL].
-func (s *Switches) Scan(row pgx.Row) error { return row.Scan(&s.Running, &s.Paused, &s.HasLanes, &s.HasOffers) }
+func (s *Switches) Scan(row pgx.Row) error {
+	return row.Scan(&s.Running, &s.Paused, &s.HasLanes, &s.HasOffers)
+}
 
 // Survey is a dispatcher's view of the queue.
 type Survey struct {
