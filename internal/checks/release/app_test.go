@@ -38,7 +38,8 @@ func TestUpgradeOfAnApp(t *testing.T) {
 	for _, c := range upgradesFrom(release.Second) { // the first release had no App
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			url, keyset := pgtest.URL(pgtest.Empty(t)), filepath.Join(t.TempDir(), "keyset.json")
+			pool := pgtest.Empty(t)
+			url, keyset := pgtest.URL(pool), filepath.Join(t.TempDir(), "keyset.json")
 			livetest.Check(t, privacy.AddLocalKey(keyset))
 			run := func(commit, step string) string {
 				t.Helper()
@@ -49,6 +50,7 @@ func TestUpgradeOfAnApp(t *testing.T) {
 			run(c.begins, "seed")
 			run(c.begins, "begin")
 			run(workingTree, "migrate")
+			c.prepare(t, pool)
 			if got := run(c.finishes, "finish"); got != wantShopOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
 			}

@@ -50,6 +50,7 @@ func TestUpgradeOfShards(t *testing.T) {
 				output(t, s.command(t, c.begins, subcommand))
 			}
 			output(t, s.command(t, workingTree, "migrate"))
+			c.prepare(t, s.east, s.west)
 			if got := output(t, s.command(t, c.finishes, "finish")); got != wantFleetOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantFleetOutput)
 			}

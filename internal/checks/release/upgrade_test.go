@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/checks/release"
@@ -30,6 +32,24 @@ func upgradesFrom(older ...string) []upgrade {
 		all = append(all, upgrade{"from " + commit, commit, workingTree})
 	}
 	return all
+}
+
+// prepare takes the step that the manual requires before a rollback, if u is one.
+func (u upgrade) prepare(t *testing.T, pools ...*pgxpool.Pool) {
+	t.Helper()
+	if u.begins == workingTree {
+		handBack(t, pools...)
+	}
+}
+
+// handBack returns the waiting commands of stopped or killed workers to the outbox.
+func handBack(t *testing.T, pools ...*pgxpool.Pool) {
+	t.Helper()
+	for _, pool := range pools {
+		// This avoids waiting for the lease and the claims to expire.
+		livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = '' WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()")
+		output(t, command(t, pgtest.URL(pool), program(t, workingTree, cli), "command", "hand-back"))
+	}
 }
 
 const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
@@ -60,7 +80,8 @@ func TestUpgrade(t *testing.T) {
 
 // testBankUpgrade lets the given builds migrate, in order, between the two halves of the work.
 func testBankUpgrade(t *testing.T, c upgrade, migrators ...string) {
-	url := pgtest.URL(pgtest.Empty(t))
+	pool := pgtest.Empty(t)
+	url := pgtest.URL(pool)
 	run := func(commit string, args ...string) string {
 		t.Helper()
 		return output(t, command(t, url, program(t, commit, bank), args...))
@@ -70,6 +91,7 @@ func testBankUpgrade(t *testing.T, c upgrade, migrators ...string) {
 	for _, commit := range migrators {
 		run(commit, "migrate")
 	}
+	c.prepare(t, pool)
 	run(c.finishes, "migrate") // applications commonly migrate at every start
 	if got := run(c.finishes, "finish", token); got != wantBankOutput {
 		t.Errorf("got:\n%swant:\n%s", got, wantBankOutput)
@@ -99,9 +121,7 @@ func TestRollbackAfterACrash(t *testing.T) {
 	current := program(t, workingTree, bank)
 	output(t, command(t, url, current, "migrate"))
 	output(t, command(t, url, current, "crash"))
-	// This avoids waiting for the lease and the claims to expire.
-	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = ''; UPDATE daybook.queued_commands SET claimed_until = now()")
-	output(t, command(t, url, program(t, workingTree, cli), "command", "hand-back"))
+	handBack(t, pool)
 	if got, want := output(t, command(t, url, program(t, release.Commit, bank), "drain")), "a1b2c3d4"; got != want {
 		t.Errorf("got balances %q, want %q", got, want)
 	}
