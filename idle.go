@@ -222,7 +222,7 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		Count: c.Positions,
 	}
 	if w.ConsumerKind == registry.Dispatcher {
-		if waiting, err := a.hasWaitingCommands(ctx); err != nil {
+		if waiting, err := a.hasWaitingCommands(ctx, r); err != nil {
 			return noWork, err
 		} else if waiting {
 			w.Kind = progress.Queued

@@ -18,8 +18,8 @@ import (
 
 // hasWaitingCommands reports whether the table has a command. Call it after reading the dispatcher's checkpoint, because
 // a command enters the table when the checkpoint passes it.
-func (a *App) hasWaitingCommands(ctx context.Context) (waiting bool, err error) {
-	if err := a.pool.QueryRow(ctx, pgsql.Expand("SELECT "+queue.AnySQL, a.cfg.Schema)).Scan(&waiting); err != nil {
+func (a *App) hasWaitingCommands(ctx context.Context, r *runtime) (waiting bool, err error) {
+	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand("SELECT "+queue.AnySQL, a.cfg.Schema)).Scan(&waiting); err != nil {
 		return false, fmt.Errorf("daybook: look for waiting commands: %w", err)
 	}
 	return waiting, nil
