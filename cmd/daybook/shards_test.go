@@ -88,7 +88,7 @@ func TestCommandsOnShards(t *testing.T) {
 	want("tenant suspend acne --reason unpaid", exitRefused, "unknown tenant")
 	want("tenant suspend bolt --reason unpaid", 0, "bolt is suspended")
 	want("tenant list", 0, "acme active s1", "bolt suspended s2", "unpaid")
-	want("command list --tenant acme", 0, "order-acme/1", "!acme0")
+	want("command list --tenant acme", 0, "order.place acme order-1", "!acme0")
 
 	// The commands of a suspended tenant raise no alarm, and the printed remedy releases them.
 	letters.exec(`UPDATE daybook.outbox SET recorded_at = now() - interval '20 minutes' WHERE tenant = 'bolt'`)
