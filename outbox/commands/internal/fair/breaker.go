@@ -33,11 +33,10 @@ type Breaker struct {
 	// Changed is set while the row lacks a change of Protection. Closed is set if that includes the end of an opening.
 	Changed, Closed bool
 
-	failed     []string // the keys whose first attempts have failed since the last success
-	lastFailed bool
-	doublings  int
-	alarmAt    time.Time
-	budget     *retry.Budget // nil until an attempt fails
+	failed    []string // the keys whose first attempts have failed since the last success
+	doublings int
+	alarmAt   time.Time
+	budget    *retry.Budget // nil until an attempt fails
 
 	probes  int  // counts the probes that this process has asked for
 	probing bool // it has claimed one, which has not started
@@ -48,8 +47,6 @@ type Breaker struct {
 
 // Open reports whether the breaker admits only probes.
 func (k *Breaker) Open() bool { return !k.OpenedAt.IsZero() }
-
-func (k *Breaker) failing() bool { return k.lastFailed || k.Open() }
 
 // AdmitProbe lets the next command of an open lane start.
 func (k *Breaker) AdmitProbe() { k.probing = true }
@@ -71,7 +68,6 @@ func (k *Breaker) Adopt(p queue.Protection, now time.Time) {
 // Succeed records that the provider has answered, with a success or a refusal.
 func (k *Breaker) Succeed(first bool, now time.Time) {
 	k.failed = nil
-	k.lastFailed = false
 	if first && k.budget != nil {
 		k.budget.RecordFirstAttempts(now, 1)
 	}
@@ -97,7 +93,6 @@ func (k *Breaker) Succeed(first bool, now time.Time) {
 // Only first attempts count for the breaker, so that the retries of poison commands cannot open it again and again.
 // Only failed retries count for the budget, so that it does not slow a recovery.
 func (k *Breaker) Fail(key string, first bool, now time.Time) (opened bool) {
-	k.lastFailed = true
 	if k.Open() {
 		return false
 	}
