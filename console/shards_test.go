@@ -73,7 +73,7 @@ func TestShardsAndTenants(t *testing.T) {
 	}
 	root := open(newShards(livetest.Connect(t, cfg), livetest.RuntimeRole(t, d.pool, "daybook")), operator)
 	d.browser = &browser{t, root.client, root.base + "@s2/", root.header}
-	command := d.get("commands?tenant=acme").want(200, "parcel-acme/812", `href="commands?state=failed&tenant=acme"`).lacks("bolt").linkTo("command?")
+	command := d.get("commands?tenant=acme").want(200, "parcel-812", `href="commands?state=failed&tenant=acme"`).lacks("bolt").linkTo("command?")
 	d.broken.Store(true)
 	stop := livetest.Start(t, func(ctx context.Context) error { return workers.Run(ctx) })
 	d.until(parkedCountSQL, 2)
