@@ -163,9 +163,6 @@ func (b *Board[T]) Remove(l *Line[T], item T) {
 // Busy returns the number of workers in use.
 func (b *Board[T]) Busy() int { return b.busy }
 
-// Waiting reports whether any line has an item.
-func (b *Board[T]) Waiting() bool { return len(b.waiting) > 0 }
-
 // Ticket is the right to run a command. Pass it to [Board.Finish].
 type Ticket[T comparable] struct {
 	Line *Line[T]
