@@ -25,7 +25,9 @@ func (s *service) crashWithClaims(ctx context.Context) {
 	queue := must(commands.NewQueue(s.pool, commands.QueueConfig{}))
 	dispatcher := must(commands.NewDispatcher(s.pool, commands.Local(s.store.Outbox()), b, commands.Config{Workers: 2, Timeout: time.Hour}))
 	for i, id := range queuedAccounts {
-		must(queue.Enqueue(ctx, must(b.Prepare(ctx, post{int64(i + 1)}, bus.To(id)))))
+		// With the deadline of ctx, the command could expire before the next program has been built.
+		command := must(b.Prepare(context.WithoutCancel(ctx), post{int64(i + 1)}, bus.To(id)))
+		must(queue.Enqueue(ctx, command))
 	}
 	go func() { check(dispatcher.Run(ctx)) }()
 	s.awaitCount(ctx, 1, "daybook.operations WHERE state = 'done'")
