@@ -47,13 +47,13 @@ func TestExplainCallThatMissesItsDeadline(t *testing.T) {
 	var undos callLog[signup]
 	app := startSignup(t, signupSaga(saga.Step[signup]{Name: "charge", Do: saga.Call(hang, nil), Undo: saga.Call(undos.record, nil), Deadline: time.Hour}))
 	livetest.Eventually(t, "the call runs", func() bool { return len(started) > 0 })
-	awaitSentence(t, app, "queued or already running")
+	awaitSentence(t, app, " and is running") // known once the call has run for a second
 
 	livetest.Exec(t, app.Pool, "UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE name LIKE '%charge/deadline'")
 	const cause = ", because charge missed its deadline (no outcome within 1h0m0s)"
 	e := awaitSentence(t, app, "is being compensated"+cause)
-	if c := e.Commands[0]; !c.Closed || !strings.Contains(c.WhereText(e.At), "queued or already running") {
-		t.Errorf("got %+v, which %s; want a closed command that may be running", c, c.WhereText(e.At))
+	if c := e.Commands[0]; !c.Closed || c.WhereText(e.At) != "is running" {
+		t.Errorf("got %+v, which %s; want a closed command that is running", c, c.WhereText(e.At))
 	}
 	close(release)
 	awaitSentence(t, app, cause+"; undone: charge.")
