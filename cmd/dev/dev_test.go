@@ -37,9 +37,9 @@ func TestLongTestsRunWhenSelectedByName(t *testing.T) {
 
 func TestIntegrationArgs(t *testing.T) {
 	for _, c := range []struct{ full, args, want string }{
-		{"", "", "go test -p=2 -count=1 -timeout=10m ./..."},
+		{"", "", "go test -p=2 -count=1 -timeout=20m ./..."},
 		{"1", "-race", "go test -p=2 -count=1 -timeout=60m -race ./..."},
-		{"", "-v ./jetstream", "go test -p=2 -count=1 -timeout=10m -v ./jetstream"},
+		{"", "-v ./jetstream", "go test -p=2 -count=1 -timeout=20m -v ./jetstream"},
 	} {
 		t.Setenv("DAYBOOK_TEST_SCALE", "")
 		t.Setenv("FULL", c.full)
@@ -64,7 +64,7 @@ func TestAbsolutePaths(t *testing.T) {
 
 func TestPackageTimeout(t *testing.T) {
 	for _, c := range []struct{ full, scale, want string }{
-		{"", "", "18m"}, {"1", "", "60m"}, {"", "1", "60m"}, {"", "2.5", "60m"}, {"", "0.5", "18m"}, {"1", "0.1", "18m"},
+		{"", "", "35m"}, {"1", "", "60m"}, {"", "1", "60m"}, {"", "2.5", "60m"}, {"", "0.5", "35m"}, {"1", "0.1", "35m"},
 	} {
 		t.Setenv("FULL", c.full)
 		t.Setenv("DAYBOOK_TEST_SCALE", c.scale)

@@ -42,7 +42,7 @@ func (d *dev) integration(ctx context.Context, args []string) error {
 // integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes
 // and measures lag.
 func integrationArgs(args []string) []string {
-	limit := "10m"
+	limit := "20m"
 	if testscale.Factor() >= 1 {
 		limit = "60m"
 	}

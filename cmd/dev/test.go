@@ -148,12 +148,13 @@ func testEnv(server *pgserver.Found) []string {
 	return []string{pgserver.TestVariable + "=" + server.URL(), pgserver.RunVariable + "="}
 }
 
-// packageTimeout returns how long the tests of one package may take.
+// packageTimeout returns how long the tests of one package may take. It only stops a hang, so it leaves room for a slow
+// machine, where the largest packages need 20 minutes with the race detector.
 func packageTimeout() string {
 	if testscale.Factor() >= 1 {
 		return "60m"
 	}
-	return "18m"
+	return "35m"
 }
 
 // testArgs returns the go test command line. args come last, so that they override the defaults. If they name no
