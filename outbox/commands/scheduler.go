@@ -250,7 +250,8 @@ func (s *scheduler) review() {
 		}
 		stuck := age > linger
 		if !e.claimed() {
-			if s.leading.held.Err() != nil && e.stop == nil {
+			// A process that stops takes no new claim. It might fail to release it, and the next leader would wait for it.
+			if s.held.Err() != nil || s.leading.held.Err() != nil && e.stop == nil {
 				continue
 			}
 			stuck = stuck || s.leading.crowded()

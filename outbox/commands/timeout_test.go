@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // If all commands of a target hang, they occupy a worker for two timeouts in total. Those that have not started by then
@@ -63,39 +64,53 @@ func TestHungTargetFailsQueuedCommands(t *testing.T) {
 	}
 }
 
-// A hung handler delays its own target only until the timeout, and other targets not at all. Health names its command,
-// and its late commit is rejected.
-func TestHungHandlerIsAbandoned(t *testing.T) {
-	testscale.Long(t)
+func TestHungHandlerDelaysNoOtherTarget(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	release := make(chan struct{})
+	defer close(release)
 	f.onPut(func(_ context.Context, point string, c put) {
 		if point == atDeciding && c.N == 666 {
 			<-release
 		}
 	})
-	const limit = 3 * time.Second // the other commands finish much sooner, even on a busy machine
-	d := f.dispatcher(nil, Config{Timeout: limit, Workers: 4})
-	late := f.send(put{hung, 666})
+	f.send(put{hung, 666})
 	var others []uuid.UUID
 	for n := range 30 {
 		others = append(others, f.send(put{fmt.Sprint(n % 3), int64(n/3 + 1)}))
 	}
-	behind := f.send(put{hung, 1})
-	stop := f.start(d)
-	began := time.Now()
+	f.run(Config{Timeout: time.Hour, Workers: 4})
 	for _, id := range others {
 		f.awaitState(id, bus.OperationDone)
 	}
-	if took := time.Since(began); took > limit {
-		t.Errorf("the other commands took %v, longer than the hung command's timeout", took)
-	}
+	f.wantNumbers(hung, 0)
+}
+
+// A hung handler delays its own target only until the timeout. Health names its command, and its late commit is rejected.
+func TestHungHandlerIsAbandoned(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := newFixture(t)
+	hangs, release := make(chan time.Time, 1), make(chan struct{})
+	f.onPut(func(_ context.Context, point string, c put) {
+		if point == atDeciding && c.N == 666 {
+			hangs <- time.Now()
+			<-release
+		}
+	})
+	const limit = 3 * time.Second // the next command finishes much sooner, even on a busy machine
+	d := f.dispatcher(nil, Config{Timeout: limit, Workers: 4})
+	late := f.send(put{hung, 666})
+	behind := f.send(put{hung, 1})
+	stop := f.start(d)
 	if o := f.awaitState(late, bus.OperationFailed); o.Code != CodeTimeout {
 		t.Errorf("got code %q (%s), want CodeTimeout", o.Code, o.Reason)
 	}
 	f.awaitState(behind, bus.OperationDone)
-	if took := time.Since(began); took > 2*limit+time.Second {
+	if len(hangs) == 0 {
+		t.Fatal("the command timed out before its handler hung")
+	}
+	if took := time.Since(<-hangs); took > 2*limit+time.Second {
 		t.Errorf("the commands took %v, want about two timeouts at most", took)
 	}
 	h := d.Health(t.Context())
@@ -126,7 +141,7 @@ func TestShutdownReportsHungHandler(t *testing.T) {
 			<-release
 		}
 	})
-	d := f.dispatcher(nil, Config{Lease: time.Minute})
+	d := f.dispatcher(nil, Config{Lease: waitTimeout / 3}) // on a slow machine, a claim may have to expire
 	id := f.send(put{"a", 1}, bus.ReplyTo("replies"))
 	stop := f.start(d)
 	<-began
@@ -311,5 +326,29 @@ func TestUrgentTargetsBeginFirst(t *testing.T) {
 	livetest.Eventually(t, "all commands have run", func() bool { mu.Lock(); defer mu.Unlock(); return len(order) == 3 })
 	if got := fmt.Sprint(order); got != "[critical normal bulk]" {
 		t.Errorf("got order %s, want [critical normal bulk]", got)
+	}
+}
+
+func TestStoppingDispatcherTakesNoClaim(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t).dispatcher(nil, Config{})
+	held, stop := context.WithCancel(t.Context())
+	claimsSlowCommand := func() bool {
+		s := &scheduler{
+			Dispatcher: d, held: held, timer: time.NewTimer(time.Hour), chains: map[*chain]struct{}{},
+			board: fair.NewBoard[*chain](fair.Config{Workers: 1, Now: time.Now}),
+		}
+		s.leading = &leader{scheduler: s, held: held, intake: newIntake()}
+		running := &entry{stop: func() {}}
+		s.extend(nil, running).since = time.Now().Add(-2 * claimAfter)
+		s.review()
+		return running.toClaim
+	}
+	if !claimsSlowCommand() {
+		t.Error("a running dispatcher did not claim a slow command")
+	}
+	stop()
+	if claimsSlowCommand() {
+		t.Error("a stopping dispatcher claimed a slow command")
 	}
 }
