@@ -218,12 +218,18 @@ func (m *market) explain(sagaName, key string, options ...admin.ExplainOption) a
 	return e
 }
 
+// until waits for an explanation. The commands of a basket run one after another, so each 50 get a new time limit.
 func (m *market) until(sagaName, key string, is func(admin.Explanation) bool) (e admin.Explanation) {
 	m.t.Helper()
-	livetest.Eventually(m.t, sagaName+" "+key+" reaches the expected state", func() bool {
-		e = m.explain(sagaName, key)
-		return is(e)
-	}, func() string { return e.Sentence })
+	const answeredSQL = "SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NOT NULL"
+	for reached := false; !reached; {
+		next := livetest.QueryValue[int64](m.t, m.pool, answeredSQL) + 50
+		livetest.Eventually(m.t, sagaName+" "+key+" reaches the expected state", func() bool {
+			e = m.explain(sagaName, key)
+			reached = is(e)
+			return reached || livetest.QueryValue[int64](m.t, m.pool, answeredSQL) >= next
+		}, func() string { return e.Sentence })
+	}
 	return e
 }
 

@@ -389,9 +389,14 @@ func TestEventTableKeepsRowsOfHugePayloads(t *testing.T) {
 		Flags []bool
 	}
 	s := newTableSite(t)
+	const limit = 5 * time.Minute // the race detector makes the conversion of three million values slow
+	s.cfg.Projections.Timeout = limit
+	s.cfg.Projections.Lease = 0
 	r := s.release(1, eventstore.TypeOf[huge]("huge")).start()
 	r.add("thing-1", huge{Flags: make([]bool, 3<<20)}, huge{Text: strings.Repeat("x", 20<<20)})
-	r.settle()
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	livetest.Check(t, r.WaitIdle(ctx))
 	got := livetest.QueryColumn[string](t, s.pool, "SELECT coalesce(omitted, length(payload ->> 'Text')::text) FROM readmodels.events ORDER BY position")
 	if want := []string{"too large", "20971520"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
