@@ -62,18 +62,6 @@ func TestAbsolutePaths(t *testing.T) {
 	}
 }
 
-func TestPackageTimeout(t *testing.T) {
-	for _, c := range []struct{ full, scale, want string }{
-		{"", "", "35m"}, {"1", "", "60m"}, {"", "1", "60m"}, {"", "2.5", "60m"}, {"", "0.5", "35m"}, {"1", "0.1", "35m"},
-	} {
-		t.Setenv("FULL", c.full)
-		t.Setenv("DAYBOOK_TEST_SCALE", c.scale)
-		if got := packageTimeout(); got != c.want {
-			t.Errorf("FULL=%s DAYBOOK_TEST_SCALE=%s: %s, want %s", c.full, c.scale, got, c.want)
-		}
-	}
-}
-
 func TestCgoWorks(t *testing.T) {
 	t.Parallel()
 	gcc := func(p string) bool { return p == "gcc" }

@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func (d *dev) testCommand() *cobra.Command {
@@ -43,7 +42,7 @@ func (d *dev) tortureCommand() *cobra.Command {
 		Short: "Run all tests, crash suites included, with the race detector; ARGS go to go test",
 		Long: `Run all tests, crash suites included, with the race detector. ARGS and the server
 are as for "dev test". Tests run at 10 % of their full size; FULL=1 runs them at
-full size and allows each package an hour.`,
+full size.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.torture(cmd.Context(), args)
 		},
@@ -59,7 +58,7 @@ func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 		env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
 		env, args = withFastBuild(env, quickArgs(args))
 	}
-	return d.runTests(ctx, env, testArgs(false, packageTimeout(), args))
+	return d.runTests(ctx, env, testArgs(false, packageTimeout, args))
 }
 
 // longPackages take far longer to compile than to test, so they count as long tests.
@@ -108,11 +107,12 @@ func quickArgs(args []string) []string {
 	return append(flags, args...)
 }
 
+// torture runs at most six tests at once. Most have several busy processes, so more would only starve each other.
 func (d *dev) torture(ctx context.Context, args []string) error {
 	race, why := canUseRaceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
-		env, args := withFastBuild(env, append([]string{"-p=3", "-parallel=4"}, args...))
-		return d.runTests(ctx, env, testArgs(race, packageTimeout(), args))
+		env, args := withFastBuild(env, append([]string{"-p=3", "-parallel=2"}, args...))
+		return d.runTests(ctx, env, testArgs(race, packageTimeout, args))
 	})
 	if !race {
 		fmt.Fprintln(d.out, "NOTE: the tests ran WITHOUT the race detector:", why)
@@ -148,14 +148,9 @@ func testEnv(server *pgserver.Found) []string {
 	return []string{pgserver.TestVariable + "=" + server.URL(), pgserver.RunVariable + "="}
 }
 
-// packageTimeout returns how long the tests of one package may take. It only stops a hang, so it leaves room for a slow
-// machine, where the largest packages need 20 minutes with the race detector.
-func packageTimeout() string {
-	if testscale.Factor() >= 1 {
-		return "60m"
-	}
-	return "35m"
-}
+// packageTimeout is how long the tests of one package may take. It only stops a hang, so it leaves room for a slow
+// machine, where the tests of App need over half an hour with the race detector.
+const packageTimeout = "60m"
 
 // testArgs returns the go test command line. args come last, so that they override the defaults. If they name no
 // package, all packages are tested.
