@@ -94,6 +94,8 @@ func TestWaitingCommandOutlastsItsOutboxRow(t *testing.T) {
 	d := f.dispatcher(nil, Config{RetryClock: clock.now})
 	f.start(d)
 	first, second := f.send(anything{"a"}), f.send(anything{"a"})
+	f.awaitFailures(first, 1)
+	f.awaitState(f.send(put{"b", 1}), bus.OperationDone) // its event keeps the end of the log from falling
 	f.awaitRows(2)
 	livetest.Eventually(t, "the outbox is cleaned", func() bool {
 		livetest.Check(t, d.cleanOnce(t.Context()))
