@@ -17,7 +17,10 @@ import (
 func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const size, ranges, most = 1000, 200, 40
+	const size, ranges, most = 1000, 200, 10
+	// Other relations are not counted, because their number varies from run to run.
+	const lockedSQL = `
+SELECT count(DISTINCT l.relation) FROM pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE c.relispartition AND c.relkind = 'r' AND l.pid = `
 	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(100)`)
 	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, size*(ranges-100))
@@ -30,7 +33,7 @@ func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 	id := newStream("recent")
 	first := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}, Hooks: []postgres.Hook{
 		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-			return tx.QueryRow(ctx, `SELECT count(*) FROM pg_locks WHERE locktype = 'relation' AND pid = pg_backend_pid()`).Scan(&hookLocks)
+			return tx.QueryRow(ctx, lockedSQL+"pg_backend_pid()").Scan(&hookLocks)
 		},
 	}})
 	end := mustAppend(t, first, eventstore.To(id, eventstore.NoStream, manyEvents(50)...)).Token.Marks()[0].Position.Ordinal()
@@ -41,7 +44,7 @@ func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 		tx := beginTx(t, store.Pool())
 		pid := tx.Conn().PgConn().PID()
 		do(tx)
-		n := queryValue[int](t, pool, `SELECT count(*) FROM pg_locks WHERE locktype = 'relation' AND pid = $1`, pid)
+		n := queryValue[int](t, pool, lockedSQL+"$1", pid)
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -82,16 +85,16 @@ func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 		},
 	} {
 		if n := locks(what, do); n >= most {
-			t.Errorf("%s holds %d relation locks, want fewer than %d", what, n, most)
+			t.Errorf("%s locks %d table partitions, want fewer than %d", what, n, most)
 		}
 	}
 	if hookLocks < 0 || hookLocks >= most {
-		t.Errorf("an append with a hook holds %d relation locks, want fewer than %d", hookLocks, most)
+		t.Errorf("an append with a hook locks %d table partitions, want fewer than %d", hookLocks, most)
 	}
 	// Control: an unbounded read locks every table partition.
 	if n := locks("unbounded", func(tx pgx.Tx) {
 		mustExec(t, tx, `SELECT max(position) FROM daybook.events`)
-	}); n < 10*most {
-		t.Errorf("control: an unbounded read holds only %d locks", n)
+	}); n < ranges {
+		t.Errorf("control: an unbounded read locks only %d table partitions", n)
 	}
 }
