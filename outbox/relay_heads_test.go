@@ -152,17 +152,20 @@ func TestRelayHeadsRespectInterval(t *testing.T) {
 	const every = 80 * time.Millisecond
 	w.send(1, "t", 1)
 	written.Store(w.head())
-	stop := w.start(w.relay(b, Config{HeadEvery: every, Lanes: 1}))
-	livetest.Eventually(t, "four rounds of heads arrive", func() bool {
+	relay := w.relay(b, Config{HeadEvery: every, Lanes: 1})
+	began := time.Now()
+	stop := w.start(relay)
+	livetest.Eventually(t, "twenty rounds of heads arrive", func() bool {
 		w.append("foreign", "f", 1)
 		written.Store(w.head())
-		return n.Load() >= 4
+		return n.Load() >= 20
 	})
 	w.waitAllPartitions(b, "t", w.head())
 	stop()
-	for i := 1; i < len(rounds); i++ {
-		if gap := rounds[i].Sub(rounds[i-1]); gap < every-5*time.Millisecond {
-			t.Errorf("two rounds of heads were only %v apart", gap)
+	// A round that arrives late is closer to the next one, so each is measured from the start.
+	for i, at := range rounds {
+		if took := at.Sub(began); took < time.Duration(i)*every {
+			t.Errorf("round %d of heads arrived after only %v", i+1, took)
 		}
 	}
 	checkChains(t, b.all())

@@ -119,13 +119,25 @@ func TestRateHoldsAcrossAChangeOfLeader(t *testing.T) {
 	f := newFixture(t)
 	starts := make(chan time.Time, 2)
 	f.handleProvider(func(context.Context, int) error { starts <- time.Now(); return nil }, bus.WithLimit(&bus.Limit{PerSecond: 1}))
-	for n := range 2 {
-		stop := f.start(f.dispatcher(nil, Config{}))
-		f.awaitState(f.send(charge{n}), bus.OperationDone)
+	wantRateAcrossLeaders(t, starts, f, f)
+}
+
+// wantRateAcrossLeaders lets each process lead for one call. A handler begins some time after its admission, so the
+// second call is measured from when the first was sent.
+func wantRateAcrossLeaders(t *testing.T, starts <-chan time.Time, first, second *fixture) {
+	t.Helper()
+	lead := func(f *fixture) (sent, started time.Time) {
+		d := f.dispatcher(nil, Config{})
+		stop := f.start(d)
+		livetest.Eventually(t, "the dispatcher leads", func() bool { return d.leaseWorker.Status().State == lease.Running })
+		sent = time.Now()
+		f.awaitState(f.send(charge{}), bus.OperationDone)
 		livetest.Check(t, stop())
+		return sent, <-starts
 	}
-	if first, second := <-starts, <-starts; second.Sub(first) < time.Second {
-		t.Errorf("got %v between the calls, want at least 1s", second.Sub(first))
+	sent, _ := lead(first)
+	if _, started := lead(second); started.Sub(sent) < time.Second {
+		t.Errorf("the second call started %v after the first was sent, want at least 1s", started.Sub(sent))
 	}
 }
 
@@ -147,14 +159,7 @@ func TestRateHoldsAfterALeaderWithoutKeepers(t *testing.T) {
 	handle := func(context.Context, int) error { starts <- time.Now(); return nil }
 	old.handleProvider(handle)
 	f.handleProvider(handle, bus.WithLimit(&bus.Limit{PerSecond: 1}))
-	for _, process := range []*fixture{old, f} {
-		stop := process.start(process.dispatcher(nil, Config{}))
-		process.awaitState(process.send(charge{}), bus.OperationDone)
-		livetest.Check(t, stop())
-	}
-	if first, second := <-starts, <-starts; second.Sub(first) < time.Second {
-		t.Errorf("got %v between the calls, want at least 1s", second.Sub(first))
-	}
+	wantRateAcrossLeaders(t, starts, old, f)
 }
 
 func TestLeaderWaitsForAKeeperThatHasCrashed(t *testing.T) {
