@@ -86,21 +86,22 @@ func TestRelayCommitsBlockedKeysBeforeWaiting(t *testing.T) {
 	livetest.Eventually(t, "the blocked keys are committed", func() bool { return open() == room && w.blockedKeys("parked") == room })
 	checkEqual(t, "the accepted key", b.payloads(keys[1]), []string{"1", "2", "1", "2"}[:len(b.payloads(keys[1]))])
 	// Each discard makes room for more keys, until every message has been rejected.
-	for range 40 {
-		if open() == 0 {
-			break
-		}
+	const rejected = 20 // the messages of seven keys, three of them on two topics
+	discarded := func() int {
+		return relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'discarded'")
+	}
+	for discarded() < rejected {
 		if _, err := w.deadLetters().Discard(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: relayName, State: deadletter.Parked}),
 			deadletter.Options{Actor: "ada", Reason: "too large"}); err != nil {
 			t.Fatal(err)
 		}
 		livetest.Eventually(t, "more keys are parked or none is left", func() bool {
-			return open() > 0 || relayQuery[int](w, "SELECT count(*)::int FROM daybook.parked") == 0
+			return open() > 0 || discarded() >= rejected
 		})
 	}
 	w.waitPublished()
-	if n := relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'discarded'"); n != 20 {
-		t.Errorf("discarded %d messages, want 20: those of seven keys, three of them on two topics", n)
+	if n := discarded(); n != rejected {
+		t.Errorf("discarded %d messages, want %d", n, rejected)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // lockableRows counts reads, and holds them back while it is locked.
@@ -89,7 +90,7 @@ func TestReadPace(t *testing.T) {
 		{"writer that waits for each message", time.Millisecond, true, 10_000, 20},
 	} {
 		p := readPace{tick: defaultTick}
-		start := time.Now()
+		start := backoff.NextTick(time.Now(), defaultTick) // the result depends on where in a tick the writer begins
 		reads := 0
 		delayed := 0
 		for now, next := start, start; now.Sub(start) < length; reads++ {

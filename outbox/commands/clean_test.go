@@ -83,6 +83,7 @@ func TestCleanRemovesFinishedCommandsWithoutRelay(t *testing.T) {
 	}
 	// The last row of the outbox stays, because it marks the end of the log.
 	livetest.Eventually(t, "the outbox is empty", func() bool { return queryValue[int](f, "SELECT count(*) FROM daybook.outbox") <= 1 })
+	f.awaitDone(50) // those that had to wait leave the outbox before they run
 	f.wantNumbers("a", 50)
 	f.awaitState(f.send(add{"a", 51}), bus.OperationDone)
 }
