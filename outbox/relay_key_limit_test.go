@@ -90,7 +90,7 @@ func TestRelayCommitsBlockedKeysBeforeWaiting(t *testing.T) {
 	discarded := func() int {
 		return relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'discarded'")
 	}
-	for discarded() < rejected {
+	for round := 0; round < 40 && discarded() < rejected; round++ {
 		if _, err := w.deadLetters().Discard(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: relayName, State: deadletter.Parked}),
 			deadletter.Options{Actor: "ada", Reason: "too large"}); err != nil {
 			t.Fatal(err)

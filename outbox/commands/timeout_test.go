@@ -141,7 +141,7 @@ func TestShutdownReportsHungHandler(t *testing.T) {
 			<-release
 		}
 	})
-	d := f.dispatcher(nil, Config{Lease: waitTimeout / 3}) // on a slow machine, a claim may have to expire
+	d := f.dispatcher(nil, Config{Lease: time.Minute})
 	id := f.send(put{"a", 1}, bus.ReplyTo("replies"))
 	stop := f.start(d)
 	<-began

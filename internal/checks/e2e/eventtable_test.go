@@ -391,7 +391,7 @@ func TestEventTableKeepsRowsOfHugePayloads(t *testing.T) {
 	s := newTableSite(t)
 	const limit = 5 * time.Minute // the race detector makes the conversion of three million values slow
 	s.cfg.Projections.Timeout = limit
-	s.cfg.Projections.Lease = 0
+	s.cfg.Projections.Lease = 0 // the default; one second could expire during that work
 	r := s.release(1, eventstore.TypeOf[huge]("huge")).start()
 	r.add("thing-1", huge{Flags: make([]bool, 3<<20)}, huge{Text: strings.Repeat("x", 20<<20)})
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
