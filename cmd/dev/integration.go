@@ -5,8 +5,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func (d *dev) integrationCommand() *cobra.Command {
@@ -42,11 +40,7 @@ func (d *dev) integration(ctx context.Context, args []string) error {
 // integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes
 // and measures lag.
 func integrationArgs(args []string) []string {
-	limit := "20m"
-	if testscale.Factor() >= 1 {
-		limit = "60m"
-	}
-	argv := append([]string{"go", "test", "-p=2", "-count=1", "-timeout=" + limit}, args...)
+	argv := append([]string{"go", "test", "-p=2", "-count=1", "-timeout=" + packageTimeout}, args...)
 	for _, a := range args {
 		if strings.HasPrefix(a, "./") || a == "." {
 			return argv
