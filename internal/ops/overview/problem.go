@@ -39,6 +39,11 @@ type Problem struct {
 	// Detail is a stored reason or error. It is the only field that may quote a payload.
 	Detail string        `json:"detail,omitempty"`
 	Age    time.Duration `json:"age_ns,omitempty"`
+	// Explains lists the kinds of the problems that this one causes. They have no line of their own.
+	Explains []Kind `json:"explains,omitempty"`
+
+	waits  bool   // a lock or a missing standby would explain the problem
+	effect string // a clause about the harm, which the line of the cause quotes
 }
 
 // Subject identifies the consumer, saga, command type, job or tenant that has a problem. It is zero for the store as a whole.
