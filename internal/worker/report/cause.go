@@ -32,6 +32,13 @@ const (
 	NewerCode           Cause = "newer_code" // only newer code can continue
 	HandlerError        Cause = "handler_error"
 	HungHandler         Cause = "hung_handler"
+	Panicked            Cause = "panic"
+	TooSlow             Cause = "timeout"        // the work has timed out for an unknown reason
+	Hanging             Cause = "hanging"        // calls neither return nor time out
+	PoolExhausted       Cause = "pool_exhausted" // all connections of the application's pool are in use; Object is its size
+	Overloaded          Cause = "overloaded"     // admission control rejects commands
+	Conflicts           Cause = "conflicts"      // a command has used up its retries after conflicts
+	ViewBehind          Cause = "view_behind"    // a projection does not reach the tokens of its readers; Object is its name
 	Other               Cause = "other"
 )
 

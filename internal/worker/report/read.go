@@ -22,9 +22,12 @@ func Read(ctx context.Context, db pgsql.DB, schema string) ([]Process, error) {
 	var skew time.Duration
 	var unwritten string
 	var first []segment
+	var elements []element
 	_, err := pgx.ForEachRow(rows, []any{
-		&p.ID, &p.Host, &p.PID, &p.Build, &p.Version, &p.Roles, &p.Started, &p.Seen, &p.State, &p.Workers, &skew, &unwritten, &first,
+		&p.ID, &p.Host, &p.PID, &p.Build, &p.Version, &p.Roles, &p.Started, &p.Seen, &p.State, &elements, &skew, &unwritten, &first,
 	}, func() error {
+		p.Workers, p.Results = split(elements)
+		elements = nil
 		p.adjustClock(skew)
 		if unwritten != "" {
 			p.Workers = append(p.Workers, unwrittenReport(unwritten, p.Seen))
@@ -89,6 +92,16 @@ func (p *Process) adjustClock(skew time.Duration) {
 		adjust(&w.FailingSince)
 		if w.LastError != nil {
 			adjust(&w.LastError.At)
+		}
+	}
+	for i := range p.Results {
+		r := &p.Results[i]
+		adjust(&r.Progress)
+		if r.Trouble != nil {
+			adjust(&r.Trouble.Since)
+		}
+		if r.LastError != nil {
+			adjust(&r.LastError.At)
 		}
 	}
 }

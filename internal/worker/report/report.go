@@ -4,6 +4,9 @@
 // A worker keeps its successes and failures in a [Tracker], and adds itself to the [Reporter] of its process. The
 // Reporter sends the row with the lease renewals, or alone if there are none.
 //
+// A [Tally] counts how commands, reads, saga steps and jobs end. Its results travel in the same row, and never cause a
+// write of their own.
+//
 // # Invariants
 //
 //   - A report that cannot be written stops nothing and costs no lease.
@@ -34,6 +37,8 @@ type Process struct {
 	Workers []Worker `json:"workers"`
 	// Leases are the unexpired leases of the workers.
 	Leases []Lease `json:"leases"`
+	// Results say how the work of the process has ended. They can be ten seconds out of date.
+	Results []Result `json:"results"`
 }
 
 // The states of a process.

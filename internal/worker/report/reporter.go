@@ -47,11 +47,14 @@ type Reporter struct {
 	log     *slog.Logger
 	sources []*func() Worker
 	ended   []Worker
+	tally   Tally
+	tallies []*Tally // of stores
 
 	// The holder of writing owns the fields below.
 	writing                     sync.Mutex
 	started                     time.Time
 	stored                      []Worker // nil while the row is missing or in doubt
+	storedResults               []Result
 	storedAt, renewedAt, failed time.Time
 	warned                      bool
 }
@@ -74,6 +77,27 @@ func (r *Reporter) Add(log *slog.Logger, source func() Worker) (remove func()) {
 			last.State = ended
 			r.ended = append(r.ended[max(len(r.ended)-maxEnded+1, 0):], last)
 		}
+	}
+}
+
+// Tally returns the tally in which the workers of the process count. It is nil for a nil Reporter.
+func (r *Reporter) Tally() *Tally {
+	if r == nil {
+		return nil
+	}
+	return &r.tally
+}
+
+// addTally includes the results of t in the report until remove is called.
+func (r *Reporter) addTally(t *Tally) (remove func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.tallies = append(r.tallies, t)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		i := slices.Index(r.tallies, t)
+		r.tallies = slices.Delete(r.tallies, i, i+1)
 	}
 }
 
@@ -179,6 +203,7 @@ type Delivery struct {
 
 	r       *Reporter
 	workers []Worker // nil if the row is only renewed
+	results []Result
 }
 
 // Carry returns the report that a lease renewal should carry, or nil. After a failure it returns nil until the report
@@ -202,10 +227,12 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 		return nil
 	}
 	row := map[string]any{"id": r.ID, "seconds": lostAfter.Seconds(), "now": time.Now()}
-	if changed || stopped || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
+	d.results = r.collectResults()
+	counted := !slices.EqualFunc(r.storedResults, d.results, sameResult)
+	if changed || stopped || counted || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
 		host, _ := os.Hostname()
 		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), BuildID(), version()
-		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, withFormat(d.workers)
+		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, elementsOf(d.workers, d.results)
 		row["knows_queue"] = true
 	} else {
 		d.workers = nil
@@ -216,20 +243,6 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	encoded, _ := json.Marshal(row) // these types always encode
 	d.JSON = string(encoded)
 	return d
-}
-
-// storedWorker is an element of the column workers. Release b12a9cb wrote no format.
-type storedWorker struct {
-	Worker
-	Format int `json:"format"`
-}
-
-func withFormat(workers []Worker) []storedWorker {
-	stored := make([]storedWorker, len(workers))
-	for i, w := range workers {
-		stored[i] = storedWorker{w, 2}
-	}
-	return stored
 }
 
 // Missing is the result of a report that found no row to renew, or was not written.
@@ -244,6 +257,7 @@ func (d *Delivery) Done(result string, err error) {
 	case err == nil && result == "":
 		if r.renewedAt, r.warned = time.Now(), false; d.workers != nil {
 			r.stored, r.storedAt = d.workers, r.renewedAt
+			r.storedResults = d.results
 		}
 		return
 	case err == nil && result == Missing:

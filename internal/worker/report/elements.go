@@ -1,0 +1,86 @@
+package report
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// maxResults is the number of results in a row. Those with faults come first.
+const maxResults = 500
+
+// resultKind is the kind of an element that holds a result.
+const resultKind Kind = "result"
+
+// element is an element of the column workers: a worker, or a result. A result keeps its error where a worker does, so
+// that erasures find it. Release b12a9cb wrote no format.
+type element struct {
+	Worker
+	Format int     `json:"format"`
+	Result *Result `json:"result,omitempty"`
+}
+
+func elementsOf(workers []Worker, results []Result) []element {
+	const format = 2
+	all := make([]element, 0, len(workers)+len(results))
+	for _, w := range workers {
+		all = append(all, element{Worker: w, Format: format})
+	}
+	for _, r := range results {
+		w := Worker{Kind: resultKind, Name: r.Name, State: "counting", LastError: r.LastError}
+		r.LastError = nil
+		all = append(all, element{Worker: w, Format: format, Result: &r})
+	}
+	return all
+}
+
+func split(elements []element) ([]Worker, []Result) {
+	workers, results := []Worker{}, []Result{}
+	for _, e := range elements {
+		if e.Result == nil {
+			workers = append(workers, e.Worker)
+			continue
+		}
+		e.Result.LastError = e.LastError
+		results = append(results, *e.Result)
+	}
+	return workers, results
+}
+
+// collectResults returns the results of the row, within its limits. A command type has two if the process both sends
+// it and dispatches it.
+func (r *Reporter) collectResults() []Result {
+	all := r.tally.Results()
+	r.mu.Lock()
+	tallies := slices.Clone(r.tallies)
+	r.mu.Unlock()
+	for i, t := range tallies {
+		if slices.Index(tallies, t) == i {
+			all = append(all, t.Results()...)
+		}
+	}
+	rank := func(r Result) int {
+		switch {
+		case r.Trouble != nil:
+			return 0
+		case r.LastError != nil:
+			return 1
+		}
+		return 2
+	}
+	slices.SortStableFunc(all, func(a, b Result) int { return cmp.Or(rank(a)-rank(b), a.Work.Compare(b.Work)) })
+	all = all[:min(len(all), maxResults)]
+	for i := maxTexts; i < len(all) && all[i].LastError != nil; i++ {
+		short := *all[i].LastError
+		short.Error = safetext.Truncate(short.Error, shortError)
+		all[i].LastError = &short
+	}
+	return all
+}
+
+// sameResult reports whether a row that holds a need not be replaced to show b.
+func sameResult(a, b Result) bool {
+	return a.Work == b.Work && a.Counts == b.Counts && a.Progress.Equal(b.Progress) && a.LastError == b.LastError &&
+		(a.Trouble == nil) == (b.Trouble == nil)
+}
