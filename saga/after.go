@@ -242,9 +242,11 @@ func (m *afterMachine) onReply(r *recorder, s *flow.Step) {
 	text := replyText(r.in.Reply)
 	switch r.in.Reply.State {
 	case flow.ReplyDone:
+		r.endByReply(text)
 		s.State, s.Carried, s.EndedAt = flow.Done, true, r.now
 		m.end(r, flow.ExecutedText)
 	case flow.ReplyRefused:
+		r.endByReply(text)
 		s.State, s.Text, s.EndedAt = flow.Refused, text, r.now
 		r.note("refused", sendStep, text)
 		m.end(r, "the handler refused the command")

@@ -103,6 +103,7 @@ type basketDriver struct {
 	callDriver
 	now    time.Time
 	timers map[string]flow.Timer
+	ended  []flow.StepEnd
 }
 
 func placeBasket(t *testing.T, p saga.Process[basket], placed basketPlaced) (*basketDriver, string) {
@@ -148,6 +149,7 @@ func (d *basketDriver) record(fx flow.Effects) string {
 		d.timers[timer.Name] = timer
 	}
 	d.sent = append(d.sent, fx.Commands...)
+	d.ended = append(d.ended, fx.Ended...)
 	var names []string
 	for _, c := range fx.Commands {
 		names = append(names, commandLabel(c))

@@ -34,6 +34,7 @@ func (m *flowMachine) onCallReply(fx *Effects, s *flow.Step, o flow.Origin, r *f
 	case !latest || s.State != flow.Waiting:
 		fx.fx.Ignored++
 	case r.State == flow.ReplyRefused:
+		fx.endByReply(replyText(r))
 		return fx.refuseCall(s, call, r)
 	default:
 		fx.onCallFailure(s, call, replyText(r))
@@ -43,6 +44,7 @@ func (m *flowMachine) onCallReply(fx *Effects, s *flow.Step, o flow.Origin, r *f
 
 func (fx *Effects) onCallSuccess(s *flow.Step, call *flowCall, r *flow.Reply) error {
 	if len(call.returned) == 0 || flowEnded(fx.i) {
+		fx.reportSuccess(s, r)
 		fx.markReturned(s, "the call returned")
 		if len(call.returned) > 0 && !s.Outlives {
 			fx.reportMissedResult(s, "the call succeeded after the flow had ended")
@@ -54,6 +56,7 @@ func (fx *Effects) onCallSuccess(s *flow.Step, call *flowCall, r *flow.Reply) er
 		fx.giveUpCall(s, replyText(&flow.Reply{State: flow.ReplyFailed, Code: resultLost, Reason: err.Error()}))
 		return nil
 	}
+	fx.reportSuccess(s, r)
 	return fx.reactToResult(s, call, result, "the call returned")
 }
 
@@ -107,6 +110,7 @@ func (fx *Effects) onCallFailure(s *flow.Step, call *flowCall, text string) {
 }
 
 func (fx *Effects) giveUpCall(s *flow.Step, text string) {
+	fx.endStep(s.Name, flow.Do, fx.failure(), text)
 	fx.endCall(s, flow.Refused, text)
 	fx.note("failed", s.Name, text)
 	fx.markStuck(s.Name, flow.DeadLetter, text)
@@ -120,6 +124,7 @@ func (m *flowMachine) onUndoCallReply(fx *Effects, s *flow.Step, o flow.Origin, 
 	}
 	text := replyText(r)
 	if done {
+		fx.endByReply(text)
 		fx.endCall(s, flow.Undone, "")
 		fx.note("undone", s.Name, text)
 		if flowEnded(fx.i) {
@@ -135,6 +140,7 @@ func (m *flowMachine) onUndoCallReply(fx *Effects, s *flow.Step, o flow.Origin, 
 		fx.retryCallLater(s, call, flow.UndoTimer, s.UndoAttempts)
 		return nil
 	}
+	fx.endByReply(text)
 	fx.endCall(s, flow.UndoFailed, text)
 	fx.markStuck(s.Name, flow.CompensationFailed, text)
 	return nil

@@ -19,6 +19,7 @@ func (fx *Effects) finish() error {
 	if err := fx.prepareCalls(); err != nil {
 		return err
 	}
+	fx.recordOutcome()
 	failing := func(s flow.Step) bool { return isStuck(fx.i, &s) || awaitsRetry(&s) }
 	unresolved := func(s flow.Step) bool { return failing(s) || s.OpenAfterEnd() }
 	switch over := fx.i.State.Over(); {

@@ -142,6 +142,7 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 		err = mismatchError(i, "timer", in.Timer)
 	case in.Timer != "":
 		fx.note("timer", "", in.Timer)
+		fx.markOverdue()
 		err = fx.run(m.timers[in.Timer], reactionInput{})
 	default:
 		err = errors.New("saga: react: there is no input")
@@ -206,6 +207,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	text := replyText(&r)
 	undo, done := o.Direction == flow.Undo, r.State == flow.ReplyDone
 	if flowEnded(fx.i) && !undo && !(s.Outlives && o.Intent == s.Intent) {
+		fx.reportSuccess(s, &r)
 		fx.onClosedReply(s, &r)
 		return nil
 	}
@@ -213,6 +215,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	awaited := current && (!undo && s.State == flow.Waiting || undo && s.State == flow.Undoing)
 	switch {
 	case awaited:
+		fx.endByReply(text)
 		fx.recordResult(s, &r, undo)
 	case !undo && done && current && s.Carried, undo && current && (s.State == flow.Undone || s.State == flow.UndoFailed && !done):
 		fx.fx.Ignored++ // a duplicate, or an operator has already set the result
@@ -225,6 +228,8 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		kind := "command"
 		if undo {
 			kind = "undo"
+		} else {
+			fx.reportSuccess(s, &r)
 		}
 		fx.note("late", s.Name, fmt.Sprintf("%s attempt %d: %s", kind, o.Intent, text))
 		if current && done && (s.State == flow.Refused || s.State == flow.UndoFailed) {

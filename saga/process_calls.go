@@ -91,6 +91,7 @@ func (t *transition) onUnusableResult(step *stepPlan, s *flow.Step, cause error)
 	text := cause.Error()
 	switch {
 	case latest && t.i.State == flow.Running && !undoSent(s):
+		t.reportEnd(s, flow.StepFailed, text)
 		s.State, s.EndedAt = flow.Waiting, time.Time{}
 		s.Text = "result_lost: " + text
 		keepKey(s)

@@ -12,6 +12,7 @@ func (t *transition) onCancel() error {
 		return t.actionError(step, reason, remedy)
 	}
 	t.noteAction("", "compensating all steps")
+	t.blame(flow.OutcomeCancelled, "")
 	return t.compensate("")
 }
 
@@ -58,6 +59,7 @@ func (t *transition) resolveCancel() error {
 		return err
 	}
 	delete(t.i.Extra, flow.CancelExtra)
+	t.blame(flow.OutcomeCancelled, "")
 	return t.compensate("")
 }
 

@@ -166,6 +166,7 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	}
 	switch t.in.Reply.State {
 	case flow.ReplyDone:
+		t.endByReply(text)
 		return t.onUndone(step, s, text)
 	case flow.ReplyRefused:
 		return t.giveUpUndo(step, s, "undoing was "+text) // text starts with "refused"
@@ -185,6 +186,7 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 }
 
 func (t *transition) giveUpUndo(step *stepPlan, s *flow.Step, text string) error {
+	t.endByReply(text)
 	s.State, s.Text = flow.UndoFailed, text
 	t.cancelRetries(s)
 	t.cancelTimers(step.name + undoDeadlineTimer)
@@ -279,6 +281,7 @@ func sideUndoExtra(step string, undo int) string { return "undo:" + step + "/" +
 // leave no trace.
 func (t *transition) onSideUndoReply(step *stepPlan, text string) {
 	delete(t.i.Extra, sideUndoExtra(step.name, t.in.Origin.Intent))
+	t.endByReply(text)
 	switch t.in.Reply.State {
 	case flow.ReplyDone:
 		t.fx.Ignored++

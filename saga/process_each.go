@@ -93,6 +93,7 @@ func (t *transition) startItems(step *stepPlan) error {
 	items := step.items(t.i.Data)
 	if fault := checkItems(items, t.i.Data); fault != "" {
 		s := t.i.Step(step.name)
+		t.reportEnd(s, flow.StepFailed, fault)
 		s.State, s.Text = flow.Refused, "invalid_items: "+fault
 		t.markStuck(step.name, flow.DeadLetter, s.Text)
 		return nil

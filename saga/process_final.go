@@ -43,6 +43,7 @@ func (t *transition) onFinalReply(text string) error {
 		if t.in.Origin.Intent != s.Intent {
 			t.fx.Closed = append(t.fx.Closed, flow.CommandID(t.i.Ref, s.Name, flow.End, s.Intent))
 		}
+		t.endByReply(text)
 		return t.completeFinal(s, flow.ExecutedText)
 	}
 	if s == nil || t.in.Origin.Intent != s.Intent || s.State != flow.Waiting {
@@ -54,6 +55,7 @@ func (t *transition) onFinalReply(text string) error {
 	}
 	switch t.in.Reply.State {
 	case flow.ReplyRefused:
+		t.endByReply(text)
 		s.State = flow.Refused
 		s.Text = text
 		s.KeyIntent = 0

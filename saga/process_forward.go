@@ -166,6 +166,7 @@ func (t *transition) succeed(step *stepPlan, s *flow.Step, text string) error {
 }
 
 func (t *transition) markDone(step *stepPlan, s *flow.Step, text string) {
+	t.reportEnd(s, flow.StepSucceeded, "")
 	s.Place = t.nextPlace()
 	s.State, s.EndedAt, s.Text = flow.Done, t.now, ""
 	t.closeStep(step, s)
@@ -191,9 +192,17 @@ func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 	t.cancelRetries(s)
 }
 
-// refuse records that a step definitely did not happen and will not be retried. Before the pivot this starts
-// compensation. After the pivot it makes the instance stuck.
 func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
+	return t.giveUp(step, s, flow.StepRefused, text)
+}
+
+// giveUp records that a step definitely did not happen and will not be retried. Before the pivot this starts
+// compensation. After the pivot it makes the instance stuck.
+func (t *transition) giveUp(step *stepPlan, s *flow.Step, result flow.Result, text string) error {
+	t.reportEnd(s, result, text)
+	if s.State == flow.Refused && t.in.Action != nil { // the operator only confirms that a failed step had no effect
+		result = flow.StepFailed
+	}
 	s.State, s.Text, s.EndedAt = flow.Refused, text, t.now
 	t.closeStep(step, s)
 	t.clearStuck(step.name) // an operator may have refused a step that was stuck with an unknown outcome
@@ -205,7 +214,9 @@ func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
 	case step.afterPivot:
 		t.markStuck(step.name, flow.DeadLetter, text)
 		return nil
-	case step.item != "":
+	}
+	t.blame(result.Outcome(), step.name)
+	if step.item != "" {
 		t.onItemRefused(step)
 		return nil
 	}
@@ -224,7 +235,7 @@ func (t *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 			// Package flow decodes this stored text.
 			text = fmt.Sprintf("failed %d times, at last: %s", s.Attempts, text)
 		}
-		return t.refuse(step, s, text)
+		return t.giveUp(step, s, t.failure(), text)
 	}
 	t.note("failed", step.name, text)
 	t.scheduleRetry(step, s)
@@ -259,6 +270,7 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 	case step.undo.isSet():
 	case step.pivot && step.nothingToUndo == "" && !(s.Call && t.mayRetry(step, s.Attempts+t.attemptsUsed())):
 		// Only an operator can find out the outcome, which decides between continuing and compensating.
+		t.reportEnd(s, t.failure(), text)
 		s.State = flow.Refused
 		t.closeStep(step, s)
 		s.Attempts += t.attemptsUsed() - 1 // the last attempt counts if a Failed event reports its outcome
@@ -271,11 +283,14 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 	s.Attempts += t.attemptsUsed()
 	s.Again = t.mayRetry(step, s.Attempts)
 	t.note("failed", step.name, text)
-	if !s.Again && !step.afterPivot {
+	if s.Again {
+		return t.sendUndo(step, s, true)
+	}
+	t.reportEnd(s, t.failure(), text)
+	if !step.afterPivot {
+		t.blame(flow.OutcomeFault, step.name)
 		return t.compensate(step.name)
 	}
-	if !s.Again {
-		t.i.Extra[reasonExtra+step.name] = flow.DeadLetter
-	}
+	t.i.Extra[reasonExtra+step.name] = flow.DeadLetter
 	return t.sendUndo(step, s, true)
 }

@@ -254,6 +254,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 			return nil // the step will be retried with a new deadline
 		}
 		t.recordDeadline(step, text)
+		t.missDeadline(step, s, text)
 		return t.compensate("")
 	default:
 		t.fx.Ignored++
@@ -265,6 +266,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 		return t.onWaitDeadline(step, s, text)
 	}
 	if !step.afterPivot {
+		t.missDeadline(step, s, text)
 		if s.State == flow.RetryLater && undoSent(s) {
 			return t.compensate("")
 		}
@@ -275,6 +277,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 	}
 	s.Attempts++
 	if s.Again = t.mayRetry(step, s.Attempts); !s.Again {
+		t.reportEnd(s, flow.StepTimedOut, text)
 		t.i.Extra[reasonExtra+step.name] = flow.ReplyOverdue
 	}
 	return t.sendUndo(step, s, true) // validation ensures that a step with a deadline has an undo

@@ -67,6 +67,7 @@ func (t *transition) startPause(step *stepPlan, s *flow.Step) {
 // onWaitDeadline handles the expired deadline of a step that waits for an event. text describes the deadline.
 func (t *transition) onWaitDeadline(step *stepPlan, s *flow.Step, text string) error {
 	if !step.afterPivot {
+		t.missDeadline(step, s, text)
 		return t.compensate("")
 	}
 	t.markStuck(s.Name, flow.ReplyOverdue, text)

@@ -52,6 +52,33 @@ func (r *recorder) ignore(step, text string) {
 	r.note("ignored", step, text)
 }
 
+// endStep records how a step or its undo has ended. What an operator decides is no result of the step's work.
+func (r *recorder) endStep(name string, direction flow.Direction, result flow.Result, text string) {
+	if r.in.Action != nil {
+		return
+	}
+	step, _ := flow.SplitItem(name)
+	if direction == flow.Undo {
+		step += flow.UndoSuffix
+	}
+	r.fx.Ended = append(r.fx.Ended, flow.StepEnd{Step: step, Result: result, Text: text})
+}
+
+// endByReply records that the reply in the input ends a step or its undo.
+func (r *recorder) endByReply(text string) {
+	if r.in.Reply != nil {
+		r.endStep(r.in.Origin.Step, r.in.Origin.Direction, r.in.Reply.StepResult(), text)
+	}
+}
+
+// failure returns the result of a step that is given up after the failure in the input.
+func (r *recorder) failure() flow.Result {
+	if r.in.Reply != nil && r.in.Reply.StepResult() == flow.StepTimedOut {
+		return flow.StepTimedOut
+	}
+	return flow.StepFailed
+}
+
 // addCommand prepares and records a new command. It returns a description such as "TakePayment to 42".
 func (r *recorder) addCommand(c flow.Command, to string, payload any) (string, error) {
 	if err := r.prepare(&c, to, payload); err != nil {
@@ -199,6 +226,7 @@ func (r *recorder) retryIndefinitely(s *flow.Step, direction flow.Direction, tex
 	s.Attempts++
 	keepKey(s)
 	if r.failedPermanently() {
+		r.endByReply(text)
 		s.State, s.Text = flow.Refused, text
 		r.note("failed", s.Name, text)
 		r.markStuck(s.Name, flow.DeadLetter, text)

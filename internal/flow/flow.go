@@ -301,6 +301,7 @@ type Effects struct {
 	Cancel    []string // names of timers to cancel; those that are not set are ignored
 	CancelAll bool     // cancel all timers of the instance before setting Timers
 	History   []Entry
+	Ended     []StepEnd
 	// Closed lists the commands whose step is over. Dispatchers check for this, and do not execute them.
 	Closed []uuid.UUID
 	// Ignored counts inputs that changed nothing.

@@ -29,10 +29,10 @@ const (
 	CodePanic = "panic"
 	// CodeTimeout means that the handler did not finish within Config.Timeout. A later commit under the
 	// command's key is rejected. If the handler still succeeds, the operation becomes done.
-	CodeTimeout = "timeout"
+	CodeTimeout = flow.CodeTimeout
 	// CodeTargetHung means that earlier commands for the same target used up the time. The command was not executed,
 	// and never will be.
-	CodeTargetHung = "target_hung"
+	CodeTargetHung = flow.CodeTargetHung
 	// CodeExhausted means that the command has used up its attempts, and Config.RetryFor if that applies.
 	CodeExhausted = "attempts_exhausted"
 	// CodePermanent means that the handler's error was marked by [bus.Permanent], or that the handler keeps killing

@@ -207,6 +207,7 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	}
 	t.warnOfCopies(source, inst.state.Data, fx.Commands)
 	t.counts[Reactions]++
+	t.results = append(t.results, fx.Ended...)
 	t.counts[Ignored] += int64(fx.Ignored)
 	if fx.Unmatched != "" {
 		t.counts[Unmatched]++

@@ -312,6 +312,7 @@ func (a *stepAppend) adopt() {
 	for c, n := range a.applied.counts {
 		t.counts[c] += n
 	}
+	t.results = append(t.results, a.applied.results...)
 	maps.Copy(t.closed, a.applied.closed)
 	executed := map[uuid.UUID]bool{}
 	for _, s := range a.steps {

@@ -38,6 +38,7 @@ type txn struct {
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
+	results []flow.StepEnd
 	removed int // the number of buffered inputs removed
 	sent    announcement
 
@@ -127,6 +128,7 @@ func (t *txn) Committed() {
 		t.totals[c].Add(n)
 	}
 	t.logStuck(t.stuck)
+	t.countSteps(t.results)
 	if t.appended != nil {
 		t.appended.committed()
 	}
