@@ -2,6 +2,7 @@ package daybook
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -34,6 +36,8 @@ type App struct {
 	collect func(context.Context, *pgxpool.Pool) error
 	// identity distinguishes this App from others in the process, for telemetry.
 	identity instrument.App
+	// tally counts how the calls of the application end.
+	tally report.Tally
 
 	lifecycle
 
@@ -76,11 +80,15 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger} // deadlines use real time
 	a.bus = bus.New(busConfig)                                                               // a fallback, in case the middleware is invalid
 	a.register(func(*wiring) (err error) {
+		if i := slices.IndexFunc(cfg.Middleware, func(m bus.Middleware) bool { return m == nil }); i >= 0 {
+			return fmt.Errorf("Config.Middleware: middleware %d is nil: remove it", i+1)
+		}
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
 		if cfg.Tenants {
 			builtIn = slices.Insert(builtIn, 0, keydetail.Passive(a.requireTenant))
 		}
-		a.bus = bus.New(busConfig, slices.Concat(a.cfg.Middleware, builtIn)...)
+		counting := []bus.Middleware{keydetail.Inert(a.countCommands)}
+		a.bus = bus.New(busConfig, slices.Concat(counting, a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
 	})

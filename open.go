@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -191,7 +192,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if len(a.wiring.inline) > 0 {
 		cfg.Hooks = append(slices.Clip(cfg.Hooks), projection.Inline(a.wiring.inline...))
 	}
-	if r.store, err = postgres.New(ctx, pool, cfg); err != nil {
+	if r.store, err = postgres.New(report.WithTally(ctx, &a.tally), pool, cfg); err != nil {
 		if old, ok := errors.AsType[*postgres.SchemaError](err); ok && old.Have < old.Want {
 			return fmt.Errorf("daybook: call App.Migrate first: %w", err)
 		}

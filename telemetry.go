@@ -42,7 +42,7 @@ func (a *App) attachTelemetry(*wiring) error {
 // admission gates. An App with telemetry is registered at once. An App without it is registered when it opens, so that
 // its calls are not attributed to another App.
 func (a *App) identifyTelemetry() {
-	a.identity = instrument.App{Hooks: a.hooks, Bus: a.bus, Pool: a.pool}
+	a.identity = instrument.App{Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally}
 	if a.pool == nil { // Migrate and Run report the nil pool
 		return
 	}

@@ -189,7 +189,9 @@ func (x *extended) define() (*definition, error) {
 // Read applies the options and calls read with the connection and the schema to read. read must end the FROM clause of
 // its query with guard, pass the query through scope.Restrict, and report whether it had a row. It may be called again
 // if it had none.
-func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(db Querier, schema, guard string, scope mapping.Scope) (bool, error)) error {
+func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(db Querier, schema, guard string, scope mapping.Scope) (bool, error)) (err error) {
+	counted := countRead(ctx, db, x.ConsumerRef())
+	defer counted.end(ctx, &err)
 	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}, scope: mapping.NewScope(ctx, x.ConsumerRef().Store)}
 	if err := x.Err(); err != nil {
 		return fmt.Errorf("projection: define %s: %w", r.ref, err)

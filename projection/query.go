@@ -67,7 +67,9 @@ type Page[K comparable, S any] struct {
 //
 // Find returns a [*eventstore.InvalidError] that names the column of an invalid condition or order. During a rebuild it
 // chooses a version as [View.Get] does.
-func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (Page[K, S], error) {
+func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (_ Page[K, S], err error) {
+	counted := countRead(ctx, db, v.ConsumerRef())
+	defer counted.end(ctx, &err)
 	r, err := v.reader(ctx, db)
 	if err != nil {
 		return Page[K, S]{}, err

@@ -56,7 +56,9 @@ func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 // While this version is being built, Get reads the active version, provided that it has the same key and all of this
 // version's columns and jsonb fields. Otherwise Get returns a [*RebuildingError]. A version that has been replaced
 // stays readable as long as it is kept up to date.
-func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
+func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (_ S, err error) {
+	counted := countRead(ctx, db, v.ConsumerRef())
+	defer counted.end(ctx, &err)
 	var state S
 	r, err := v.reader(ctx, db)
 	if err != nil {
@@ -115,16 +117,19 @@ type Row[K comparable, S any] struct {
 // rebuild All chooses a version as [View.Get] does.
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
 	return func(yield func(Row[K, S], error) bool) {
+		counted := countRead(ctx, db, v.ConsumerRef())
 		r, err := v.reader(ctx, db)
 		more := true
 		if err == nil {
 			err = r.run(ctx, v, opts, func() (bool, error) {
 				return scanRows(ctx, r, r.own.Scan(), func(row Row[K, S], _ []wire.Cell) bool {
+					counted.end(ctx, new(error)) // from here on, the caller sets the pace
 					more = yield(row, nil)
 					return more
 				})
 			})
 		}
+		counted.end(ctx, &err)
 		if err != nil && more {
 			yield(Row[K, S]{}, err)
 		}

@@ -60,9 +60,13 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 // waits for the switch, and a StaleError then wraps a [*RebuildingError]. It also waits for an automatic switch if no
 // process runs the active version. A program that raises Version, runs the projection and waits therefore sees the new
 // rows.
-func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projections ...Named) error {
+func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projections ...Named) (err error) {
 	if token.IsZero() || len(projections) == 0 {
 		return nil
+	}
+	if !w.catchingUp {
+		counted := countRead(ctx, w.db, projections[0].ConsumerRef())
+		defer counted.end(ctx, &err)
 	}
 	return w.observedWait(ctx, newTokenWait(token), projections)
 }

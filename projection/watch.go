@@ -150,6 +150,7 @@ func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string
 		changed, snapshot, err = watch.ScanChanges(rows, r.own, keys, r.fallback)
 		return err
 	}
+	counted := countRead(ctx, s.pool, r.ref)
 	err := r.run(ctx, s.view, opts, func() (bool, error) {
 		done, err := r.locate(ctx, func(b *pgx.Batch) {
 			sql, args := watch.ChangesQuery(r.own, r.scope, keys, known, "true")
@@ -161,6 +162,7 @@ func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string
 		}
 		return false, err
 	})
+	counted.end(ctx, &err)
 	if err != nil {
 		return nil, snapshot, err
 	}

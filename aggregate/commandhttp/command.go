@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // Precondition says how a command endpoint treats the headers If-Match and If-None-Match.
@@ -194,6 +195,7 @@ func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, err 
 // send sends a command with the first expected version. On a mismatch, it retries if the stream's actual version is
 // also in the list.
 func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, versions expectedVersions) (reply bus.Reply, err error) {
+	ctx = instrument.WithJudge(ctx, clientJudge{req.api})
 	if len(versions) == 0 {
 		return req.api.cfg.Bus.Send(ctx, c, opts...)
 	}

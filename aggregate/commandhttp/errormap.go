@@ -46,6 +46,14 @@ func (a *API) toProblem(err error) *Problem {
 	return serverProblem(err)
 }
 
+// clientJudge tells an App which errors of commands the API answers as the client's mistakes, so that they count as no
+// faults.
+type clientJudge struct{ api *API }
+
+func (j clientJudge) BlamesClient(err error) bool {
+	return !isInvalidWrite(err) && j.api.cfg.Problems.complete(j.api.toProblem(err)).Status < http.StatusInternalServerError
+}
+
 // protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization, tenants and validation.
 // Neither the registry nor the hooks of Config can override these.
 func protocolProblem(err error) *Problem {
@@ -176,7 +184,7 @@ func (e invalidWrite) Unwrap() error { return e.error }
 // isInvalidWrite reports whether the error of a command names a field that requests do not supply.
 func isInvalidWrite(err error) bool {
 	e, ok := errors.AsType[*eventstore.InvalidError](err)
-	return ok && !slices.Contains([]string{"stream id", "PartitionKey", "token", "position", "AtVersion", "AsOf", "After"}, e.Field)
+	return ok && !sentinel.IsRequestField(e.Field)
 }
 
 // clientProblem maps the remaining errors that the request caused. It must run after the mappings of refusals: a

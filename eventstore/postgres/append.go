@@ -229,7 +229,7 @@ func (s *Store) observe(start time.Time, writes []eventstore.Write, repeated boo
 	if repeated {
 		o.Events = 0
 	}
-	s.appends.Record(o.Events, err)
+	s.appends.Record(start, o.Events, err)
 	s.cfg.Observer.ObserveAppend(o)
 }
 

@@ -90,8 +90,8 @@ func (s *Store) source(ctx context.Context) streamread.Source {
 
 // yieldEvents yields the cursor's page and the events after it.
 func (s *Store) yieldEvents(ctx context.Context, src streamread.Source, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
-	if err := c.Each(ctx, src, yield); err != nil {
-		yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(s.appends.RecordRead(err))))
+	if err := s.appends.RecordLoad(markOutage(c.Each(ctx, src, yield))); err != nil {
+		yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, err))
 	}
 }
 
@@ -123,7 +123,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 	if err := s.db(ctx).SendBatch(ctx, b).Close(); s.canRereadStale(ctx, err) {
 		return nil, nil
 	} else if err != nil {
-		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(s.appends.RecordRead(err)))
+		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), s.appends.RecordLoad(markOutage(err)))
 	}
 	return results, nil
 }

@@ -23,8 +23,8 @@ const keysNotRemoved = "daybook: removing expired idempotency keys failed"
 
 // Run performs the store's background work until ctx ends, and then returns nil. It exchanges notifications of appends
 // with other processes, adds table partitions in advance, removes expired idempotency keys, and logs transactions that
-// hold back the safe head. It logs database outages and retries until they end. It reports the process, and the
-// failures of its appends, to `daybook status`.
+// hold back the safe head. It logs database outages and retries until they end. It reports the process, and how its
+// appends and loads end, to `daybook status`.
 //
 // Run listens on one connection outside the pool, unless [Config.TransactionPooler] is set.
 func (s *Store) Run(ctx context.Context) error {

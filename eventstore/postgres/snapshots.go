@@ -54,7 +54,7 @@ func (s *Snapshots) Load(
 		err = fetch()
 	}
 	if err != nil {
-		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, markOutage(s.store.appends.RecordRead(err)))
+		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, s.store.appends.RecordLoad(markOutage(err)))
 	}
 	return snap, events, nil
 }

@@ -184,11 +184,9 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 	if drawn >= top-size {
 		return notReady("ranges low", "the last table partition is in use: run Store.Run or App.Run, or call ensure_ranges")
 	}
-	if appends, blocked := s.appends.Check(ctx); appends.Failing() {
-		failing := appends.Health()
-		if h.State, h.Reason, h.Since = failing.State, "appends fail: "+failing.Reason, failing.Since; blocked {
-			return notReady("appends fail", h.Reason)
-		}
+	if appends := s.appends.Check(ctx); appends.Failing() {
+		h.Since = appends.FailingSince
+		return notReady("appends fail", "appends fail: "+appends.Health().Reason)
 	}
 	part, known, err := s.relayHealth(ctx)
 	if err != nil {

@@ -47,7 +47,7 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 	if s.canRereadStale(ctx, err) { // such an error precedes the first row
 		err = tags.Read(ctx, s.db(ctx), joined.Active(ctx), q, each)
 	}
-	return s.appends.RecordRead(err)
+	return s.appends.RecordLoad(err)
 }
 
 // TaggedHead returns the position up to which the events of a tag can be cached. It exists for aggregate.Boundary;
@@ -58,7 +58,7 @@ func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error
 		return tagging.Head{}, err
 	}
 	head, err := s.sql.tags.Of(tenant).Head(ctx, s.db(ctx), joined.Active(ctx), tag)
-	return head, s.appends.RecordRead(err)
+	return head, s.appends.RecordLoad(err)
 }
 
 // ReadTagged is [Store.ReadTagged] in the transaction.
@@ -67,7 +67,7 @@ func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eve
 	if err = cmp.Or(t.abortCause(), err); err != nil {
 		return err
 	}
-	return t.store.appends.RecordRead(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
+	return t.store.appends.RecordLoad(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
 }
 
 // KeyHolders returns the streams that hold a value. It exists for [eventstore.UniqueKey.Owner]; applications do not
@@ -78,7 +78,7 @@ func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, erro
 		return nil, err
 	}
 	streams, err := s.sql.tags.Of(tenant).Holders(ctx, s.db(ctx), key)
-	return streams, s.appends.RecordRead(err)
+	return streams, s.appends.RecordLoad(err)
 }
 
 // KeyHolders is [Store.KeyHolders] in the transaction.
@@ -88,5 +88,5 @@ func (t *TxStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, er
 		return nil, err
 	}
 	streams, err := t.store.sql.tags.Of(tenant).Holders(ctx, t.tx, key)
-	return streams, t.store.appends.RecordRead(err)
+	return streams, t.store.appends.RecordLoad(err)
 }

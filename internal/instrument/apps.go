@@ -3,6 +3,7 @@ package instrument
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -15,6 +16,9 @@ type App struct {
 	Bus, Pool any
 	// Store is the server, database and schema of the App's store.
 	Store string
+	// Schema is the schema of that store, and Tally the App's *report.Tally.
+	Schema string
+	Tally  any
 }
 
 // registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.
@@ -97,6 +101,31 @@ func OfStore(ctx context.Context, db any, locate func() string) *Hooks {
 		}
 	}
 	return newest
+}
+
+// Owner returns the newest open App whose store is in a schema of db, or nil. It prefers an App that was created with the
+// pool db, and then one on the same server. Otherwise db is taken to lead to a standby or through a pooler, and only the
+// name of the database must match. locate is as for [OfStore].
+func Owner(db any, schema string, locate func() string) *App {
+	apps := openApps()
+	if a := newest(apps, func(a *App) bool { return a.Pool == db && a.Schema == schema }); a != nil || len(apps) == 0 {
+		return a
+	}
+	store := locate()
+	if a := newest(apps, func(a *App) bool { return a.Store == store }); a != nil || store == "" {
+		return a
+	}
+	_, database, _ := strings.Cut(store, `/"`)
+	return newest(apps, func(a *App) bool { return strings.HasSuffix(a.Store, `/"`+database) })
+}
+
+func newest(apps []*App, matches func(*App) bool) *App {
+	for _, a := range slices.Backward(apps) {
+		if matches(a) {
+			return a
+		}
+	}
+	return nil
 }
 
 func filter(apps []*App, keep func(*App) bool) []*App {

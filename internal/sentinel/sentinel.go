@@ -2,7 +2,10 @@
 // without importing pgx. Each error is documented where it is exported.
 package sentinel
 
-import "errors"
+import (
+	"errors"
+	"slices"
+)
 
 // Errors of lookups.
 var (
@@ -44,6 +47,11 @@ const (
 // IsTokenRemedy reports whether a HistoryError with this remedy concerns a token. The store itself may then be sound.
 func IsTokenRemedy(remedy string) bool {
 	return remedy == RemedyOtherEpoch || remedy == RemedyLostCommit || remedy == RemedyBeyondLog
+}
+
+// IsRequestField reports whether requests supply the field that an eventstore.InvalidError names. Handlers build the others.
+func IsRequestField(field string) bool {
+	return slices.Contains([]string{"stream id", "PartitionKey", "token", "position", "AtVersion", "AsOf", "After"}, field)
 }
 
 // InlineRefusal is a declared refusal that came from an append, through an inline projection or another hook.

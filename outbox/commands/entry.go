@@ -55,6 +55,8 @@ type entry struct {
 	turn   turn
 	// copyResult is the success of an earlier copy of a saga's command, which may not be committed yet.
 	copyResult *result
+	// lastError is that of the latest attempt in this process.
+	lastError error
 
 	reportedRunning, retryLogged, failureLogged bool
 }

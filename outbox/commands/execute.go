@@ -115,6 +115,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				continue
 			}
 		}
+		e.lastError = err
 		res, final := classify(reply, err)
 		e.turn.answered = final && !late && !res.handlerSkipped && (res.state == bus.OperationDone || res.state == bus.OperationRefused)
 		panicked := res.state == bus.OperationFailed && res.code == CodePanic

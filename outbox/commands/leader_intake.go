@@ -165,6 +165,7 @@ func (l *leader) place(e *entry, stored map[string]bool) {
 		l.remember(e)
 		e.result = new(invalidResult(e))
 		l.logFailure(l.work, e, *e.result)
+		l.countResult(e, *e.result)
 		l.finished = append(l.finished, e)
 		return
 	}

@@ -26,7 +26,9 @@ import (
 // exist, was removed after Config.KeepOperations, or belongs to another scope or tenant. A command that the function
 // [Enqueue] stored without a caller's key has no operation until it finishes or waits for a retry.
 func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
+	call := q.beginCall(ctx, "operation")
 	o, err := q.operation(ctx, scope, id)
+	endCall(ctx, call, pgsql.MarkOwn(err))
 	if errors.Is(err, bus.ErrNoOperation) {
 		return bus.Operation{}, err // the error already names the operation
 	}

@@ -78,6 +78,7 @@ func (s *scheduler) runTurn(ctx context.Context, e *entry) (res result, recorded
 		return result{}, false, err
 	}
 	s.logFailure(ctx, e, res)
+	s.countResult(e, res)
 	// After a crash the result goes to the reply consumer, which can isolate a reaction that kills the process.
 	return res, !crash.Watched(s.conns) && s.handResultToSaga(ctx, e, res), nil
 }

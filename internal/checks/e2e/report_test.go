@@ -89,6 +89,26 @@ func (s *reportedStore) awaitState(app *daybook.App, state string) {
 	livetest.Eventually(s.t, "the App is "+state, func() bool { return app.Health(s.t.Context()).State == state })
 }
 
+// awaitResult returns the result of some work in a live process, once it satisfies ok.
+func (s *reportedStore) awaitResult(work report.Work, ok func(report.Result) bool) (r report.Result) {
+	s.t.Helper()
+	livetest.Eventually(s.t, "the result of "+work.Name, func() bool {
+		all, err := report.Read(s.t.Context(), s.owner, pgsql.DefaultSchema)
+		livetest.Check(s.t, err)
+		for _, p := range all {
+			for _, r = range p.Results {
+				if p.State == report.Alive && r.Work == work && ok(r) {
+					return true
+				}
+			}
+		}
+		return false
+	})
+	return r
+}
+
+func troubled(r report.Result) bool { return r.Trouble != nil }
+
 func recovered(w report.Worker) bool { return w.LastError != nil && !w.Failing() }
 
 func TestFailingAppendsAreReportedUntilRepaired(t *testing.T) {
@@ -138,7 +158,7 @@ CREATE TRIGGER fail BEFORE INSERT ON daybook.events EXECUTE FUNCTION fail()`
 	}
 }
 
-func TestDeniedReadsAreReportedUntilRepaired(t *testing.T) {
+func TestDeniedReadsAreCountedAsFaults(t *testing.T) {
 	t.Parallel()
 	type read func(context.Context, *postgres.Store) error
 	stream := eventstore.NewStreamID("order", "1")
@@ -157,16 +177,18 @@ func TestDeniedReadsAreReportedUntilRepaired(t *testing.T) {
 		},
 	} {
 		t.Run(table, func(t *testing.T) {
+			t.Parallel()
 			s := newReportedStore(t)
-			store, err := s.start(daybook.API).Open(t.Context())
+			store, err := s.newApp().Open(t.Context()) // without Run, the faults start the report
 			livetest.Check(t, err)
 			s.alter("REVOKE SELECT ON daybook." + table + " FROM")
-			apptest.WantError(t, read(t.Context(), store), "permission denied")
-			if _, w := s.await(report.Append, report.Worker.Failing); w.LastError.Object != "table "+table || !strings.Contains(s.log.String(), "appends fail") {
-				t.Errorf("got %+v and log %q, want both to report the table", w.LastError, s.log.String())
+			for range 3 {
+				apptest.WantError(t, read(t.Context(), store), "permission denied")
 			}
-			s.alter("GRANT SELECT ON daybook." + table + " TO")
-			s.await(report.Append, recovered)
+			r := s.awaitResult(report.Work{Kind: report.StoreWork, Name: "load"}, troubled)
+			if r.Failed != 3 || r.LastError.Cause != report.MissingPrivilege || r.LastError.Object != "table "+table {
+				t.Errorf("got %+v with %+v, want 3 failures that name the table", r, r.LastError)
+			}
 		})
 	}
 }
@@ -314,12 +336,20 @@ func TestPartlyFailingAppendsLeaveTheAppReady(t *testing.T) {
 	app := apptest.New(t, s.pool, register, daybook.API)
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 	s.awaitState(app, "running")
-	if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
-		t.Fatal("the command succeeded")
-	}
-	if h := app.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "table totals") {
-		t.Errorf("got %+v, want a ready App that is degraded by the table of the inline view", h)
+	var h eventstore.Health
+	livetest.Eventually(t, "the App is degraded", func() bool {
+		if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
+			t.Fatal("the command succeeded")
+		}
+		if h = app.Health(t.Context()); !h.Ready {
+			t.Fatalf("got %+v, want a ready App", h)
+		}
+		return h.State == "degraded"
+	})
+	if !strings.Contains(h.Reason, "Command type order.place has failed") || !strings.Contains(h.Reason, "table totals") {
+		t.Errorf("got %+v, want the command type and the table of the inline view", h)
 	}
 	s.alter("GRANT INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels TO")
-	s.await(report.Append, recovered)
+	apptest.PlaceOrder(t, app, "1")
+	s.awaitState(app, "running")
 }

@@ -94,5 +94,5 @@ func (r *Reading) checkFailedCommands() {
 		summary = fmt.Sprintf("%d asynchronous commands have failed for good, the latest of type %s.", f.Count, f.Newest.Type)
 		remedy = "See the errors with `daybook command list --state failed`, fix the cause, then retry or cancel each."
 	}
-	r.report(Problem{Detail: f.Newest.Error, Age: r.age(f.Oldest)}, Warning, CommandsFailed, summary, remedy)
+	r.report(Problem{Detail: f.Newest.Error, Age: r.age(f.Oldest), failedType: f.Newest.Type}, Warning, CommandsFailed, summary, remedy)
 }

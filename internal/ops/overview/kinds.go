@@ -36,6 +36,7 @@ const (
 	WritesFailing    Kind = "writes_failing"
 	CrashLoop        Kind = "crash_loop"
 	WorkerFailing    Kind = "worker_failing"
+	WorkFailing      Kind = "work_failing"
 	InboxGap         Kind = "inbox_gap"
 	Retrying         Kind = "retrying"
 	CommandsFailed   Kind = "commands_failed"
@@ -73,6 +74,7 @@ var kindRows = []kindRow{
 	{kind: WorkerMissing, runbook: "a-worker-is-down", publicDetail: true},
 	{kind: HandlerMissing, runbook: statusRunbook},
 	{kind: BreakerOpen, runbook: statusRunbook},
+	{kind: WorkFailing, runbook: "work-keeps-failing"},
 	{kind: TenantStuck, runbook: statusRunbook},
 	{kind: OutboxStale, runbook: "the-outbox-keeps-growing"},
 	{kind: TimersOverdue, runbook: "timers-or-schedules-are-late"},

@@ -43,6 +43,8 @@ type Reading struct {
 	WaitingCommands map[queue.Cause]Backlog `json:"waiting_commands,omitempty"`
 	// Tags holds the tags and unique keys.
 	Tags []tagadmin.Status `json:"tags,omitempty"`
+	// Results say how the work of the live processes has ended, the worst first.
+	Results []Result `json:"results"`
 	// Processes are ordered by start time, live ones first.
 	Processes []report.Process `json:"processes"`
 

@@ -44,6 +44,9 @@ type Problem struct {
 
 	waits  bool   // a lock or a missing standby would explain the problem
 	effect string // a clause about the harm, which the line of the cause quotes
+
+	cause      cause  // set if the problem reports this cause
+	failedType string // of the latest command that has failed for good
 }
 
 // Subject identifies the consumer, saga, command type, job or tenant that has a problem. It is zero for the store as a whole.
@@ -102,6 +105,8 @@ func (r *Reading) diagnose() {
 	r.checkFailedCommands()
 	r.checkPausedTypes()
 	r.checkTenants()
+	r.sumResults()
+	r.checkResults()
 	r.checkUnread()
 	r.rankProblems()
 }

@@ -47,7 +47,17 @@ var causes = map[report.Cause]cause{
 	report.NewerCode:    {"it needs newer code", deployNewer, workerGrace, true},
 	report.HandlerError: {"its handler fails", "Fix the handler, or restore the service that it calls.", retryGrace, false},
 	report.HungHandler:  {"its handler hangs", "Restore the service that it calls, or restart the process.", retryGrace, false},
-	report.Other:        {"it keeps getting an error", "Fix the error, which the detail and the process's log show.", retryGrace, false},
+	report.Panicked:     {"its code panics", "Find the stack trace in the process's log, and deploy a fix or the previous release.", faultGrace, false},
+	report.TooSlow: {"it times out", "Restore the service that it calls, or look for slow statements in pg_stat_activity. If it needs more time, raise its timeout.",
+		lastingAfter, false},
+	report.Hanging: {"its calls do not return", "Restore the service that it calls, and give the calls a deadline. A goroutine dump shows where they wait.", 0, false},
+	report.PoolExhausted: {"all %s connections of the application's pool are in use",
+		"Look for rows, transactions or connections that the application does not close, and restart it. If there is no leak, enlarge the pool.", lastingAfter, true},
+	report.Overloaded: {"admission control sheds load", "Find what slows the commands down, or add capacity.", lastingAfter, true},
+	report.Conflicts: {"its retries are used up by conflicts", "Find the stream that the commands compete for, and send them with App.Enqueue, which runs them in turn.",
+		lastingAfter, false},
+	report.ViewBehind: {"projection %s is not up to date", "See its state with `daybook projection list`.", lastingAfter, true},
+	report.Other:      {"it keeps getting an error", "Fix the error, which the detail and the process's log show.", retryGrace, false},
 }
 
 func causeOf(f *report.Failure) cause {
@@ -132,6 +142,7 @@ func (r *Reading) checkReports() {
 			subject = fmt.Sprintf("%s and %s have", in.titles[0], count(n, "other worker"))
 		}
 		if in.kind != DiskFull || !r.diskFull {
+			in.about.cause = in.cause
 			r.report(in.about, escalate(in.critical, Warning, Critical), in.kind,
 				fmt.Sprintf("%s been failing for %s, because %s.", subject, Span(in.about.Age), in.cause.text), in.cause.remedy)
 		}

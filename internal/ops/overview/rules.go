@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -37,9 +38,9 @@ func escalate(serious bool, lower, higher Severity) Severity {
 
 func (r *Reading) checkStore() {
 	if r.diskFull {
-		r.report(Problem{}, Critical, DiskFull, "The database's disk is full.", diskRemedy)
+		r.report(Problem{cause: causes[report.DiskFull]}, Critical, DiskFull, "The database's disk is full.", diskRemedy)
 	} else if r.readOnly {
-		r.report(Problem{}, Critical, WritesFailing, "The database is read-only.",
+		r.report(Problem{cause: causes[report.ReadOnly]}, Critical, WritesFailing, "The database is read-only.",
 			"Turn off default_transaction_read_only. Managed services turn it on when the disk is nearly full.")
 	}
 	if b := r.Log.Blocker; b != nil && r.Log.Stall >= stallLimit {

@@ -92,6 +92,7 @@ func (w *typeWait) add(g queue.Group) {
 	}
 	w.lastTenant = g.Tenant
 	w.Count = earlier.Count + g.Count
+	w.Newest = slices.MaxFunc([]time.Time{earlier.Newest, g.Newest}, time.Time.Compare)
 	w.Partial = earlier.Partial || g.Partial
 	w.Failing = earlier.Failing + g.Failing
 	w.Failures = max(earlier.Failures, g.Failures)
@@ -163,8 +164,13 @@ func (r *Reading) checkWaiting(c Consumer) {
 				fmt.Sprintf("No running process can run %s of type %s, the oldest from %s ago.", lag.describe("command"), name, Span(lag.Age)),
 				"Start a process that has the Workers role, the handler, and code that can read these commands. They fail when Commands.WaitForHandler has passed (2 minutes by default), unless their type is paused.")
 		case w.Cause == queue.ForLimit && lag.Age >= keepingUp:
-			r.report(about, Info, CommandsLimited,
-				fmt.Sprintf("The limit of command type %s (%s) holds %s, the oldest from %s ago.", name, w.describeLimit(), lag.describe("command"), Span(lag.Age)),
+			summary := fmt.Sprintf("The limit of command type %s (%s) holds %s, the oldest from %s ago", name, w.describeLimit(), lag.describe("command"), Span(lag.Age))
+			// One batch is what a limit is for. Commands that keep arriving behind it are late.
+			late := lag.Age >= lagLimit && w.Newest.Sub(w.Oldest) >= lagLimit/2
+			if late {
+				summary += ", and more have kept arriving"
+			}
+			r.report(about, escalate(late, Info, Warning), CommandsLimited, summary+".",
 				"If `daybook command list --state running` shows calls that do not end, restore the service that they call. Otherwise, if the limit is too low, raise it."+withFollowers)
 		}
 	}

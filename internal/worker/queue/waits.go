@@ -26,8 +26,8 @@ type Group struct {
 	// Count is a lower bound if Partial is set. The other fields then describe the commands that are due first.
 	Count   int64
 	Partial bool
-	// Oldest is when the oldest command was accepted.
-	Oldest time.Time
+	// Oldest and Newest are when the oldest and the newest command were accepted.
+	Oldest, Newest time.Time
 
 	// Failing counts the commands that have failed attempts, the first at FailingSince. Failures is the most attempts
 	// of any. Reason is the latest error, which may quote a payload.
@@ -52,7 +52,7 @@ func (t Table) ReadWaits(ctx context.Context, db pgsql.DB) (w Waits, err error) 
 	b.Queue(`SELECT ` + pgsql.IndexScansSQL + `, ` + pgsql.NoBitmapScanSQL)
 	b.Queue(t.sql(waitsSQL), maxSampled, minSampled).Query(func(rows pgx.Rows) (err error) {
 		w.Groups, err = bulk.Collect(rows, func(g *Group) []any {
-			return []any{&g.Type, &g.Tenant, &g.Cause, &g.Count, &g.Partial, &g.Oldest, &g.Failing, &g.Failures, &g.FailingSince, &g.Reason,
+			return []any{&g.Type, &g.Tenant, &g.Cause, &g.Count, &g.Partial, &g.Oldest, &g.Newest, &g.Failing, &g.Failures, &g.FailingSince, &g.Reason,
 				&g.PausedAt, &g.OpenedAt, &g.Concurrency, &g.PerSecond}
 		})
 		return err
@@ -82,14 +82,14 @@ var waitsSQL = `
 WITH lanes AS MATERIALIZED (
   SELECT l.type, l.owner, l.opened_at, l.retries_at, ` + suspendedSQL("l.owner") + ` AS suspended, greatest($1::int / count(*) OVER (), $2::int) AS most
     FROM {schema}.command_lanes l)
-SELECT l.type, l.owner, g.cause, g.n, g.partial, g.oldest, g.failing, g.failures, g.failing_since,
+SELECT l.type, l.owner, g.cause, g.n, g.partial, g.oldest, g.newest, g.failing, g.failures, g.failing_since,
        coalesce((SELECT left(o.reason, 1000) FROM {schema}.operations o WHERE o.id = g.failed_last), ''),
        t.paused_at, l.opened_at, coalesce(t.concurrency, 0), coalesce(t.per_second, 0)
   FROM lanes l
   LEFT JOIN LATERAL (SELECT t.paused_at, t.handled_at, t.concurrency, t.per_second FROM {schema}.command_types t WHERE t.type = l.type LIMIT 1) t ON true,
   LATERAL (
-    SELECT s.cause, count(*) AS n, bool_or(s.nth > l.most) AS partial, min(s.recorded_at) AS oldest, count(s.failing_since)::int AS failing,
-           max(s.failures) AS failures, min(s.failing_since) AS failing_since,
+    SELECT s.cause, count(*) AS n, bool_or(s.nth > l.most) AS partial, min(s.recorded_at) AS oldest, max(s.recorded_at) AS newest,
+           count(s.failing_since)::int AS failing, max(s.failures) AS failures, min(s.failing_since) AS failing_since,
            (array_agg(s.id ORDER BY s.changed_at DESC) FILTER (WHERE s.failures > 0))[1] AS failed_last
       FROM generate_series(0, 4) line(n), LATERAL (
         SELECT s.*, row_number() OVER () AS nth FROM (

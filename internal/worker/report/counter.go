@@ -3,7 +3,10 @@ package report
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 const (
@@ -17,15 +20,12 @@ const (
 	// faultExpiry ends the trouble of work that gets no chance to succeed.
 	faultExpiry = 15 * time.Minute
 	// sampleSize is the number of endings from which a share of faults counts as rare.
-	sampleSize = 3 * RareBelow
+	sampleSize = 3 * rareBelow
 	// recoveryFactor times the usual distance between two faults must pass without one. That is rarely by chance.
 	recoveryFactor = 5
 )
 
-var (
-	errUndescribed = errors.New("the error is not known")
-	errHanging     = errors.New("calls have not returned")
-)
+var errUndescribed = errors.New("the error is not known")
 
 // epoch is the start of slot 0. Measuring from it uses the monotonic clock.
 var epoch = time.Now()
@@ -41,6 +41,8 @@ type slot struct {
 
 // counter counts the endings of one work.
 type counter struct {
+	pool atomic.Pointer[pgxpool.Pool] // that the latest call has used
+
 	mu    sync.Mutex
 	slots [slotCount]slot
 	// ancient is the number of running calls whose slots have been reused. The first of them began at ancientSince.
@@ -125,7 +127,7 @@ func (ep *episode) count(now time.Time, e Ending, isFault bool) {
 	if ep.sample.Total() < sampleSize || now.Sub(ep.sampleSince) < calmFor {
 		return
 	}
-	if ep.sample.Faults()*RareBelow < ep.sample.Total() {
+	if ep.sample.Rare() {
 		*ep = episode{}
 		return
 	}
@@ -176,7 +178,8 @@ func (c *counter) result(now time.Time) Result {
 	}
 	r.Trouble.TimedOut += r.Hanging
 	if r.LastError == nil || now.Sub(r.LastError.At) >= hangsAfter {
-		r.LastError = &Failure{Cause: Hanging, Error: errHanging.Error(), At: now}
+		r.LastError = &Failure{Cause: Hanging, Error: "calls have not returned", At: now}
+		blamePool(r.LastError, c.pool.Load())
 	}
 	return r
 }

@@ -121,8 +121,7 @@ func TestAppendsIgnoreErrorsOfTheRequest(t *testing.T) {
 		errors.New("refused by an inline view"), &net.OpError{Err: errors.New("another service is down")},
 		personal.ErrNoKeys, &pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
 	} {
-		var appends report.Appends
-		if appends.Record(1, err); appends.Report().LastError != nil {
+		if report.StoreEnding(err, 0) == report.Failed {
 			t.Errorf("%v counts as a failure", err)
 		}
 	}

@@ -15,7 +15,7 @@ const (
 	ReadWork    WorkKind = "read"    // Name is the projection that is read or awaited
 	StepWork    WorkKind = "step"    // Name is the saga
 	JobWork     WorkKind = "job"     // Name is the job
-	StoreWork   WorkKind = "store"   // Name is "append" or "load"
+	StoreWork   WorkKind = "store"   // Name is "append", "load", "enqueue" or "operation"
 )
 
 // WorkKinds lists the kinds of work, the nearest to the business first.
@@ -84,8 +84,14 @@ func (c *Counts) count(e Ending) {
 // Window is the time that Result.Counts cover.
 const Window = 5 * time.Minute
 
-// RareBelow is the inverse of the share of faults that is normal: below one in 100, faults are no problem.
-const RareBelow = 100
+// Faults are significant if there are minFaults, plus one for every rareBelow endings.
+const minFaults, rareBelow = 3, 100
+
+// Significant reports whether there are too many faults to be chance: three, plus one percent of all endings.
+func (c Counts) Significant() bool { return c.Faults() >= minFaults+c.Total()/rareBelow }
+
+// Rare reports whether fewer than one percent of the endings are faults.
+func (c Counts) Rare() bool { return c.Faults()*rareBelow < c.Total() }
 
 // Result says how some work has ended in one process.
 type Result struct {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // maxWork is the number of different works that a [Tally] counts. Further ones are counted together, as otherWork.
@@ -20,13 +22,19 @@ type Tally struct {
 }
 
 // Record counts work that has just ended. For a fault, err describes it.
-func (t *Tally) Record(w Work, e Ending, err error) { t.Begin(w).End(e, err) }
+func (t *Tally) Record(w Work, e Ending, err error) {
+	if e != Uncounted {
+		t.Begin(w).End(e, err)
+	}
+}
 
 // Call is work that has begun.
 type Call struct {
 	tally   *Tally
+	kind    WorkKind
 	counter *counter
 	began   time.Time
+	pool    *pgxpool.Pool
 }
 
 // Begin notes that a caller waits for some work, which then counts as hanging if it does not end. The caller must call
@@ -35,7 +43,7 @@ func (t *Tally) Begin(w Work) Call {
 	if t == nil {
 		return Call{}
 	}
-	c := Call{tally: t, counter: t.counterOf(w), began: time.Now()}
+	c := Call{tally: t, kind: w.Kind, counter: t.counterOf(w), began: time.Now()}
 	c.counter.begin(c.began)
 	return c
 }
@@ -48,16 +56,7 @@ func (c Call) End(e Ending, err error) {
 	if c.tally == nil {
 		return
 	}
-	var fault *Failure
-	switch e {
-	case Failed:
-		fault = newFailure(cmp.Or(err, errUndescribed), HandlerError)
-	case TimedOut:
-		fault = newFailure(cmp.Or(err, context.DeadlineExceeded), HandlerError)
-		if fault.Cause == HandlerError {
-			fault.Cause = TooSlow
-		}
-	}
+	fault := c.describe(e, err)
 	c.counter.end(c.began, time.Now(), e, fault)
 	if fault == nil {
 		return
@@ -68,6 +67,24 @@ func (c Call) End(e Ending, err error) {
 	if notify != nil {
 		notify()
 	}
+}
+
+// describe returns nil unless e is a fault.
+func (c Call) describe(e Ending, err error) *Failure {
+	if e != Failed && e != TimedOut {
+		return nil
+	}
+	unknown := HandlerError
+	if c.kind == ReadWork || c.kind == StoreWork {
+		unknown = Other
+	}
+	fault := newFailure(cmp.Or(err, errUndescribed), unknown)
+	// The store marks an interrupted statement as an outage.
+	if e == TimedOut && (fault.Cause == unknown || fault.Cause == DatabaseUnavailable) {
+		fault.Cause = TooSlow
+		blamePool(fault, c.pool)
+	}
+	return fault
 }
 
 func (t *Tally) counterOf(w Work) *counter {
@@ -109,9 +126,9 @@ func (t *Tally) resultsAt(now time.Time) (all []Result) {
 	return all
 }
 
-// troubled reports whether any work has a [Trouble].
+// troubled reports whether any work has had enough faults to be a problem.
 func (t *Tally) troubled() bool {
-	return slices.ContainsFunc(t.Results(), func(r Result) bool { return r.Trouble != nil })
+	return slices.ContainsFunc(t.Results(), func(r Result) bool { return r.Trouble != nil && r.Trouble.Significant() })
 }
 
 // callOnFault makes t call notify after each fault.

@@ -10,11 +10,23 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // TelemetryOf returns the hooks of the App that owns the store in a schema of db, or nil. See [instrument.OfStore].
 func TelemetryOf(ctx context.Context, db any, schema string) *instrument.Hooks {
 	return instrument.OfStore(ctx, db, func() string { return LocateStore(db, schema) })
+}
+
+// TallyOf returns the tally of the App that owns the store in a schema of db, or nil. See [instrument.Owner].
+func TallyOf(db any, schema string) *report.Tally {
+	pool, _ := db.(*pgxpool.Pool) // other types may not be comparable
+	app := instrument.Owner(pool, cmp.Or(schema, pgsql.DefaultSchema), func() string { return LocateStore(db, schema) })
+	if app == nil {
+		return nil
+	}
+	tally, _ := app.Tally.(*report.Tally)
+	return tally
 }
 
 // LocateStore returns the server, database and schema of a store, from the settings of db. It sends no query. The result

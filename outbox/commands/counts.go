@@ -1,0 +1,64 @@
+package commands
+
+import (
+	"context"
+	"errors"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+// This file counts how commands and calls of the queue end, for `daybook status`.
+
+// countResult counts a command that has finished. A saga counts those of its instances, as steps.
+func (d *Dispatcher) countResult(e *entry, res result) {
+	if e.sagaRow != nil {
+		return
+	}
+	ending := endingOf(res)
+	var fault error
+	if ending == report.Failed || ending == report.TimedOut {
+		cause, object := report.HandlerError, ""
+		if res.code == CodePanic {
+			cause = report.Panicked
+		} else if e.lastError != nil {
+			cause, object = report.Classify(e.lastError, cause)
+		}
+		fault = report.Mark(errors.New(res.reason), cause, object)
+	}
+	d.conns.Reporter(d.schema).Tally().Record(report.Work{Kind: report.CommandWork, Name: e.command.Type}, ending, fault)
+}
+
+func endingOf(res result) report.Ending {
+	switch {
+	case res.state == bus.OperationDone:
+		return report.Succeeded
+	case res.code == CodeCancelled, res.code == flow.CodeReturned, res.expiredEarlier:
+		return report.Uncounted
+	case res.state == bus.OperationRefused, res.code == CodeInvalid, res.code == CodeReusedKey:
+		return report.Refused
+	case res.state == bus.OperationExpired, res.code == CodeTimeout, res.code == CodeTargetHung:
+		return report.TimedOut
+	}
+	return report.Failed
+}
+
+// beginCall begins to count a call that uses the application's pool.
+func (q *Queue) beginCall(ctx context.Context, name string) report.Call {
+	if ctx.Err() != nil {
+		return report.Call{}
+	}
+	return service.TallyOf(q.pool, q.schema).Begin(report.Work{Kind: report.StoreWork, Name: name}).Using(q.pool)
+}
+
+func endCall(ctx context.Context, call report.Call, err error) {
+	ending := report.StoreEnding(err, call.Elapsed())
+	if err != nil {
+		if interrupted, ok := call.Interrupted(ctx, err); ok {
+			ending = interrupted
+		}
+	}
+	call.End(ending, err)
+}
