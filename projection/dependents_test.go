@@ -30,7 +30,7 @@ SELECT concat_ws('|', relreplident, obj_description(c.oid), (SELECT string_agg(d
          (SELECT string_agg(concat(tgname, tgenabled), ' ' ORDER BY tgname) FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal),
          (SELECT pg_get_expr(prqual, c.oid) FROM pg_publication_rel WHERE prrelid = c.oid))
   FROM pg_class c WHERE oid = $1::text::regclass`, table)
-	if want := "f|it's tally_v1|cents|known small|noteO offD|(sum > 0)"; got != want {
+	if want := "f|it's tally_v1|cents|known small|daybook_truncateO noteO offD|(sum > 0)"; got != want {
 		d.t.Errorf("%s has %q, want %q", table, got, want)
 	}
 	if got := queryValue[int](d.owner, "TABLE direct"); got != sum {
@@ -98,7 +98,7 @@ func TestNewSetupDropsItsOwnConstraintsAndTriggers(t *testing.T) {
 			got := queryValue[string](d.owner, `
 SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype <> 'n' UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
  WHERE rel = 'tally_v2.tally'::regclass`)
-			if got != "mine tally_pkey tally_sum_check" {
+			if got != "daybook_truncate mine tally_pkey tally_sum_check" {
 				t.Errorf("version 2 has unexpected constraints and triggers: %q", got)
 			}
 			comment := queryValue[string](d.owner, "SELECT obj_description('tally_v1'::regnamespace)")
@@ -140,7 +140,7 @@ func TestUnknownObjectsBlockSwitchOnlyIfMissing(t *testing.T) {
 			}
 			d.awaitActive(version)
 			got := queryValue[string](d.owner, `
-SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT polname, polrelid FROM pg_policy UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
+SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT polname, polrelid FROM pg_policy UNION SELECT tgname, tgrelid FROM pg_trigger WHERE tgname <> 'daybook_truncate') o(name, rel)
  WHERE rel = format('tally_v%s.tally', $1::int)::regclass`, version)
 			if got != c.want {
 				t.Errorf("the active table has %q, want %q", got, c.want)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -29,6 +30,8 @@ import (
 // A new version is built beside the active one, by a Runner or, for an inline view, by Install itself. Readers switch
 // to it when it has caught up. Older versions remain until they are dropped. The SQL view of a first version fails with
 // SQLSTATE DB008 until the projection has applied the events that existed at installation.
+//
+// The tables refuse TRUNCATE with SQLSTATE DB013, unless the projection's own Setup, handlers or OnForget run it.
 //
 // If a table has row-level security, its SQL view uses the reader's privileges. After enabling row-level security
 // manually, call Install again. Until then, the SQL view rejects the roles that the policies apply to.
@@ -58,6 +61,9 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 		if err := versions.SecureViews(ctx, pool, defined[0].ref.Store); err != nil {
 			return fmt.Errorf("projection: install: secure the SQL views: %w", err)
 		}
+		if err := guardTables(ctx, pool, defined[0].ref.Store); err != nil {
+			return err
+		}
 		return buildInline(ctx, pool, defined)
 	case *ShapeError, *NotInstalledError:
 	default:
@@ -65,6 +71,18 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	}
 	versions.Release(ctx, pool, held)
 	return err
+}
+
+// guardTables makes existing tables refuse TRUNCATE. A busy table does not keep a process from starting.
+func guardTables(ctx context.Context, pool *pgxpool.Pool, store string) error {
+	busy, err := versions.GuardTables(ctx, pool, store)
+	if err != nil {
+		return fmt.Errorf("projection: install: guard the tables against TRUNCATE: %w", err)
+	}
+	if len(busy) > 0 {
+		slog.WarnContext(ctx, "tables of projections were busy, and do not refuse TRUNCATE yet: call App.Migrate or projection.Install again", "tables", busy)
+	}
+	return nil
 }
 
 // installAll installs all definitions in tx. If running versions must be stopped first, it only puts them on hold,

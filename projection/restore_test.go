@@ -36,7 +36,7 @@ CREATE INDEX ON tally_v1.tally (key) WHERE size IN ('s', 'l');`
 func (d deployment) objectsOf(table string) string {
 	return queryValue[string](d.owner, `
 SELECT string_agg(name, ' ' ORDER BY name)
-  FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype NOT IN ('n', 'p') UNION SELECT tgname, tgrelid FROM pg_trigger
+  FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype NOT IN ('n', 'p') UNION SELECT tgname, tgrelid FROM pg_trigger WHERE tgname <> 'daybook_truncate'
         UNION SELECT rulename, ev_class FROM pg_rewrite UNION SELECT polname, polrelid FROM pg_policy) o(name, rel)
  WHERE rel = $1::text::regclass`, table)
 }
@@ -75,6 +75,7 @@ func (d deployment) storeDigests() {
 	livetest.Check(d.t, err)
 	_, function, _ := strings.Cut(string(released), "CREATE FUNCTION {schema}.attachments")
 	function, _, _ = strings.Cut(function, "END $$;")
+	d.exec("DROP TRIGGER daybook_truncate ON tally_v1.tally") // that release did not create it
 	d.exec("CREATE FUNCTION released" + strings.ReplaceAll(function, "{schema}", "daybook") + `END $$;
 SELECT daybook.remembered('tally_v1.tally', 'tally_v1', 'declared', ARRAY(SELECT digest FROM released('tally_v1.tally', 'tally_v1', 'tally_v1.tally', 'tally_v1')))`)
 }

@@ -18,6 +18,19 @@ func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	})
 }
 
+// GuardTables makes the tables of the store's projections refuse TRUNCATE, as far as the current role may. A new table
+// has that trigger from the start, and the migration adds it to those that are idle. GuardTables waits about a second
+// for other writers, and returns the tables that stayed busy.
+func GuardTables(ctx context.Context, db pgsql.DB, store string) (busy []string, err error) {
+	for range 5 {
+		err = pgsql.Maintenance(db).QueryRow(ctx, pgsql.Expand("SELECT {schema}.guard_tables()", store)).Scan(&busy)
+		if err != nil || len(busy) == 0 {
+			break
+		}
+	}
+	return busy, err
+}
+
 // Exposure is a problem with the access to a projection's table or SQL view: readers see rows that should be hidden,
 // see outdated rows, or are denied access.
 type Exposure struct {

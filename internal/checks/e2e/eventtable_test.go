@@ -161,6 +161,9 @@ func TestEventTableLeavesOutPersonalData(t *testing.T) {
 	joined.Metadata = eventstore.Metadata{Tenant: "acme", CorrelationID: "request", Actor: secret, Headers: map[string]string{"user": secret}}
 	r.add("thing-a-1", joined)
 	r.settle()
+	if _, err := s.pool.Exec(t.Context(), "TRUNCATE events_v1.events"); !pgsql.Is(err, "DB013") {
+		t.Errorf("TRUNCATE: got %v, want a refusal", err)
+	}
 
 	wantRows(t, s.pool,
 		`enrolled {"Member": "m1", "Kind": "work", "Nested": {"Inner": {"Kind": "work"}}, "List": [{"Kind": "work"}],

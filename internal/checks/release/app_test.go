@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -53,6 +54,11 @@ func TestUpgradeOfAnApp(t *testing.T) {
 			c.prepare(t, pool)
 			if got := run(c.finishes, "finish"); got != wantShopOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
+			}
+			for _, table := range []string{"readmodels.copies_v1", "revenue_v1.revenue", "revenue_v1._clock"} {
+				if _, err := pool.Exec(t.Context(), "TRUNCATE "+table); !pgsql.Is(err, "DB013") {
+					t.Errorf("TRUNCATE %s: got %v, want a refusal", table, err)
+				}
 			}
 		})
 	}

@@ -13,11 +13,12 @@ import (
 // Setup is a projection's function that creates its tables.
 type Setup func(context.Context, pgx.Tx) error
 
-// Enter puts schema first in the search path, until the transaction ends or restore is called.
+// Enter puts schema first in the search path and allows TRUNCATE of its tables, until the transaction ends or restore is
+// called.
 func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error, err error) {
 	var before string
 	var usable bool
-	if err := tx.QueryRow(ctx, enterSQL, pgsql.Quote(schema)).Scan(&before, nil, &usable); err != nil {
+	if err := tx.QueryRow(ctx, enterSQL, pgsql.Quote(schema)).Scan(&before, nil, nil, &usable); err != nil {
 		return nil, err
 	}
 	if !usable { // PostgreSQL would skip it, and might find tables of the same name elsewhere
@@ -25,7 +26,7 @@ func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error,
 			"and SELECT, INSERT, UPDATE, DELETE on its tables; if it was dropped, raise Version", schema))
 	}
 	return func() error {
-		_, err := tx.Exec(ctx, "SELECT set_config('search_path', $1, true)", before)
+		_, err := tx.Exec(ctx, "SELECT set_config('search_path', $1, true), set_config('daybook.entered', '', true)", before)
 		return err
 	}, nil
 }
@@ -33,7 +34,7 @@ func Enter(ctx context.Context, tx pgx.Tx, schema string) (restore func() error,
 const enterSQL = `
 WITH old AS MATERIALIZED (SELECT current_setting('search_path') AS path)
 SELECT path, CASE WHEN NOT starts_with(path, $1) THEN set_config('search_path', concat_ws(', ', $1::text, nullif(path, '')), true) END,
-       coalesce(has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), false) FROM old`
+       set_config('daybook.entered', $1, true), coalesce(has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), false) FROM old`
 
 // CreateSchema runs setup in a new schema, checks that it created tables there, and grants them to the store's workers.
 func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables []string, setup Setup) error {

@@ -41,6 +41,9 @@ BEGIN
     IF op = 'declare' AND {schema}.remembered(dst, dst_storage, 'declared') IS NULL THEN
       PERFORM {schema}.remembered(dst, dst_storage, 'declared', ARRAY(SELECT definition FROM {schema}.attachments(dst, dst_storage, dst, dst_storage)));
     END IF;
+    IF op IN ('declare', 'grants') THEN  -- every new version and shadow passes one of them
+      PERFORM {schema}.guard_table(dst, base);
+    END IF;
     CONTINUE WHEN stage IS NULL;
     -- The predecessor is a handler projection, a view, or a table whose name the SQL view takes. The caller chooses other,
     -- and may have created such a table. A real version has the owner of dst or of the SQL view.
