@@ -3,9 +3,13 @@ package console
 import (
 	"cmp"
 	"context"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -16,13 +20,29 @@ type sagaList struct {
 	States      []string
 	Counts      []admin.Count
 	Instances   []sagaRow
-	More        []string // sagas with further matches, if none is selected
+	More        []button // links to the sagas with further matches, if none is selected
 	Pager       pager
+	Filter      url.Values
+	ByTime      bool          // the list is sorted by time, and can be limited to a period
+	Outcomes    []sagaOutcome // those that instances in State can have
+	Invalid     string
 }
 
 type sagaRow struct{ admin.Summary }
 
 func (s sagaRow) Status() string { return sagaStatus(s.State, s.Reason, s.Stuck) }
+
+// Time returns the time by which the instance is sorted.
+func (s sagaRow) Time() time.Time { return cmp.Or(s.EndedAt, s.ChangedAt) }
+
+// Cause says why a compensated instance has ended. It is empty for other instances.
+func (s sagaRow) Cause() string {
+	n := slices.IndexFunc(sagaOutcomes, func(o sagaOutcome) bool { return o.Name == s.Outcome })
+	if n < 0 || s.Outcome == admin.OutcomeCompleted {
+		return ""
+	}
+	return sagaOutcomes[n].Label
+}
 
 func sagaStatus(state, reason string, stuck bool) string {
 	switch {
@@ -35,10 +55,14 @@ func sagaStatus(state, reason string, stuck bool) string {
 }
 
 func sagasPage(ctx context.Context, r *request) (page, error) {
-	d := sagaList{Saga: r.param("saga"), State: cmp.Or(r.param("state"), "stuck"), States: sagaFilters}
-	f := admin.Filter{Tenant: r.tenant(), Limit: 20}
+	d := &sagaList{Saga: r.param("saga"), State: cmp.Or(r.param("state"), "stuck"), States: sagaFilters, Filter: r.query}
+	f := admin.Filter{Tenant: r.tenant(), Limit: 20, Outcome: r.param("outcome")}
 	if d.Saga != "" {
-		d.State, f.Limit, f.After = cmp.Or(r.param("state"), "all"), 50, r.param("after")
+		f.Limit = 50
+		f.After = r.param("after")
+	}
+	if d.Saga+f.Outcome+r.param("since")+r.param("until") != "" {
+		d.State = cmp.Or(r.param("state"), "all")
 	}
 	switch {
 	case !slices.Contains(sagaFilters, d.State):
@@ -47,19 +71,48 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 		f.Stuck = true
 	case d.State == admin.ReasonPaused, d.State == admin.ReasonRetrying:
 		f.Reason = d.State
-	case d.State != "all":
+	case d.State == "all":
+		d.Outcomes = sagaOutcomes
+	case d.State == "compensated":
+		d.Outcomes = sagaOutcomes[1:]
+		fallthrough
+	default:
 		f.State = d.State
 	}
+	d.ByTime = !f.Stuck && f.Reason == ""
+	f.Newest = d.ByTime
 	counts, err := admin.Counts(ctx, r.pool, admin.InSchema(r.schema))
 	if err != nil {
 		return page{}, err
 	}
 	d.Counts = slices.DeleteFunc(counts, func(c admin.Count) bool { return d.Saga != "" && c.Saga != d.Saga })
+	p := page{Template: "sagas", Title: cmp.Or(d.Saga, "Sagas"), Data: d,
+		Subtitle: "A saga runs a business process step by step. If a step fails, it compensates: it undoes the earlier steps."}
+	if err := d.read(ctx, r, f); err != nil {
+		failure := classify(err)
+		if failure.status != http.StatusBadRequest {
+			return page{}, err
+		}
+		d.Invalid = failure.Text // the form stays, so that the filter can be corrected
+		p.status = failure.status
+		p.Static = true
+	}
+	return p, nil
+}
+
+// read lists the instances that f and the request's period select, for each saga in d.Counts.
+func (d *sagaList) read(ctx context.Context, r *request, f admin.Filter) error {
+	var sinceErr, untilErr error
+	f.Since, sinceErr = browse.ParseTime("since", strings.TrimSpace(r.param("since")), time.Now())
+	f.Until, untilErr = browse.ParseTime("until", strings.TrimSpace(r.param("until")), time.Now())
+	if err := cmp.Or(sinceErr, untilErr); err != nil {
+		return err
+	}
 	for _, c := range d.Counts {
 		f.Saga = c.Saga
 		found, err := admin.List(ctx, r.pool, f, admin.InSchema(r.schema))
 		if err != nil {
-			return page{}, err
+			return err
 		}
 		for _, s := range found.Sagas {
 			r.hideSagaProblem(ctx, s.Saga, s.Key, s.Reason, s.Letter, &s.Text)
@@ -68,9 +121,11 @@ func sagasPage(ctx context.Context, r *request) (page, error) {
 		if d.Saga != "" {
 			d.Pager = r.pager("after", found.Next)
 		} else if found.Next != "" {
-			d.More = append(d.More, c.Saga)
+			d.More = append(d.More, button{Label: "More of " + c.Saga, URL: r.addressWith("saga", c.Saga, "state", d.State)})
 		}
 	}
-	return page{Template: "sagas", Title: cmp.Or(d.Saga, "Sagas"), Data: d,
-		Subtitle: "A saga runs a business process step by step. If a step fails, it compensates: it undoes the earlier steps."}, nil
+	if d.ByTime {
+		slices.SortStableFunc(d.Instances, func(a, b sagaRow) int { return b.Time().Compare(a.Time()) })
+	}
+	return nil
 }

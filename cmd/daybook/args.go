@@ -86,7 +86,7 @@ func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 // rejectEmptyFilters rejects a filter flag whose value is empty. A script with an unset variable would otherwise select
 // everything.
 func rejectEmptyFilters(cmd *cobra.Command) error {
-	for _, name := range []string{"consumer", "saga", "category", "group", "since", "until", "topic", "sequence", "type", "kind", "state", "reason-is", "step", "tenant", "shard"} {
+	for _, name := range []string{"consumer", "saga", "category", "group", "since", "until", "topic", "sequence", "type", "kind", "state", "reason-is", "outcome", "step", "tenant", "shard"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && (f.Value.String() == "" || f.Value.String() == "[]") {
 			return fmt.Errorf("--%s is empty: give it a value, or leave it out", name)
 		}

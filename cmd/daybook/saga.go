@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -123,19 +124,26 @@ func (f *sagaFilter) filter(name string) admin.Filter {
 func sagaListCommand(s *settings) *cobra.Command {
 	var f sagaFilter
 	var pages paging
-	var tenant string
+	var tenant, outcome, since, until string
+	var newest bool
 	var overdue time.Duration
 	cmd := &cobra.Command{
 		Use:   "list SAGA",
 		Short: "List the instances of a saga",
 		Long: `List the instances of a saga, ordered by key. With --state, they are ordered by
-their last change.
+their last change. With --newest, --outcome, --since or --until, the newest come
+first: by their end, or by their last change if they are unfinished.
+
+The outcome of an instance that has ended is "completed", or says why it was
+compensated: "refusal" (a business decision), "fault" (a step failed or gave no
+answer in time), "cancelled" (by an event or an operator) or "unknown".
 
 --stuck and --reason-is apply the rules of "daybook saga why". Instances that a
 worker recorded as stuck come first, then paused ones, then those delayed by a
 dead letter, timer, reply or consumer.` + sagaReadHelp,
 		Example: examples(
 			`saga list checkout --stuck`,
+			`saga list checkout --outcome fault --since 2h --until 1h`,
 			`saga list checkout --reason-is retrying --older 10m`,
 			`saga list checkout --state compensating --limit 20`,
 		),
@@ -158,6 +166,14 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 			}
 			filter := f.filter(args[0])
 			filter.After, filter.Tenant = pages.after, tenant
+			filter.Outcome = outcome
+			filter.Newest = newest
+			var sinceErr, untilErr error
+			filter.Since, sinceErr = browse.ParseTime("--since", since, time.Now())
+			filter.Until, untilErr = browse.ParseTime("--until", until, time.Now())
+			if err := cmp.Or(sinceErr, untilErr); err != nil {
+				return err
+			}
 			s.require(browse.SagaNames, args[0])
 			s.require(browse.TenantNames, tenant)
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
@@ -180,6 +196,10 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
 	cmd.Flags().StringVar(&f.state, "state", "", "filter by state: running, compensating, completed or compensated")
 	cmd.Flags().DurationVar(&f.older, "older", 0, "only instances that have been unchanged or stuck for this long")
+	cmd.Flags().StringVar(&outcome, "outcome", "", "filter by outcome: completed, refusal, fault, cancelled or unknown")
+	cmd.Flags().StringVar(&since, "since", "", "ended or last changed at or after `TIME`: 2006-01-02T15:04:05Z, or an age such as 2h")
+	cmd.Flags().StringVar(&until, "until", "", "ended or last changed before `TIME`")
+	cmd.Flags().BoolVar(&newest, "newest", false, "list the newest instances first")
 	pages.addFlags(cmd, "maximum number of instances")
 	s.addOutputFlag(cmd)
 	return cmd

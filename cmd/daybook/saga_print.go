@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -177,19 +178,33 @@ func (s *settings) printSagas(out io.Writer, f admin.Filter, page admin.Page, no
 		printLine(out, text)
 		return s.printDeadLetterHint(out, f)
 	}
-	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "STUCK FOR", "STARTED", "CHANGED", "WAITING FOR")
-	for _, i := range page.Sagas {
-		i.Reason = strings.Join(i.Reasons, ", ")
-		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(i.Key, 80), i.Run, i.State, orDash(i.Reason), sanitize(orDash(i.Step), 60),
-			formatAge(i.StuckSince, now), formatAge(i.StartedAt, now), formatAge(i.ChangedAt, now), sanitize(orDash(i.Awaits), 80))
+	var err error
+	if f.Outcome != "" {
+		err = printEndedSagas(out, page.Sagas)
+	} else {
+		err = printInstances(out, page.Sagas, now)
 	}
-	if err := w.Flush(); err != nil {
+	if err != nil {
 		return err
 	}
 	if err := s.printDeadLetterHint(out, f); err != nil || page.Next == "" {
 		return err
 	}
 	return printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
+}
+
+func printInstances(out io.Writer, instances []admin.Summary, now time.Time) error {
+	w := newTable(out, "KEY", "RUN", "STATE", "REASON", "STEP", "STUCK FOR", "STARTED", "CHANGED", "WAITING FOR")
+	for _, i := range instances {
+		reason := strings.Join(i.Reasons, ", ")
+		if reason == "" && i.Outcome != admin.OutcomeCompleted {
+			reason = i.Outcome
+			i.Step = i.OutcomeStep
+		}
+		printf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(i.Key, 80), i.Run, i.State, orDash(reason), sanitize(orDash(i.Step), 60),
+			formatAge(i.StuckSince, now), formatAge(i.StartedAt, now), formatAge(i.ChangedAt, now), sanitize(orDash(i.Awaits), 80))
+	}
+	return w.Flush()
 }
 
 // printDeadLetterHint ends a list of stuck instances with a pointer to the dead letters. An event that failed to start
@@ -201,7 +216,7 @@ func (s *settings) printDeadLetterHint(out io.Writer, f admin.Filter) error {
 	return printLine(out, "for events that failed to start an instance, see: "+s.hint("daybook deadletter list"))
 }
 
-// printSagaCounts prints the saga table of the status command.
+// printSagaCounts prints the saga tables of the status command.
 func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now time.Time) error {
 	if len(counts) == 0 {
 		return nil
@@ -218,7 +233,7 @@ func printSagaCounts(out io.Writer, shard string, counts []overview.Saga, now ti
 		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(c.Saga, 60), formatCapped(c.Running), formatCapped(c.Compensating), count, formatAge(c.StuckSince, now),
 			formatCapped(c.Paused), formatCapped(c.Timers), formatAge(c.OverdueSince, now))
 	}
-	if err := w.Flush(); err != nil || !stuck {
+	if err := errors.Join(w.Flush(), printSagaOutcomes(out, shard, counts)); err != nil || !stuck {
 		return err
 	}
 	return printf(out, "\nsome sagas are stuck: see %s, and %s\n",

@@ -15,7 +15,9 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // Summary describes one instance in the result of [List].
@@ -40,6 +42,10 @@ type Summary struct {
 	StartedAt  time.Time `json:"started_at"`
 	ChangedAt  time.Time `json:"changed_at"`
 	EndedAt    time.Time `json:"ended_at,omitzero"`
+	// Outcome is one of the Outcome constants once the instance has ended. OutcomeStep names the step of a refusal or a
+	// fault, without its item. It is empty if a flow has compensated after an event or a timer.
+	Outcome     string `json:"outcome,omitempty"`
+	OutcomeStep string `json:"outcome_step,omitempty"`
 }
 
 // Page is one page of [List].
@@ -53,7 +59,9 @@ type Page struct {
 // List returns a page of the instances that f selects. It accepts [InSchema], [At] and [OverdueAfter].
 //
 // Instances are sorted by key. With Filter.State, they are sorted by the time of their last change or their end, oldest
-// first. With Filter.Stuck or Filter.Reason, instances marked as stuck come first, then paused ones, then those blocked
+// first. With Filter.Newest, Outcome, Since or Until, they are sorted by that time, newest first.
+//
+// With Filter.Stuck or Filter.Reason, instances marked as stuck come first, then paused ones, then those blocked
 // by dead letters, timers, answers or consumers. List and [Explain] use the same rules. The cost does not grow with the
 // number of healthy instances.
 //
@@ -88,14 +96,13 @@ func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page,
 
 // listOrdered reads a page in the order of one index, and adds the problems of its instances.
 func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page, err error) {
-	q := l.filter.query(l.clock())
-	if after != nil {
-		column := l.filter.order().column
-		q.Seek(column == "", "(s.key, s.run) > (%s, %s::int)", after.Key, after.Run)
-		q.Seek(column != "", column+" >= %[1]s::timestamptz AND ("+q.Order+") > (%[1]s::timestamptz, %[2]s, %[3]s::int)", after.At, after.Key, after.Run)
+	sql, args := l.filter.pageSQL(l.clock(), after)
+	if l.filter.newestFirst() { // with stale statistics, the planner would read and sort every instance
+		if _, err := l.tx.Exec(ctx, store.OrderedPlans+", "+pgsql.NoJITSQL); err != nil {
+			return page, err
+		}
 	}
-	sql := q.PageSQL(summaryColumns, "{schema}.sagas s", l.filter.Limit)
-	rows, _ := l.tx.Query(ctx, l.sql(sql), q.Args...)
+	rows, _ := l.tx.Query(ctx, l.sql(sql), args...)
 	if page.Sagas, page.Next, err = bulk.ReadPage(rows, l.filter.Limit, (*Summary).targets, l.filter.cursorAt); err != nil {
 		return page, err
 	}
@@ -116,6 +123,21 @@ func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page
 	return page, nil
 }
 
+// pageSQL returns the statement and the arguments for the page that follows a cursor.
+func (f Filter) pageSQL(now pgtype.Timestamptz, after *listCursor) (string, []any) {
+	if f.newestFirst() {
+		return f.newestSQL(now, after)
+	}
+	q := f.query(now)
+	if after != nil {
+		column := f.order().column
+		q.Seek(column == "", "(s.key, s.run) > (%s, %s::int)", after.Key, after.Run)
+		q.Seek(column != "", column+" >= %[1]s::timestamptz AND ("+q.Order+") > (%[1]s::timestamptz, %[2]s, %[3]s::int)", after.At, after.Key, after.Run)
+	}
+	sql := q.PageSQL(summaryColumns, "{schema}.sagas s", f.Limit)
+	return sql, q.Args
+}
+
 // cursorAt returns the cursor that continues the list after s.
 func (f Filter) cursorAt(s Summary) listCursor {
 	c := listCursor{Order: f.order().name, Key: s.Key, Run: s.Run}
@@ -124,18 +146,20 @@ func (f Filter) cursorAt(s Summary) listCursor {
 		c.At = s.ChangedAt
 	case byEnding:
 		c.At = s.EndedAt
+	case byTime:
+		c.At = cmp.Or(s.EndedAt, s.ChangedAt)
 	}
 	return c
 }
 
 const summaryColumns = `s.saga, s.key, s.run, s.version, s.kind, s.state, s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.awaits,
-       s.started_at, s.changed_at, s.ended_at, s.stuck <> '', CASE WHEN s.stuck <> '' THEN ARRAY[s.stuck] END`
+       s.started_at, s.changed_at, s.ended_at, s.stuck <> '', CASE WHEN s.stuck <> '' THEN ARRAY[s.stuck] END, ` + flow.OutcomeSQL
 
 // targets returns the scan destinations for summaryColumns.
 func (s *Summary) targets() []any {
 	return []any{
 		&s.Saga, &s.Key, &s.Run, &s.Version, &s.Kind, &s.State, &s.Reason, &s.Step, &s.Text, &s.StuckSince, &s.PausedAt, &s.Awaits,
-		&s.StartedAt, &s.ChangedAt, &s.EndedAt, &s.Stuck, &s.Reasons,
+		&s.StartedAt, &s.ChangedAt, &s.EndedAt, &s.Stuck, &s.Reasons, outcomeTarget{s},
 	}
 }
 
@@ -163,6 +187,14 @@ type Filter struct {
 	// Older is the minimum time since the instance last changed. With Stuck or Reason, it is the minimum age of the
 	// problem.
 	Older time.Duration
+	// Outcome selects the instances that have ended with this outcome. It is one of the Outcome constants.
+	Outcome string
+	// Since and Until select by the time of an instance's end, or of its last change if it is unfinished. Since is
+	// inclusive, and Until is not.
+	Since, Until time.Time
+	// Newest sorts by that time, newest first, as Outcome, Since and Until do. Only [List] accepts these four fields, and
+	// not together with Stuck or Reason.
+	Newest bool
 	// After is [Page.Next] of the previous page, or empty for the first page. Only [List] uses After and Limit.
 	After string
 	// Limit is the page size, at most 1,000. The default is 100.
@@ -178,6 +210,7 @@ func (f Filter) validate() error {
 		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is not a known reason", "use one of "+strings.Join(reasons, ", ")),
 		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is not a known state", `use "running", "compensating", "completed" or "compensated"`),
 		check.That(f.Older >= 0, "Filter.Older", f.Older, "is negative", "use a duration such as 1h"),
+		f.validateNewest(),
 		check.Limit(f.Limit))
 }
 
@@ -205,6 +238,18 @@ func (f Filter) String() string {
 	if f.Older > 0 {
 		parts = append(parts, "for longer than "+f.Older.String())
 	}
+	if f.Outcome != "" {
+		parts = append(parts, "outcome "+f.Outcome)
+	}
+	if !f.Since.IsZero() {
+		parts = append(parts, "since "+f.Since.Format(time.RFC3339))
+	}
+	if !f.Until.IsZero() {
+		parts = append(parts, "until "+f.Until.Format(time.RFC3339))
+	}
+	if f.Newest {
+		parts = append(parts, "newest first")
+	}
 	return strings.Join(parts, ", ")
 }
 
@@ -217,11 +262,14 @@ var (
 	byChange = index{"changed", "s.ended_at IS NULL", "s.changed_at"} // within one state
 	byEnding = index{"ended", "s.ended_at IS NOT NULL", "s.ended_at"}
 	byKey    = index{name: "key"}
+	byTime   = index{name: "newest"} // byEnding and byChange together, backwards
 )
 
 // order returns the index that serves the filter.
 func (f Filter) order() index {
 	switch {
+	case f.newestFirst():
+		return byTime
 	case f.Reason == flow.Paused:
 		return byPause
 	case f.byProblem():
@@ -257,19 +305,21 @@ func (f Filter) accepts(c listCursor) bool {
 
 func (c listCursor) String() string { return bulk.EncodeCursor(c) }
 
+// olderSQL follows a time column, and takes the current time and an age. The subquery lets an index serve it.
+const olderSQL = " < (SELECT coalesce(%s::timestamptz, clock_timestamp()) - %s::interval)"
+
 // query translates the filter into conditions on the table sagas, with the alias s.
 func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
-	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
 	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
 	q.Seek(true, "s.saga = %s", f.Saga)
 	first, end := tenancy.Range(f.Tenant)
 	q.Seek(f.Tenant != "", "s.key >= %s AND s.key < %s", first, end)
 	if by == byKey {
-		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
+		q.Filter(f.Older > 0, "s.changed_at"+olderSQL, now, f.Older)
 		return q
 	}
 	q.Order, q.Indexed = by.column+", "+q.Order, append(q.Indexed, by.where)
-	q.Seek(f.Older > 0, by.column+older, now, f.Older)
+	q.Seek(f.Older > 0, by.column+olderSQL, now, f.Older)
 	q.Seek(by == byChange, "s.state = %s", f.State)
 	q.Filter(by != byChange && f.State != "", "s.state = %s", f.State)
 	q.Filter(by == byStuck && f.Reason != "", "s.stuck = %s", f.Reason)

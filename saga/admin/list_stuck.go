@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -185,6 +186,7 @@ func (r *inspection) summary() Summary {
 		Saga: i.saga, Key: i.key, Run: i.run, Version: i.version, Kind: i.kind, State: i.state, PausedAt: i.pausedAt, Awaits: r.awaits(),
 		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt,
 	}
+	s.setOutcome(flow.OutcomeOf(flow.State(i.state), r.progress.Extra))
 	all := r.problems()
 	for _, p := range all {
 		if !slices.Contains(s.Reasons, p.Reason) {

@@ -56,6 +56,8 @@ func (s Selection) validate() error {
 		return checkNames(s.saga, s.keys...)
 	case *f == Filter{Saga: f.Saga, Tenant: f.Tenant}:
 		return check.Invalid("Selection", f.String(), "selects every instance", "set Stuck, Reason, State or Older")
+	case f.newestFirst():
+		return check.Invalid("Selection", f.String(), "selects by time or outcome", "use Older, or select the keys that List returns")
 	case flow.State(f.State).Over():
 		return check.Invalid("Selection", f.String(), "selects instances that have ended", `use the state "running" or "compensating"`)
 	case slices.Contains([]string{ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying}, f.Reason):

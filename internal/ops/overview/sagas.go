@@ -25,6 +25,8 @@ type Saga struct {
 	StuckBy map[string]int `json:"stuck_by_reason"`
 	// MoreStuck reports that Stuck may be too low.
 	MoreStuck bool `json:"more_stuck,omitempty"`
+	// Ended counts the instances that have recently ended.
+	Ended Ended `json:"ended"`
 
 	example admin.Summary // the first stuck instance
 }
@@ -53,7 +55,7 @@ func (r *reader) readSagas(ctx context.Context) error {
 		}
 		s.MoreStuck = s.MoreStuck && (s.Stuck < s.Running+s.Compensating || s.Stuck >= admin.CountsCap)
 	}
-	return nil
+	return r.readEnded(ctx)
 }
 
 func (r *reader) readStuck(ctx context.Context, s *Saga) error {

@@ -1,0 +1,81 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// sagaOutcome is an outcome with its label.
+type sagaOutcome struct{ Name, Label string }
+
+var sagaOutcomes = []sagaOutcome{
+	{admin.OutcomeCompleted, "Completed"},
+	{admin.OutcomeRefusal, "Compensated by a refusal"},
+	{admin.OutcomeFault, "Compensated by a fault"},
+	{admin.OutcomeCancelled, "Cancelled"},
+	{admin.OutcomeUnknown, "Cause unknown"},
+}
+
+// endedTable has the recently ended instances of each saga. Its columns are the first three outcomes, and the others if
+// they occur.
+type endedTable struct {
+	Columns []sagaOutcome
+	Rows    []endedRow
+}
+
+type endedRow struct {
+	Saga string
+	overview.Ended
+	Shares []outcomeShare
+}
+
+type outcomeShare struct {
+	sagaOutcome
+	Count        int
+	Percent, URL string
+}
+
+func countOutcomes(e overview.Ended) map[string]int {
+	return map[string]int{
+		admin.OutcomeCompleted: e.Completed, admin.OutcomeRefusal: e.Refusal, admin.OutcomeFault: e.Fault,
+		admin.OutcomeCancelled: e.Cancelled, admin.OutcomeUnknown: e.Unknown,
+	}
+}
+
+// EndedSagas returns a table without rows if no instance has recently ended.
+func (d overviewData) EndedSagas() (table endedTable) {
+	for n, o := range sagaOutcomes {
+		occurs := func(s overview.Saga) bool { return countOutcomes(s.Ended)[o.Name] > 0 }
+		if n < 3 || slices.ContainsFunc(d.Sagas, occurs) {
+			table.Columns = append(table.Columns, o)
+		}
+	}
+	for _, s := range d.Sagas {
+		if s.Ended.Total() == 0 {
+			continue
+		}
+		row := endedRow{Saga: s.Saga, Ended: s.Ended}
+		for _, o := range table.Columns {
+			n := countOutcomes(s.Ended)[o.Name]
+			list := link("sagas", "saga", s.Saga, "outcome", o.Name, "since", overview.Span(overview.EndedWindow))
+			row.Shares = append(row.Shares, outcomeShare{o, n, shareOf(int64(n), int64(row.Total())), list})
+		}
+		table.Rows = append(table.Rows, row)
+	}
+	return table
+}
+
+// shareOf formats part as a percentage of all. It rounds to neither 0% nor 100%.
+func shareOf(part, all int64) string {
+	switch percent := 100 * float64(part) / float64(max(all, 1)); {
+	case part > 0 && percent < 1:
+		return "<1%"
+	case part < all && percent > 99:
+		return ">99%"
+	default:
+		return fmt.Sprintf("%.0f%%", percent)
+	}
+}
