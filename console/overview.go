@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -59,6 +60,10 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return b
 	case slices.Contains([]overview.Kind{overview.DiskFull, overview.WritesFailing, overview.CrashLoop, overview.WorkerFailing, overview.InboxGap}, p.Kind):
 		return &button{Label: "View workers", URL: link("workers", "name", s.Consumer)}
+	case p.Kind == overview.WorkFailing && d.hasFaults(s.Saga):
+		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "outcome", admin.OutcomeFault)}
+	case p.Kind == overview.WorkFailing:
+		return &button{Label: "View results", URL: link("results")}
 	case p.Kind == overview.CommandsFailed:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
 	case p.Kind == overview.CommandsRetrying:
@@ -127,12 +132,33 @@ func (d overviewData) Stats() []stat {
 		letters = plural(retrying, "message") + " being retried"
 	}
 	return []stat{
+		d.commandStat(),
 		d.consumerStat(),
 		{"Outbox age", duration(d.Outbox.Age), formatBacklog(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
 		{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")},
 		{"Stuck sagas", capped(stuck, moreStuck), "of " + capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
 		{"Overdue timers", capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
 	}
+}
+
+// commandStat shows the share of the commands that have failed or timed out. Refusals are no failures.
+func (d overviewData) commandStat() stat {
+	s := stat{Label: "Failed commands", Value: "–", Hint: "none ended in 5 min", URL: link("results", "kind", report.CommandWork)}
+	var sum report.Counts
+	for _, result := range d.Results {
+		if result.Kind != report.CommandWork {
+			continue
+		}
+		sum.Add(result.Counts)
+		if result.Failing {
+			s.Tone = cmp.Or(d.tone(overview.WorkFailing), "warn")
+		}
+	}
+	if sum.Total() > 0 {
+		s.Value = shareOf(sum.Faults(), sum.Total())
+		s.Hint = number(sum.Faults()) + " of " + number(sum.Total()) + " in 5 min"
+	}
+	return s
 }
 
 // consumerStat shows the number of running consumers, not the lag, because a dead worker on an idle store has no lag.

@@ -68,6 +68,11 @@ func (d overviewData) EndedSagas() (table endedTable) {
 	return table
 }
 
+// hasFaults reports whether a fault has recently ended an instance of the saga.
+func (d overviewData) hasFaults(saga string) bool {
+	return slices.ContainsFunc(d.Sagas, func(s overview.Saga) bool { return s.Saga == saga && s.Ended.Fault > 0 })
+}
+
 // shareOf formats part as a percentage of all. It rounds to neither 0% nor 100%.
 func shareOf(part, all int64) string {
 	switch percent := 100 * float64(part) / float64(max(all, 1)); {

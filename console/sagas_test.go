@@ -74,9 +74,10 @@ func TestSagasAndDeadLettersArePagedByKey(t *testing.T) {
 	d.until("SELECT (SELECT count(*) FROM daybook.sagas) = 51 AND (SELECT count(*) FROM daybook.letters) = 51")
 	stop()
 	d.get("sagas?state=all").want(200, "More of delivery")
-	sagas := d.get("sagas?saga=delivery").want(200, "k.00", "k.49").lacks("k.50")
-	livetest.Exec(t, d.pool, "DELETE FROM daybook.sagas WHERE key LIKE 'k.00%'")
-	d.get(sagas.linkTo("sagas?after=")).want(200, "k.50").lacks("k.49", "Next page")
+	livetest.Exec(t, d.pool, "UPDATE daybook.sagas SET changed_at = now()") // the key decides the order
+	sagas := d.get("sagas?saga=delivery").want(200, "k.50", "k.01").lacks("k.00")
+	livetest.Exec(t, d.pool, "DELETE FROM daybook.sagas WHERE key LIKE 'k.50%'")
+	d.get(sagas.linkTo("sagas?after=")).want(200, "k.00").lacks("k.01", "Next page")
 	letters := d.get("deadletters").want(200, "k.00", "k.49").lacks("k.50")
 	d.get(letters.linkTo("deadletters?after=")).want(200, "k.50").lacks("k.49", "Next page")
 	d.get("sagas?saga=delivery&after=x").want(400)

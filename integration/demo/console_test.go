@@ -127,6 +127,7 @@ func visitPages(b *browser) {
 		{"projection", "projection?name=orders", "Segment"},
 		{"sagas", "sagas", "812"},
 		{"sagas-checkout", "sagas?saga=checkout", "completed"},
+		{"sagas-refused", "sagas?outcome=refusal&since=1h", "803"},
 		{"saga-compensated", "saga?saga=checkout&key=803", "order.cancel"},
 		{"deadletters", "deadletters", "no tax rate"},
 		{"schedules", "schedules", "restock-lamps"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -79,21 +80,26 @@ func TestListByTimeAndOutcome(t *testing.T) {
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, ended_at)
 		SELECT 'checkout', 'new' || n, 1, 1, 'process', 'completed', '{}', '', '', gen_random_uuid(), $1::timestamptz + n * interval '1 ms'
 		  FROM generate_series(1, $2::int) n`, after(100), 2*bulk.MaxScanned+100)
-	pool, tr := w.tracedPool()
+	tx, err := w.pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer func() { _ = tx.Rollback(t.Context()) }()
+	list := func(f Filter, mostRows int) Page {
+		const readSQL = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'sagas'"
+		before := livetest.QueryValue[int](t, tx, readSQL)
+		page, err := List(t.Context(), tx, f)
+		livetest.Check(t, err)
+		if read := livetest.QueryValue[int](t, tx, readSQL) - before; read == 0 || read > mostRows {
+			t.Errorf("%s: a page read %d rows, want 1 to %d", f, read, mostRows)
+		}
+		return page
+	}
+	list(Filter{Saga: "checkout", Newest: true}, 2*bulk.DefaultLimit)
 	f := Filter{Saga: "checkout", Outcome: OutcomeFault}
 	for _, want := range []int{0, 0, 2} {
-		page, err := List(t.Context(), pool, f)
-		if err != nil || len(page.Sagas) != want || (page.Next == "") != (want > 0) {
-			t.Fatalf("got %+v, %v; want %d instances", page, err, want)
+		page := list(f, bulk.MaxScanned+100)
+		if len(page.Sagas) != want || (page.Next == "") != (want > 0) {
+			t.Fatalf("got %+v, want %d instances", page, want)
 		}
 		f.After = page.Next
-		if _, err := List(t.Context(), pool, Filter{Saga: "checkout", Newest: true}); err != nil {
-			t.Fatal(err)
-		}
-		for sql, plan := range w.queryPlans(tr) {
-			if read := rowsRead(t, plan); read > bulk.MaxScanned+100 {
-				t.Errorf("%s\nreads %d rows:\n%s", sql, read, plan)
-			}
-		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -21,6 +22,8 @@ func TestReadScansABoundedNumberOfRows(t *testing.T) {
 	s := newSystem(t)
 	s.exec(build(1, "active", "auto"), consumer("outbox-relay", "relay", 1), events(15_000), messages("mail", 15_000),
 		waiting("mail", "", 15_000), waiting("charge", "", 1), "ANALYZE events, outbox, queued_commands")
+	s.exec(`INSERT INTO sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, ended_at)
+		SELECT 'checkout', n, 1, 1, 'process', 'completed', '{}', '', '', gen_random_uuid(), now() FROM generate_series(1, 11000) n`)
 
 	var plans []string
 	cfg := s.owner.Config()
@@ -37,6 +40,8 @@ func TestReadScansABoundedNumberOfRows(t *testing.T) {
 	}
 	if r := s.read(); r.Outbox.Count != 15_000 || !strings.Contains(strings.Join(plans, ""), "outbox") {
 		t.Errorf("outbox %+v in %d plans, want 15000 messages", r.Outbox, len(plans))
+	} else if e := r.Sagas[0].Ended; e.Completed != overview.MaxEnded || !e.Capped {
+		t.Errorf("got the ended sagas %+v, want a capped count", e)
 	}
 	rows := regexp.MustCompile(`(?:actual rows=|Removed by Filter: )(\d+)`)
 	for _, plan := range plans {

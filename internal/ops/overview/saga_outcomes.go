@@ -3,12 +3,14 @@ package overview
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // A reading counts the instances of a saga that have ended within EndedWindow, and at most the latest MaxEnded.
@@ -83,3 +85,27 @@ SELECT n.saga, e.outcome, e.instances FROM unnest($1::text[]) n(saga), LATERAL (
     SELECT ` + flow.OutcomeSQL + ` AS outcome FROM {schema}.sagas s
      WHERE s.saga = n.saga AND s.ended_at >= $2 ORDER BY s.ended_at DESC LIMIT $3) l
    GROUP BY l.outcome) e`
+
+// addEndedInstances adds to the problem of some symptoms how many instances their faults have ended, and how to list them.
+// It describes the first step that has ended any.
+func (r *Reading) addEndedInstances(p *Problem, group []symptom) {
+	for _, s := range group {
+		i := slices.IndexFunc(r.Sagas, func(saga Saga) bool { return saga.Saga == s.Name })
+		if s.Kind != report.StepWork || i < 0 {
+			continue
+		}
+		ended := r.Sagas[i].Ended
+		j := slices.IndexFunc(ended.FaultSteps, func(f StepCount) bool { return f.Step == s.Step })
+		if j < 0 {
+			continue
+		}
+		all := "the " + count(ended.Total(), "instance") + " that finished in the last hour"
+		if ended.Capped {
+			all = "the last " + count(ended.Total(), "instance")
+		}
+		p.Summary += fmt.Sprintf(" A fault in step %s ended %d of %s.", s.Step, ended.FaultSteps[j].Count, all)
+		list := suggest("daybook saga list %s --outcome fault --since %s", s.Name, Span(EndedWindow))
+		p.Remedy += OnShard(r.Shard, " List the compensated instances with "+list+".")
+		return
+	}
+}

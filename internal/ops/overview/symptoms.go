@@ -72,6 +72,7 @@ func (r *Reading) addToCause(group []symptom) bool {
 	}
 	p.Summary += " " + capitalize(effect) + "."
 	p.effect = cmp.Or(p.effect, effect)
+	r.addEndedInstances(p, group)
 	return true
 }
 
@@ -113,6 +114,7 @@ func (r *Reading) reportSymptoms(group []symptom) {
 		remedy += " The warning ends when the work succeeds, or 15 minutes after its last fault."
 	}
 	r.report(about, severityOf(group), WorkFailing, summary+".", remedy)
+	r.addEndedInstances(&r.Problems[len(r.Problems)-1], group)
 }
 
 // severityOf is critical if most of some frequent work fails.
