@@ -177,7 +177,6 @@ func TestDeniedReadsAreCountedAsFaults(t *testing.T) {
 		},
 	} {
 		t.Run(table, func(t *testing.T) {
-			t.Parallel()
 			s := newReportedStore(t)
 			store, err := s.newApp().Open(t.Context()) // without Run, the faults start the report
 			livetest.Check(t, err)

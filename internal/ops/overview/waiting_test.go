@@ -27,6 +27,7 @@ const (
 	breakerOpen = `UPDATE command_lanes SET opened_at = now() - interval '2 minutes', probe_at = now()`
 	failedTwice = `UPDATE queued_commands SET line = 3, failures = 2, failing_since = now() - interval '2 minutes';
 INSERT INTO operations (id, type, reason, accepted_at, failures, failing_since) SELECT id, type, 'secret', recorded_at, 2, failing_since FROM queued_commands`
+	justArrived   = `UPDATE queued_commands SET recorded_at = now() WHERE position = (SELECT max(position) FROM queued_commands)`
 	readsCommands = `; UPDATE consumers SET source = 'topic commands'`
 )
 
@@ -58,6 +59,8 @@ SELECT position, position, id, 0, 'commands', key, '', recorded_at FROM queued_c
 		{"dispatcher that has never run", sql{waiting("mail", "", 3)}, "critical no_worker, critical lag", "", 3, 3},
 		{"limit", sql{dispatcher, limited, waiting("mail", "", 3), oneRuns}, "info commands_limited",
 			"The limit of command type mail (2.5 per second) holds 3 commands, the oldest from 1h ago.", 3, 0},
+		{"limit below the arrivals", sql{dispatcher, limited, waiting("mail", "", 3), justArrived}, "warning commands_limited",
+			"The limit of command type mail (2.5 per second) holds 3 commands, the oldest from 1h ago, and more have kept arriving.", 3, 0},
 		{"limit beside lag", sql{dispatcher, limited, waiting("mail", "", 3), waiting("charge", "", 1)}, "critical lag, info commands_limited",
 			"The command dispatcher is 1h behind (1 event).", 4, 1},
 		{"pause", sql{dispatcher, paused, waiting("mail", "", 3), oneKey}, "warning paused", "Command type mail was paused 5m ago by ann, which holds 3 commands.", 3, 0},
