@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -35,7 +36,7 @@ const (
 // execute makes one attempt at a firing, and stores the job's result. If it returns an error, such as a database
 // failure, the firing stays open and the timer runner retries or releases it.
 func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
-	tenant, slot, err := parseFiringTimerName(t.Name)
+	tenant, slot, err := jobtimer.ParseFiringName(t.Name)
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,8 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		e.watchOwnership(jobCtx, cancel)
 	}()
 	jobErr := e.callJob(tenancy.AsWorker(jobCtx, t.Tenant), Firing{w.Name, tenant, slot, attempt, e})
-	cause, expired := context.Cause(jobCtx), timeoutCtx.Err() != nil
+	cause := context.Cause(jobCtx)
+	e.expired = timeoutCtx.Err() != nil
 	cancel(nil)
 	<-watched
 	r.cfg.probe(probeRan)
@@ -80,15 +82,19 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		err = e.retryWrite(writeCtx, func() error {
 			return r.inTx(writeCtx, func(tx pgx.Tx) error { return e.end(writeCtx, tx, stateDone, "", e.failures) })
 		})
+		if err == nil {
+			e.count(stateDone, nil)
+		}
 	case (*r.runCtx.Load()).Err() != nil:
 		return jobErr // the timer runner releases the firing; see queueInterrupted
 	default:
-		if expired && errors.Is(jobErr, context.DeadlineExceeded) {
+		if e.expired && errors.Is(jobErr, context.DeadlineExceeded) {
 			jobErr = fmt.Errorf("the attempt exceeded its Timeout of %v: %w", w.Timeout, jobErr)
 		}
 		err = e.handleFailure(writeCtx, conns, jobErr)
 	}
 	if isLost(err) { // includes a job that called Finish itself
+		e.countIfEnded(writeCtx, jobErr)
 		err = nil
 	}
 	if err == nil {
@@ -150,8 +156,9 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 		var owner string
 		var s scheduleRow
 		var now time.Time
+		var requested bool // by an operator
 		err := tx.QueryRow(ctx, e.runner.sql(firingSQL), e.key.job, e.key.tenant, e.slot, e.runner.cfg.now()).
-			Scan(&state, &attempt, &e.failures, &token, &owner, &e.progress, &s.missed, &s.tooLate, &now)
+			Scan(&state, &attempt, &e.failures, &token, &owner, &e.progress, &s.missed, &s.tooLate, &now, &requested)
 		if errors.Is(err, pgx.ErrNoRows) { // the firing has ended, or was deleted manually
 			attempt = 0
 			return e.finishTimer(ctx, tx)
@@ -165,7 +172,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 			e.failures++ // the previous attempt's process crashed or froze
 		}
 		attempt++
-		tooOld := attempt == 1 && s.isTooLate(now.Sub(e.slot))
+		tooOld := attempt == 1 && !requested && s.isTooLate(now.Sub(e.slot))
 		exhausted := e.failures > 0 && e.job.policy.Exhausted(e.failures)
 		number := attempt
 		if tooOld || exhausted {
@@ -192,6 +199,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 	}
 	if err == nil && crashReason != "" {
 		e.runner.cfg.Logger.Error("scheduled job failed and has no attempts left", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "error", crashReason)
+		e.count(stateFailed, errors.New(crashReason))
 	}
 	return attempt, err
 }
@@ -246,6 +254,7 @@ func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 		})
 		if err == nil {
 			e.runner.cfg.Logger.Error("scheduled job failed and has no attempts left", "job", e.key.job, "tenant", e.key.tenant, "slot", e.slot, "failures", failures, "error", text)
+			e.count(stateFailed, jobErr)
 		}
 		return err
 	}
@@ -271,20 +280,20 @@ func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 // It waits for a job's transaction that is still rolling back, because the release would skip the locked timer.
 func (r *Runner) queueInterrupted(b *pgx.Batch, job string, released []timers.Timer) {
 	for _, t := range released {
-		if tenant, slot, err := parseFiringTimerName(t.Name); err == nil {
+		if tenant, slot, err := jobtimer.ParseFiringName(t.Name); err == nil {
 			b.Queue(r.sql(interruptSQL), job, tenant, slot, t.Token)
 		}
 	}
 }
 
-// startReplacement starts the firing that replaced this one, without waiting for the rest of replaceGrace.
+// startReplacement starts the firing that replaced this one, without waiting for the rest of jobtimer.ReplaceGrace.
 func (e *execution) startReplacement(ctx context.Context) error {
 	err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
 		var slot time.Time
 		if err := tx.QueryRow(ctx, e.runner.sql(replacementSQL), e.key.job, e.key.tenant, e.slot).Scan(&slot); err != nil {
 			return err
 		}
-		if err := e.runner.setTimers(ctx, tx, e.runner.cfg.now(), firingTimer(e.key, slot)); err != nil {
+		if err := e.runner.setTimers(ctx, tx, e.runner.cfg.now(), jobtimer.Firing(e.key.job, e.key.tenant, slot)); err != nil {
 			return err
 		}
 		// The timer is now locked, so the firing cannot start. Roll back if it has started already.
@@ -307,7 +316,8 @@ func (e *execution) startReplacement(ctx context.Context) error {
 
 const (
 	firingSQL = `
-SELECT f.state, f.attempt, f.failures, f.token, f.owner, f.progress, coalesce(s.missed, 'once'), coalesce(s.too_late, '0'), coalesce($4::timestamptz, clock_timestamp())
+SELECT f.state, f.attempt, f.failures, f.token, f.owner, f.progress, coalesce(s.missed, 'once'), coalesce(s.too_late, '0'), coalesce($4::timestamptz, clock_timestamp()),
+       f.requested_at IS NOT NULL
   FROM {schema}.schedule_firings f LEFT JOIN {schema}.schedules s ON s.job = f.job AND s.tenant = f.tenant
  WHERE f.job = $1 AND f.tenant = $2 AND f.slot = $3 AND f.ended_at IS NULL FOR UPDATE OF f`
 

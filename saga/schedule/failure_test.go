@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 // A failing firing is retried until it has no attempts left, and later slots still run. A panic counts as a failure.
@@ -257,7 +258,7 @@ func TestCrashesUseUpAttempts(t *testing.T) {
 	var seen callLog
 	job := Job{Name: "deadly", Cron: "0 2 * * *", Attempts: 3, Run: seen.run}
 	w.exec(`INSERT INTO daybook.schedule_firings (job, tenant, slot, state, attempt, failures, token, owner, started_at) VALUES ('deadly', '', $1, 'running', 3, 2, 7, 'gone', $1)`, epoch)
-	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, firingTimerName("", epoch))
+	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('schedule:deadly', $2, $1, $1)`, epoch, jobtimer.FiringName("", epoch))
 	w.start(w.runner(w.config(), job))
 	w.eventually("the firing has failed", func() bool { return w.slotStates("deadly") == "0:failed" })
 	list, err := History(t.Context(), w.pool, "deadly")

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -41,6 +42,7 @@ type execution struct {
 	slot   time.Time
 
 	failures int
+	expired  bool // the attempt has exceeded Job.Timeout
 
 	mu       sync.Mutex
 	progress []byte
@@ -98,7 +100,7 @@ func (f Firing) wrapError(op string, err error) error {
 	default:
 		err = pgsql.MarkOwn(err)
 	}
-	return fmt.Errorf("schedule: %s of %s for %s: %w", op, displayName(f.Job, f.Tenant), f.Slot.Format(slotLayout), err)
+	return fmt.Errorf("schedule: %s of %s for %s: %w", op, jobtimer.Title(f.Job, f.Tenant), f.Slot.Format(jobtimer.SlotLayout), err)
 }
 
 func isLost(err error) bool { return errors.Is(err, ErrLost) || timers.IsLost(err) }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 // DB is a pool, a connection or a transaction.
@@ -104,17 +105,19 @@ type Schedule struct {
 	// An orphaned schedule keeps its state and does not fire. It resumes when a process defines the job again.
 	Seen     time.Time
 	Orphaned bool
+	// Paused is set while `daybook schedule pause` holds the schedule. Next can then lie in the past, and is not overdue.
+	Paused bool
 }
 
 // List returns the store's schedules, ordered by job and tenant.
 func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 	o := applyOptions(options)
-	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, orphanAfter, o.from.job, o.from.tenant)
+	rows, err := db.Query(ctx, pgsql.Expand(listSQL, o.schema), o.tenant, o.limit, jobtimer.OrphanAfter, o.from.job, o.from.tenant)
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
 	}
 	list, err := bulk.Collect(rows, func(s *Schedule) []any {
-		return []any{&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &s.Last, &s.Seen, &s.Orphaned, &s.Open}
+		return []any{&s.Job, &s.Tenant, &s.Cron, &s.Zone, &s.Missed, &s.Overlap, &s.Next, &s.Overdue, &s.Last, &s.Seen, &s.Orphaned, &s.Paused, &s.Open}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("schedule: list: %w", err)
@@ -123,7 +126,8 @@ func List(ctx context.Context, db DB, options ...Option) ([]Schedule, error) {
 }
 
 var (
-	// pausedSQL holds for a schedule s whose slots are meant to wait.
+	// pausedSQL holds for a schedule s whose tenant is paused. A schedule that is paused itself needs no condition,
+	// because its next_slot lies far ahead.
 	pausedSQL = `s.tenant IN (` + tenantsql.ExceptSQL(tenancy.Active) + `)`
 
 	historySQL = `
@@ -132,9 +136,9 @@ SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_a
  ORDER BY slot DESC, tenant LIMIT $3::int`
 
 	listSQL = `
-SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.next_slot,
+SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, coalesce(s.held_slot, s.next_slot),
        CASE WHEN ` + pausedSQL + ` THEN '0' ELSE greatest(extract(epoch FROM clock_timestamp() - s.next_slot), 0) * interval '1 second' END,
-       s.last_slot, s.seen_at, s.seen_at < clock_timestamp() - $3::interval,
+       s.last_slot, s.seen_at, s.seen_at < clock_timestamp() - $3::interval, s.held_slot IS NOT NULL,
        (SELECT count(*) FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL)::int
   FROM {schema}.schedules s WHERE ($1::text IS NULL OR s.tenant = $1) AND (s.job, s.tenant) >= ($4::text, $5::text)
  ORDER BY s.job, s.tenant LIMIT $2::int`
@@ -173,7 +177,7 @@ type Trouble struct {
 func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 	var s Summary
 	o := applyOptions(options)
-	rows, err := db.Query(ctx, pgsql.Expand(summarySQL, o.schema), o.tenant, o.limit, orphanAfter, lateAfter)
+	rows, err := db.Query(ctx, pgsql.Expand(summarySQL, o.schema), o.tenant, o.limit, jobtimer.OrphanAfter, lateAfter)
 	if err != nil {
 		return s, fmt.Errorf("schedule: summary: %w", err)
 	}
@@ -204,7 +208,7 @@ WITH looked AS (
     FROM {schema}.schedules s
    CROSS JOIN (SELECT clock_timestamp() AS now) now
    CROSS JOIN LATERAL (
-         SELECT min(f.slot) FILTER (WHERE f.state = 'waiting') AS waits, coalesce(bool_or(f.state <> 'waiting'), false) AS begun
+         SELECT min(coalesce(f.requested_at, f.slot)) FILTER (WHERE f.state = 'waiting') AS waits, coalesce(bool_or(f.state <> 'waiting'), false) AS begun
            FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL) o
     LEFT JOIN LATERAL (
          SELECT f.slot, f.state, f.error FROM {schema}.schedule_firings f

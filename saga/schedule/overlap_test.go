@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 // blockingJob runs until end is closed or its context ends.
@@ -107,7 +108,7 @@ func TestOverlapReplace(t *testing.T) {
 	if !errors.Is(lateErr, ErrLost) || strings.Count(lateErr.Error(), ErrLost.Error()) != 2 {
 		t.Errorf("got %v, want ErrLost from both Save and context.Cause", lateErr)
 	}
-	second := receive(t, "the second firing starts without waiting for replaceGrace", l.began)
+	second := receive(t, "the second firing starts without waiting for jobtimer.ReplaceGrace", l.began)
 	if second.Slot != at(120*time.Second) || second.Attempt != 1 || second.Progress() != nil {
 		t.Errorf("second firing: got %+v with progress %q, want a first attempt without progress", second, second.Progress())
 	}
@@ -142,7 +143,7 @@ func TestReplaceHungFiring(t *testing.T) {
 	receive(t, "the first firing starts", began)
 	w.clock.step(60 * time.Second)
 	w.eventually("the second firing waits", func() bool { return w.slotStates("deaf") == "60:replaced 120:waiting" })
-	w.clock.step(replaceGrace)
+	w.clock.step(jobtimer.ReplaceGrace)
 	if f := receive(t, "the second firing starts", began); f.Slot != at(2*time.Minute) {
 		t.Errorf("started slot %s, want the second", f.Slot)
 	}

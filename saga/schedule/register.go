@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -120,7 +121,7 @@ func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSch
 	if _, err := pgsql.ReadCommitted(r.life.DB(r.pool)).Exec(ctx, r.sql(seenSQL), jobs, tenants, r.cfg.now()); err != nil {
 		return nil, fmt.Errorf("schedule: mark schedules as seen: %w", err)
 	}
-	rows, _ := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
+	rows, _ := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, jobtimer.TickQueue)
 	ordinals, err := pgx.CollectRows(rows, pgx.RowTo[int])
 	if err != nil {
 		return nil, fmt.Errorf("schedule: find missing timers: %w", err)

@@ -13,13 +13,11 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
-
-// orphanAfter is how long a schedule keeps firing after the last process that defines it has stopped.
-const orphanAfter = 5 * time.Minute
 
 // Runner runs the firings of its jobs. It also creates the due firings of all jobs in the store, including those that
 // only other processes define. Any number of processes may run all or some of the jobs. With a healthy database, a
@@ -89,7 +87,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	}
 	var err error
 	tickConfig := timers.Config{
-		Schema: cfg.Schema, Queue: tickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
+		Schema: cfg.Schema, Queue: jobtimer.TickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
 		Retry:      retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
 		ActiveOnly: true,                         // a draining tenant finishes its firings, and gets no new ones
 	}
@@ -101,7 +99,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	}
 	for _, w := range r.jobs {
 		firingConfig := tickConfig
-		firingConfig.Queue, firingConfig.Timeout, firingConfig.ActiveOnly = firingQueue(w.Name), w.Timeout+cfg.beginTimeout, false
+		firingConfig.Queue, firingConfig.Timeout, firingConfig.ActiveOnly = jobtimer.FiringQueue(w.Name), w.Timeout+cfg.beginTimeout, false
 		firingConfig.Group, firingConfig.Batch, firingConfig.Workers = 1, w.Workers, w.Workers
 		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 // A daily job in Berlin runs for two years, with downtime, under every Missed policy. referenceSlots supplies the
@@ -39,7 +40,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 		if ran {
 			state = "done"
 		}
-		want[job] = append(want[job], slot.Format(slotLayout)+" "+state)
+		want[job] = append(want[job], slot.Format(jobtimer.SlotLayout)+" "+state)
 	}
 	for n := 0; n < len(slots); {
 		month := slots[n].Month()
@@ -76,7 +77,7 @@ func TestTwoYearsUnderEveryPolicy(t *testing.T) {
 		slices.Reverse(list)
 		var got []string
 		for _, r := range list {
-			got = append(got, r.Slot.Format(slotLayout)+" "+r.State)
+			got = append(got, r.Slot.Format(jobtimer.SlotLayout)+" "+r.State)
 		}
 		if !slices.Equal(got, lines) {
 			t.Errorf("%s: %d slots, want %d\n got %v\nwant %v", name, len(got), len(lines), got, lines)

@@ -3,62 +3,25 @@ package schedule
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // Transactions lock in this order: schedules, firing timers, firings, ticks. Only decideDue and define lock schedules.
+// The actions of operators, in internal/ops/scheduleadmin, lock the whole table first.
 
-// tickQueue is the timer queue of ticks. A tick is a timer that triggers the decision about a schedule's due slots.
-// Every process handles ticks, whichever jobs it defines.
-const tickQueue = "schedules"
+func tickTimer(k key, due time.Time) timers.Setting { return jobtimer.Tick(k.job, k.tenant, due) }
 
-// firingQueue returns the timer queue of a job's firings. Only processes that define the job claim from it.
-func firingQueue(job string) string { return "schedule:" + job }
-
-func tickTimer(k key, due time.Time) timers.Setting {
-	return timers.Setting{Queue: tickQueue, Name: k.job + "/" + k.tenant, Tenant: k.tenant, From: due, Description: "starts the due slots of " + displayName(k.job, k.tenant)}
-}
-
-// firingTimer returns the timer that runs a slot at once.
-func firingTimer(k key, slot time.Time) timers.Setting {
-	description := fmt.Sprintf("runs %s for %s", displayName(k.job, k.tenant), slot.UTC().Format(slotLayout))
-	return timers.Setting{Queue: firingQueue(k.job), Name: firingTimerName(k.tenant, slot), Tenant: k.tenant, Description: description}
-}
-
-// parseTickName returns the schedule of a tick. Job names contain no slash.
+// parseTickName returns the schedule of a tick.
 func parseTickName(tick string) key {
-	job, tenant, _ := strings.Cut(tick, "/")
+	job, tenant := jobtimer.ParseTickName(tick)
 	return key{job, tenant}
-}
-
-const slotLayout = "2006-01-02T15:04:05Z"
-
-func firingTimerName(tenant string, slot time.Time) string {
-	return tenant + "@" + slot.UTC().Format(slotLayout)
-}
-
-// parseFiringTimerName is the inverse of firingTimerName.
-func parseFiringTimerName(name string) (tenant string, slot time.Time, err error) {
-	at := strings.LastIndexByte(name, '@')
-	if at < 0 {
-		return "", time.Time{}, fmt.Errorf("schedule: timer name %q does not identify a firing", name)
-	}
-	slot, err = time.Parse(slotLayout, name[at+1:])
-	return name[:at], slot, err
-}
-
-func displayName(job, tenant string) string {
-	if tenant == "" {
-		return job
-	}
-	return job + " of " + tenant
 }
 
 // key identifies a schedule.

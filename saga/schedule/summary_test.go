@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 // text formats a Trouble for comparison.
 func (t Trouble) text() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s late %t", displayName(t.Job, t.Tenant), t.Late > 0)
+	fmt.Fprintf(&b, "%s late %t", jobtimer.Title(t.Job, t.Tenant), t.Late > 0)
 	if t.Open {
 		b.WriteString(" open")
 	}
@@ -23,7 +24,7 @@ func (t Trouble) text() string {
 		b.WriteString(" orphaned")
 	}
 	if !t.Failed.IsZero() {
-		fmt.Fprintf(&b, " failed %s: %s", t.Failed.Format(slotLayout), t.Error)
+		fmt.Fprintf(&b, " failed %s: %s", t.Failed.Format(jobtimer.SlotLayout), t.Error)
 	}
 	return b.String()
 }

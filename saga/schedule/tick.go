@@ -8,11 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
-
-// replaceGrace is how long a replaced firing has to return before its replacement starts.
-const replaceGrace = 5 * time.Second
 
 type newFiring struct {
 	key
@@ -48,7 +46,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 			}
 			c, err := r.cachedCalendar(row.expression, row.zone)
 			if err != nil {
-				return fmt.Errorf("schedule: parse the stored definition of %s: %w", displayName(k.job, k.tenant), err)
+				return fmt.Errorf("schedule: parse the stored definition of %s: %w", jobtimer.Title(k.job, k.tenant), err)
 			}
 			d, err := row.decide(c.forTenant(k.job, k.tenant), now, len(open[k]) > 0)
 			if err != nil {
@@ -85,7 +83,7 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 // process defines it again.
 func (r *Runner) isOrphaned(s scheduleRow, now time.Time) bool {
 	w := r.byName[s.job]
-	return (w == nil || !w.hasTenant(s.tenant)) && now.Sub(s.seen) > orphanAfter
+	return (w == nil || !w.hasTenant(s.tenant)) && now.Sub(s.seen) > jobtimer.OrphanAfter
 }
 
 // openSlots returns the slots of unfinished firings, by schedule.
@@ -120,9 +118,9 @@ func (t *decisionBatch) write(ctx context.Context, tx pgx.Tx, open map[key][]tim
 	}
 	var settings []timers.Setting
 	for _, f := range started {
-		s := firingTimer(f.key, f.slot)
+		s := jobtimer.Firing(f.job, f.tenant, f.slot)
 		if t.decided[f.key].replace {
-			s.After = replaceGrace
+			s.After = jobtimer.ReplaceGrace
 		}
 		settings = append(settings, s)
 	}
@@ -186,9 +184,9 @@ func (t *decisionBatch) replace(ctx context.Context, tx pgx.Tx, open map[key][]t
 	for _, k := range keys {
 		var names []string
 		for _, slot := range open[k] {
-			names = append(names, firingTimerName(k.tenant, slot))
+			names = append(names, jobtimer.FiringName(k.tenant, slot))
 		}
-		timers.Cancel(b, t.r.cfg.Schema, firingQueue(k.job), names)
+		timers.Cancel(b, t.r.cfg.Schema, jobtimer.FiringQueue(k.job), names)
 	}
 	jobs, tenants := columns(keys)
 	b.Queue(t.r.sql(replaceSQL), jobs, tenants, t.now)

@@ -522,6 +522,13 @@ CREATE TABLE {schema}.parked (
 CREATE INDEX parked_first ON {schema}.parked (consumer, version, first_position);
 CREATE INDEX parked_partition ON {schema}.parked (consumer, version, partition);
 
+-- The jobs that are paused for all tenants, including later ones.
+CREATE TABLE {schema}.paused_jobs (
+  job       text COLLATE "C" NOT NULL,
+  paused_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (job)
+);
+
 CREATE TABLE {schema}.placements (
   tenant text COLLATE "C" NOT NULL,
   shard  text NOT NULL,
@@ -886,20 +893,35 @@ CREATE INDEX sagas_retrying ON {schema}.sagas (saga, retries_since, key, run) WH
 CREATE INDEX sagas_stuck ON {schema}.sagas (saga, stuck_since, key, run) WHERE stuck <> ''::text;
 CREATE INDEX sagas_waiting ON {schema}.sagas (saga, waits_since, key, run) WHERE waits_since IS NOT NULL;
 
+-- What operators have done to scheduled jobs. The rows outlive the job.
+CREATE TABLE {schema}.schedule_actions (
+  id     uuid NOT NULL DEFAULT gen_random_uuid(),
+  job    text COLLATE "C" NOT NULL,
+  tenant text COLLATE "C" NOT NULL,  -- '' for an action on the whole job
+  action text NOT NULL,  -- run, pause, resume or remove
+  actor  text NOT NULL,
+  reason text NOT NULL,
+  result text NOT NULL,  -- a description that names no tenant
+  at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (id)
+);
+CREATE INDEX schedule_actions_history ON {schema}.schedule_actions (job, at);
+
 -- What became of each slot. The timer that a firing waits for, or is carried out under, is of queue 'schedule:' and the job.
 CREATE TABLE {schema}.schedule_firings (
-  job        text COLLATE "C" NOT NULL,
-  tenant     text COLLATE "C" NOT NULL,
-  slot       timestamptz NOT NULL,
-  state      text NOT NULL,  -- 'waiting', 'running', 'retrying'; 'done', 'failed', 'missed', 'replaced'
-  attempt    integer NOT NULL DEFAULT 0,  -- how often it was begun
-  failures   integer NOT NULL DEFAULT 0,  -- how many attempts failed, or ended with their process
-  token      bigint NOT NULL DEFAULT 0,  -- of the attempt that may save progress
-  owner      text NOT NULL DEFAULT ''::text,  -- of the last attempt
-  progress   bytea NOT NULL DEFAULT '\x'::bytea,  -- the job's own
-  error      text NOT NULL DEFAULT ''::text,  -- of the last attempt that failed, or why it was missed
-  started_at timestamptz,
-  ended_at   timestamptz,
+  job          text COLLATE "C" NOT NULL,
+  tenant       text COLLATE "C" NOT NULL,
+  slot         timestamptz NOT NULL,
+  state        text NOT NULL,  -- 'waiting', 'running', 'retrying'; 'done', 'failed', 'missed', 'replaced'
+  attempt      integer NOT NULL DEFAULT 0,  -- how often it was begun
+  failures     integer NOT NULL DEFAULT 0,  -- how many attempts failed, or ended with their process
+  token        bigint NOT NULL DEFAULT 0,  -- of the attempt that may save progress
+  owner        text NOT NULL DEFAULT ''::text,  -- of the last attempt
+  progress     bytea NOT NULL DEFAULT '\x'::bytea,  -- the job's own
+  error        text NOT NULL DEFAULT ''::text,  -- of the last attempt that failed, or why it was missed
+  started_at   timestamptz,
+  ended_at     timestamptz,
+  requested_at timestamptz,  -- NULL unless an operator has started or repeated the firing
   PRIMARY KEY (job, tenant, slot)
 ) WITH (fillfactor=80, autovacuum_vacuum_scale_factor=0.05);
 CREATE INDEX schedule_firings_ended ON {schema}.schedule_firings (ended_at) WHERE ended_at IS NOT NULL;
@@ -919,8 +941,12 @@ CREATE TABLE {schema}.schedules (
   last_slot  timestamptz,  -- the last that something has
   seen_at    timestamptz NOT NULL,  -- when a program said last that it knows the job
   created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+  paused_at  timestamptz,  -- NULL unless an operator has paused the job for this tenant alone
+  held_slot  timestamptz,  -- the next slot of a paused schedule, whose next_slot is in the year 9000; otherwise NULL
   PRIMARY KEY (job, tenant)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
+CREATE TRIGGER hold_paused_schedule BEFORE INSERT OR UPDATE OF next_slot, paused_at ON {schema}.schedules
+  FOR EACH ROW EXECUTE FUNCTION {schema}.hold_paused_schedule();
 
 -- A segment is a set of partitions owned by one worker. Its floor holds for all of them; a partition that is ahead of
 -- the floor has a row in checkpoints.

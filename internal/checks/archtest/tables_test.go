@@ -52,11 +52,11 @@ var tableRules = map[string]tableRule{
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcomes shapes store streams"},
+	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcome_turn outcomes shapes store streams"},
 	"internal/flow":                 {reads: "saga_commands"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
-	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas schedule_firings schedules shard shard_members tenant_moves tenants"},
+	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
 	"internal/worker/registry":      {reads: "parked redrives subscribers suspects", calls: "commit_batch fence_older_dispatcher"},
 	"internal/checks/release/bank":  {reads: "letters operations queued_commands sagas timers"},
@@ -132,6 +132,8 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 			pkg = "eventstore/postgres"
 		} else if within(pkg, "outbox/commands/internal") {
 			pkg = "outbox/commands"
+		} else if pkg == "internal/ops/scheduleadmin" { // the CLI and the console could not import it below saga/schedule/internal
+			pkg = "saga/schedule"
 		}
 		for _, a := range store.accesses(strings.Join(all, ";")) {
 			required := permit{pkg, a.table}

@@ -61,7 +61,7 @@ var differences = map[string][]difference{
 		{everyTenant, "{waiting,finished}/queued commands/state of keyed", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/state of {bad,queued} *", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/error of *", is(absent), "a file has no queued commands"},
-		{everyTenant, "*/schedules/firing of day 1", is(absent), "a file has no schedules, so each job starts at its next slot"},
+		{everyTenant, "*/schedules/{firing of day 1,pause}", is(absent), "a file has no schedules, so each job starts at its next slot"},
 		{everyTenant, "finished/effects/*", is(absent), unfinished},
 		{everyTenant, "finished/*/* accepted", is("false"), unfinished},
 		{everyTenant, "{finished,continued}/sagas/order unpaid", is("placed, billed"), unfinished},

@@ -41,7 +41,7 @@ func (c *copier) copy(ctx context.Context) error {
 		return err
 	}
 	if c.adopts() { // the IDs of operations and of sagas' commands depend on the tenant
-		return c.copyRows(ctx, streamsSQL, outcomesSQL)
+		return c.copyRows(ctx, streamsSQL, outcomesSQL, pausedSchedulesSQL)
 	}
 	if err := c.markCopies(ctx); err != nil {
 		return err

@@ -42,6 +42,8 @@ SELECT 'streams', to_jsonb(s) FROM {schema}.tenant_ranges($1) r,
 	outcomesSQL       = `SELECT 'outcomes', to_jsonb(o) FROM {schema}.outcomes o WHERE ` + ownScopeSQL
 	operationsSQL     = `SELECT 'operations', to_jsonb(o) || '{"token": ""}' FROM {schema}.operations o WHERE ` + ownScopeSQL
 	sagasSQL          = `SELECT r ->> 'table', r -> 'row' FROM {schema}.export_tenant_sagas($1) r`
+
+	pausedSchedulesSQL = sagasSQL + ` WHERE r ->> 'table' = 'schedules' AND r #>> '{row,tenant}' = '' AND r #>> '{row,held_slot}' IS NOT NULL`
 )
 
 func (c *copier) copyRows(ctx context.Context, queries ...string) error {
@@ -93,6 +95,8 @@ func (r row) inTenant(tenant string) (rows []row) {
 		r.Columns["subject"] = tenancy.Key(tenant, subject)
 	case r.Table == "erasures":
 		r.Columns["subject"] = tenancy.Prefix(tenant, subject)
+	case r.Table == "schedules":
+		r.Columns["tenant"] = tenant
 	case r.Table == "outcomes":
 		streams, _ := r.Columns["streams"].([]any)
 		for i, stream := range streams {

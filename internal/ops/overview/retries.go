@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -81,7 +82,7 @@ func (r *reader) readFailing(ctx context.Context) error {
 			w.subject, w.remedy = Subject{Saga: saga, Key: key}, explainSaga(saga, key)
 			w.title = fmt.Sprintf("Timer %s of saga %s %s", timer, saga, safetext.Shorten(key, 80))
 		case "job":
-			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."+ifJobRemoved
+			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."+ifJobRemoved(owner)
 		default:
 			w.subject, w.title = Subject{}, "The erasure callback OnForget of projection "+owner
 			w.remedy = "See the error with `daybook erasure list`, and deploy a fix."
@@ -100,8 +101,8 @@ SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM 
    WHERE attempts > 1 AND {served} ORDER BY due_at LIMIT 1) t
 UNION ALL
 (SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot)
-   FROM {schema}.schedule_firings JOIN {schema}.schedules USING (job, tenant)
-  WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) AND {served} ORDER BY job LIMIT $1)
+   FROM (` + scheduleadmin.OpenRunsSQL + `) f
+  WHERE failures > 1 AND (state = 'retrying' OR failures > 2) AND {served} ORDER BY job LIMIT $1)
 UNION ALL
 SELECT 'erasure', m.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
   FROM (` + versions.PendingErasuresSQL + ` ORDER BY number LIMIT $1) e,

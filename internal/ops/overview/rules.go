@@ -341,30 +341,6 @@ func (r *Reading) checkSaga(s Saga) {
 	r.report(about, escalate(s.StuckBy[admin.ReasonCompensationFailed] > 0, Warning, Critical), SagaStuck, summary, remedy)
 }
 
-const ifJobRemoved = " If you removed the job, delete its row from the table schedules."
-
-func (r *Reading) checkSchedules() {
-	s := r.Schedules
-	if s.Late.Count > 0 {
-		t, remedy := s.mostLate, startWorkers
-		if t.Orphaned {
-			remedy = "No running process has this job. Start one." + ifJobRemoved
-		} else if t.Open {
-			remedy = "An earlier run has not finished. Check the job's log."
-		}
-		r.report(Problem{Subject: Subject{Job: t.Job}, Age: t.Late}, Warning, ScheduleLate,
-			fmt.Sprintf("Schedule %s is %s late%s.", t.Job, Span(t.Late), among(int(s.Late.Count), "late")), remedy)
-	}
-	if t := s.failed; s.Failed > 0 {
-		r.report(Problem{Subject: Subject{Job: t.Job}, Detail: t.Error, Age: r.age(t.Failed)}, Warning, ScheduleFailed,
-			fmt.Sprintf("The last run of schedule %s failed%s.", t.Job, among(s.Failed, "failed")), "Fix the job. Its next successful run clears this warning."+ifJobRemoved)
-	}
-	if s.Removed > 0 {
-		r.report(Problem{}, Info, ScheduleLate, fmt.Sprintf("The store has %s that no running process defines.", count(s.Removed, "schedule")),
-			"This is expected after removing a job or tenant. Otherwise, start the process that has the job.")
-	}
-}
-
 func among(n int, adjective string) string {
 	if n == 1 {
 		return ""

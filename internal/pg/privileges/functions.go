@@ -20,6 +20,7 @@ var closedFunctions = []string{
 	"first_not_passed(text, bigint)",
 	"follow_range()",
 	"guard_tags(text[])",
+	"hold_paused_schedule()",
 	"note_discard()",
 	"note_letter_tenant()",
 	"note_tag_removal()",

@@ -115,7 +115,13 @@ var sagaTables = []Table{
 		Name: "schedules", Owner: "saga/schedule", Worker: readWrite,
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Identifier: "tenant", Label: "job expression zone missed overlap"},
-		Treatments: Treatments{Forget: noValues, DeleteStream: noValues, DeleteTenant: deleted, Move: copied, Adoption: jobsRestart},
+		Treatments: Treatments{
+			Forget:       noValues,
+			DeleteStream: noValues,
+			DeleteTenant: deleted,
+			Move:         copied,
+			Adoption:     {NotCopied, "each job starts at its next slot, but a paused one stays paused for the new tenant"},
+		},
 	},
 	{
 		Name: "schedule_firings", Owner: "saga/schedule", Worker: readWrite,
@@ -129,5 +135,16 @@ var sagaTables = []Table{
 			Move:         copied,
 			Adoption:     jobsRestart,
 		},
+	},
+	{
+		Name: "paused_jobs", Owner: "saga/schedule", Since: 49, Worker: readWrite,
+		Shared:  "a pause applies to all tenants",
+		Columns: Columns{Label: "job"},
+	},
+	{
+		Name: "schedule_actions", Owner: "saga/schedule", Since: 49, Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "tenant", OperatorText: "actor reason", Label: "job action result"},
+		Treatments: Treatments{Forget: auditTrail, DeleteStream: auditTrail, DeleteTenant: deleted, Move: localAudit},
 	},
 }

@@ -27,4 +27,5 @@ BEGIN
   DELETE FROM {schema}.schedules x WHERE x.tenant = $1;
   DELETE FROM {schema}.timers x WHERE x.tenant = $1 AND x.tenant <> '';
   DELETE FROM {schema}.schedule_firings x WHERE x.tenant = $1;
+  DELETE FROM {schema}.schedule_actions x WHERE x.tenant = $1;
 END $function$;
