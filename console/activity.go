@@ -41,6 +41,11 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	all = append(all, commands...)
+	schedules, err := scheduleActivity(ctx, r, "", "")
+	if err != nil {
+		return page{}, err
+	}
+	all = append(all, schedules...)
 	actions, err := projections.New(r.pool, r.schema).History(ctx, "")
 	if err != nil {
 		return page{}, err
@@ -68,7 +73,7 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 		all = append(all, entry)
 	}
 	return page{Template: "activity", Title: "Activity", Data: newest(all, 100),
-		Subtitle: "The latest 100 operator actions on sagas, commands, projections and dead letters, from the console, the CLI and Go code."}, err
+		Subtitle: "The latest 100 operator actions on sagas, commands, projections, schedules and dead letters, from the console, the CLI and Go code."}, err
 }
 
 func projectionActivity(a projections.Action) activity {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -27,6 +28,11 @@ var routes = map[string]route{
 
 	"schedules": {section: "schedules", page: schedulesPage},
 	"schedule":  {section: "schedules", page: schedulePage},
+
+	"schedule-run":    {section: "schedules", action: scheduleAction(scheduleadmin.Start)},
+	"schedule-pause":  {section: "schedules", action: scheduleAction(scheduleadmin.Pause)},
+	"schedule-resume": {section: "schedules", action: scheduleAction(scheduleadmin.Resume)},
+	"schedule-remove": {section: "schedules", action: scheduleAction(scheduleadmin.Remove)},
 
 	"search":  {page: withTenants(searchPage)},
 	"streams": {section: "streams", page: withTenants(streamsPage)},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
@@ -15,6 +16,7 @@ const scheduleRows = 50
 type schedulesData struct {
 	Schedules  []scheduleData
 	Summary    schedule.Summary
+	Pauses     []scheduleadmin.Paused
 	Timers     []overview.Timer
 	MoreTimers bool
 	Pager      pager
@@ -24,6 +26,9 @@ type scheduleData struct {
 	schedule.Schedule
 	Runs  []schedule.Record // the latest first
 	Pager pager
+	// Pauses and History are set only on the schedule's own page.
+	Pauses  []scheduleadmin.Paused
+	History []activity
 }
 
 func schedulesPage(ctx context.Context, r *request) (page, error) {
@@ -46,6 +51,9 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 		d.Schedules = append(d.Schedules, scheduleData{Schedule: s, Runs: runs})
 	}
 	if d.Summary, err = schedule.Summarize(ctx, r.pool, in, schedule.AtMost(scheduleRows)); err != nil {
+		return page{}, err
+	}
+	if d.Pauses, err = schedulePauses(ctx, r, "", ""); err != nil {
 		return page{}, err
 	}
 	d.Timers, err = overview.ListOverdueTimers(ctx, r.pool, r.schema, scheduleRows+1)
@@ -79,6 +87,9 @@ func schedulePage(ctx context.Context, r *request) (page, error) {
 		options = append(options, schedule.Before(before))
 	}
 	runs, err := schedule.History(ctx, r.pool, job, options...)
+	if err != nil {
+		return page{}, err
+	}
 	var next string
 	if len(runs) > scheduleRows {
 		runs, next = runs[:scheduleRows], runs[scheduleRows-1].Slot.Format(time.RFC3339Nano)
@@ -86,5 +97,14 @@ func schedulePage(ctx context.Context, r *request) (page, error) {
 	for i := range runs {
 		r.hideErrors(ctx, &runs[i].Error)
 	}
-	return page{Template: "schedule", Title: job, Data: scheduleData{list[0], runs, r.pager("before", next)}}, err
+	d := scheduleData{Schedule: list[0], Runs: runs, Pager: r.pager("before", next)}
+	if d.Pauses, err = schedulePauses(ctx, r, job, tenant); err != nil {
+		return page{}, err
+	}
+	d.History, err = scheduleActivity(ctx, r, job, tenant)
+	p := page{Template: "schedule", Title: job, Actions: d.buttons(), Data: d}
+	if d.Paused {
+		p.Badge = "paused"
+	}
+	return p, err
 }
