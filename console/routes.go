@@ -77,6 +77,7 @@ var routes = map[string]route{
 	"command-pause":   {section: "commands", action: commandTypeAction("pause")},
 	"command-resume":  {section: "commands", action: commandTypeAction("resume")},
 
+	"results":  {section: "results", page: resultsPage},
 	"workers":  {section: "workers", page: workersPage},
 	"findings": {section: "findings", page: findingsPage},
 	"activity": {section: "activity", page: activityPage},
@@ -94,6 +95,7 @@ var sections = []section{
 	{"sagas", "Sagas", "sagas"},
 	{"deadletters", "Dead letters", "deadletters"},
 	{"schedules", "Schedules", "schedules"},
+	{"results", "Results", "results"},
 	{"workers", "Workers", "workers"},
 	{"findings", "Findings", "alert"},
 	{"activity", "Activity", "activity"},

@@ -91,7 +91,7 @@ func TestShardsAndTenants(t *testing.T) {
 		d.get(list+"?tenant=colt").want(200, "does not hold the tenant colt").lacks("/812")
 		d.get(list + "?tenant=a/b").want(400)
 	}
-	for _, address := range []string{"", "event-types", "projections", parcelsPage, "schedules", "workers", "findings", "activity", command} {
+	for _, address := range []string{"", "event-types", "projections", parcelsPage, "schedules", "results", "workers", "findings", "activity", command} {
 		d.get(address).want(200)
 	}
 	d.get("search?q=812").want(200, "put its tenant before the key")

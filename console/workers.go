@@ -12,10 +12,12 @@ import (
 const processesPerPage = 20
 
 // processView is a process with its workers divided: Troubled have had an error or a restart, and Others have not.
+// Faults is the work that has had faults in this process.
 type processView struct {
 	report.Process
 	Troubled []workerRow
 	Others   []workerRow
+	Faults   []resultRow
 }
 
 type workerRow struct {
@@ -70,6 +72,9 @@ func workersPage(ctx context.Context, r *request) (page, error) {
 			default:
 				v.Others = append(v.Others, row)
 			}
+		}
+		if name == "" {
+			v.Faults = r.resultRows(ctx, faultsOf(p))
 		}
 		if v.Failing() {
 			failing = append(failing, v)

@@ -138,6 +138,7 @@ func visitPages(b *browser) {
 		{"command-types", "command-types", "Pause another type"},
 		{"commands-failed", "commands?state=failed", "Older than"},
 		{"command-pause", "command-pause?type=order.cancel", "use no attempt"},
+		{"results", "results", "Timed out"},
 		{"workers", "workers", "holds the lease"},
 		{"overview", "", "812"},
 	} {

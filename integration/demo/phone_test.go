@@ -110,6 +110,7 @@ func TestLongNames(t *testing.T) {
 		{"events", "events", "#events", longEvent},
 		{"event-types", "event-types", "#types", "ConsigneeReferenceNumber"},
 		{"search", "search?q=" + longKey, "main", "carrier.example"},
+		{"results", "results", "#results", longName},
 		{"findings", "findings", "#findings", ""},
 		{"overview", "", "#headline a.button", ""},
 	} {
