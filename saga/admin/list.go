@@ -148,6 +148,7 @@ func (f Filter) cursorAt(s Summary) listCursor {
 		c.At = s.EndedAt
 	case byTime:
 		c.At = cmp.Or(s.EndedAt, s.ChangedAt)
+		c.Key = f.ownBound(s.Key)
 	}
 	return c
 }

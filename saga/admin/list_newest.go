@@ -58,6 +58,19 @@ func (f Filter) validateNewest() error {
 		check.That(!f.newestFirst() || !f.byProblem(), "Filter", f.String(), "selects by problem and also by time or outcome", "use only one of them"))
 }
 
+// ownBound returns the key below which a list continues after key. A page can end at an instance of another tenant, whose
+// key the cursor must not reveal. The result skips no instance of the filter's tenant.
+func (f Filter) ownBound(key string) string {
+	switch first, end := tenancy.Range(f.Tenant); {
+	case tenancy.Owns(f.Tenant, key):
+		return key
+	case key < first:
+		return ""
+	default:
+		return end
+	}
+}
+
 // newestSQL returns the statement and the arguments for a page in the order [byTime]. It merges the index of ended instances
 // with that of each unfinished state. The indexes lack the tenant and the outcome, so those are tested row by row.
 func (f Filter) newestSQL(now pgtype.Timestamptz, after *listCursor) (string, []any) {

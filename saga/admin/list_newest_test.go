@@ -94,6 +94,12 @@ func TestListByTimeAndOutcome(t *testing.T) {
 		return page
 	}
 	list(Filter{Saga: "checkout", Newest: true}, 2*bulk.DefaultLimit)
+	for _, tenant := range []string{"acme", "zenith"} {
+		next := list(Filter{Saga: "checkout", Newest: true, Tenant: tenant}, bulk.MaxScanned+100).Next
+		if c, err := bulk.DecodeCursor(check, next, Filter{Newest: true}.accepts); err != nil || c == nil || strings.HasPrefix(c.Key, "new") {
+			t.Errorf("%s: got the cursor %+v, %v; want one without the key of another tenant", tenant, c, err)
+		}
+	}
 	f := Filter{Saga: "checkout", Outcome: OutcomeFault}
 	for _, want := range []int{0, 0, 2} {
 		page := list(f, bulk.MaxScanned+100)
