@@ -255,7 +255,7 @@ var sagas = feature{
 			t.note("order "+id, order.State.History, err)
 			e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "checkout", t.sagaKey(id))
 			t.note("instance "+id, []any{e.State, "stuck:", e.Stuck, "timers:", len(e.Timers), "buffered:", e.Held, "has history:", len(e.Timeline) > 0, t.addressInSaga(id)}, err)
-			t.note("instance "+id+" has the steps", describeSteps(e), err)
+			t.note("instance "+id+" has the steps", describeSteps(e)+t.describeOutcome(e), err)
 		}
 		for _, id := range []string{"bad", "late"} {
 			e, err := sagaadmin.Explain(t.Context(), t.shop().pool, "loyalty", t.sagaKey(id))
@@ -306,6 +306,21 @@ func describeSteps(e sagaadmin.Explanation) string {
 	}
 	slices.Sort(parts)
 	return fmt.Sprintf("%q, cancellation: %q", parts, e.Cancellation)
+}
+
+// describeOutcome says why a checkout was compensated. It returns "" for one in another state.
+func (t *tenant) describeOutcome(e sagaadmin.Explanation) string {
+	if e.State != "compensated" {
+		return ""
+	}
+	page, err := sagaadmin.List(t.Context(), t.shop().pool, sagaadmin.Filter{Saga: e.Saga, State: e.State, Newest: true})
+	t.must(err)
+	for _, s := range page.Sagas {
+		if s.Key == e.Key {
+			return fmt.Sprintf(", outcome: %s %q", s.Outcome, s.OutcomeStep)
+		}
+	}
+	return ", not listed"
 }
 
 // orderTime gives each tenant its own hour, so that one's timers can fire while those of the next still wait.
