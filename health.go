@@ -28,18 +28,31 @@ const startTime = 5 * time.Second
 // Such problems affect all replicas alike, so failing readiness would turn them into an outage. Alert on State !=
 // "running". That includes a worker of any other process that has failed for ten seconds. It also includes the
 // warnings of `daybook status` about work that is held up, such as dead workers, at most 15 s after they appear.
+// Health does not wait for a locked table: Reason names the holder of the lock.
 //
 // State is "starting" until Run has started every worker.
 func (a *App) Health(ctx context.Context) eventstore.Health {
-	h := a.componentHealth(ctx)
-	if h.State != string(running) {
+	r := a.opened.Load()
+	if r == nil || a.currentPhase() != running {
+		return a.componentHealth(ctx)
+	}
+	var h eventstore.Health
+	if r.status.monitor.Guard(ctx, a.healthDB(r), a.cfg.Schema, func(ctx context.Context) { h = a.componentHealth(ctx) }) {
+		r.status.stale.Store(true)
+	}
+	if h.State == string(starting) {
 		return h
 	}
-	if r := a.opened.Load(); r != nil {
-		if p := a.statusProblem(ctx, r); p != nil {
-			h.State, h.Reason, h.Since, h.Parts = p.State, p.Component+": "+p.Reason, p.Since, append(h.Parts, *p)
-		}
+	p := a.statusProblem(ctx, r)
+	if p == nil || h.State != string(running) && !r.status.heldUp.Load() {
+		return h
 	}
+	if h.State == string(running) {
+		h.State = p.State
+	}
+	h.Reason = p.Component + ": " + p.Reason
+	h.Since = p.Since
+	h.Parts = append(h.Parts, *p)
 	return h
 }
 

@@ -20,6 +20,10 @@ const (
 // statusCache holds the problem of the latest reading of the store's status.
 type statusCache struct {
 	problem atomic.Pointer[eventstore.Health] // nil if there is none
+	// heldUp is set if the problem is a lock or a missing standby, which also explains the failures of components.
+	heldUp  atomic.Bool
+	stale   atomic.Bool // the next caller reads again
+	monitor overview.Monitor
 
 	reading sync.Mutex // held by the caller that reads; the others use the previous result
 	expires time.Time
@@ -33,19 +37,21 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 		return c.problem.Load()
 	}
 	defer c.reading.Unlock()
-	if time.Now().Before(c.expires) {
+	if !c.stale.Swap(false) && time.Now().Before(c.expires) {
 		return c.problem.Load()
 	}
 	bounded, cancel := a.latency.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	// After an error, the previous result stays. The store's health shows an outage.
-	if reading, err := overview.Read(bounded, a.healthDB(r), a.cfg.Schema); err == nil {
+	if reading, err := c.monitor.Read(bounded, a.healthDB(r), a.cfg.Schema); err == nil {
 		c.problem.Store(firstBlockingProblem(reading))
+		urgent := reading.Attention()
+		c.heldUp.Store(len(urgent) > 0 && (urgent[0].Kind == overview.TableLocked || urgent[0].Kind == overview.StandbyMissing))
 	} else if ctx.Err() != nil { // only this caller gave up, so the next one reads again
 		return c.problem.Load()
 	}
 	problem, keep := c.problem.Load(), statusQuietFor
-	if problem != nil {
+	if problem != nil || c.monitor.Undecided() {
 		keep = statusProblemFor
 	}
 	c.expires = time.Now().Add(keep)

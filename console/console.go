@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -45,6 +46,7 @@ type Console struct {
 	db          *database
 	submissions *submissions
 	trends      *trends
+	monitor     overview.Monitor
 	active      chan struct{} // one element for each request that uses the database or waits for it
 
 	shards map[string]*Console // set by ForShards, whose console has no App or database of its own

@@ -27,7 +27,10 @@ func (b projectionBuild) Percent() int { return int(100 * b.Progress) }
 
 // readBuilds adds the overview's states and lags to versions.
 func readBuilds(ctx context.Context, r *request, versions []admin.Status) (builds []projectionBuild, err error) {
-	reading, err := overview.Read(ctx, r.pool, r.schema)
+	reading, err := r.console.monitor.Read(ctx, r.pool, r.schema)
+	if _, cause := reading.Headline(); !reading.Has(overview.PartConsumers) {
+		return nil, unavailable("The projections cannot be read", cause, nil)
+	}
 	r.hideOverviewErrors(ctx, &reading)
 	for _, c := range reading.Consumers {
 		for _, s := range versions {

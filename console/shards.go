@@ -67,7 +67,7 @@ func (c *Console) shardsPage(ctx context.Context, r *request) page {
 			ctx, cancel := context.WithTimeout(ctx, one.timeout())
 			defer cancel()
 			_, err := one.run(ctx, &request{console: one, user: r.user, schema: one.app.Schema}, func(ctx context.Context, r *request) (_ page, err error) {
-				row.Reading, err = overview.Read(ctx, r.pool, r.schema)
+				row.Reading, err = one.monitor.Read(ctx, r.pool, r.schema)
 				r.hideOverviewErrors(ctx, &row.Reading)
 				return page{}, err
 			})

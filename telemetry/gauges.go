@@ -36,6 +36,7 @@ type collector struct {
 	up      gauge
 	state   stateGauges
 	failing atomic.Bool
+	monitor overview.Monitor
 
 	mu      sync.Mutex
 	samples map[seriesKey]sample
@@ -79,7 +80,7 @@ func (c *collector) run(ctx context.Context, db *pgxpool.Pool) error {
 }
 
 func (c *collector) collect(ctx context.Context, db *pgxpool.Pool, set setGauge) error {
-	reading, err := overview.ReadParts(ctx, db, c.app.Schema)
+	reading, err := c.monitor.ReadParts(ctx, db, c.app.Schema)
 	set(c.up, oneIf(err == nil))
 	c.observe(set, reading, err, time.Now())
 	return err
@@ -159,7 +160,7 @@ func newStateGauges(in *instruments) stateGauges {
 }
 
 func (g *stateGauges) report(set setGauge, r overview.Reading) {
-	g.reportProblems(set, r.Attention())
+	g.reportProblems(set, r.AllAttention())
 	if r.Has(overview.PartLog) {
 		set(g.stall, r.Log.Stall.Seconds())
 	}

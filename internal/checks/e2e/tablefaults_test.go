@@ -89,7 +89,7 @@ func TestLockOnViewIsReportedWithItsProcess(t *testing.T) {
 	if _, w := s.await(report.Consumer, report.Worker.Failing); w.LastError.Cause != report.TableLocked || w.LastError.Object != want {
 		t.Fatalf("got %+v, want a lock on %s", w.LastError, want)
 	}
-	s.awaitStatus(want)
+	s.awaitStatus(fmt.Sprintf("readmodels.status_v1 is locked against reads and writes by process %d", tx.Conn().PgConn().PID()))
 	livetest.Check(t, tx.Rollback(t.Context()))
 	s.awaitStatus("")
 }

@@ -33,6 +33,8 @@ const (
 	LongTransaction  Kind = "long_transaction"
 	WorkPaused       Kind = "paused"
 	DiskFull         Kind = "disk_full"
+	TableLocked      Kind = "table_locked"
+	StandbyMissing   Kind = "standby_missing"
 	WritesFailing    Kind = "writes_failing"
 	CrashLoop        Kind = "crash_loop"
 	WorkerFailing    Kind = "worker_failing"
@@ -63,6 +65,8 @@ const statusRunbook = "status-reports-a-problem"
 var kindRows = []kindRow{
 	{kind: ShardUnread, runbook: statusRunbook},
 	{kind: DiskFull, runbook: statusRunbook},
+	{kind: StandbyMissing, runbook: "commits-wait-for-a-standby"},
+	{kind: TableLocked, runbook: "a-table-is-locked"},
 	{kind: HistoryMissing, runbook: statusRunbook},
 	{kind: CheckpointAhead, runbook: "a-checkpoint-is-ahead-of-the-log"},
 	{kind: TenantsUnchecked, runbook: statusRunbook},

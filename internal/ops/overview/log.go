@@ -72,41 +72,9 @@ func (r *reader) readLog(ctx context.Context) (err error) {
 	if err == nil && l.SafeHead != l.Head {
 		err = r.readStall(ctx)
 	}
-	if err != nil || l.Stall >= stallLimit {
-		return err
-	}
-	return r.readBlockedAppends(ctx)
-}
-
-// readBlockedAppends finds a transaction that appends wait for, even if it hides no commits.
-func (r *reader) readBlockedAppends(ctx context.Context) error {
-	var b Blocker
-	var since time.Time
-	err := r.row(ctx, blockedAppendsSQL, []any{pgsql.Quote(r.Schema, "streams")}, &b.PID, &b.Application, &b.Prepared, &since)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil
-	}
-	if age := r.age(since); err == nil && age > r.Log.Stall {
-		r.Log.Blocker, r.Log.Stall, r.Log.blocksAppends = &b, age, true
-	}
+	r.noteBlockedAppends()
 	return err
 }
-
-// blockedAppendsSQL finds a writer of the streams table $1 for which an append has waited for over a second. An append
-// uses that table too, or still waits for its idempotency key. The wait dates a transaction that this role may not see.
-const blockedAppendsSQL = `
-WITH locks AS MATERIALIZED (SELECT * FROM pg_locks),
-writers AS (SELECT coalesce(pid, 0) AS pid FROM locks
-             WHERE relation = $1::text::regclass AND mode IN ('RowShareLock', 'RowExclusiveLock') AND granted
-               AND database = (SELECT oid FROM pg_database WHERE datname = current_database())),
-waits AS MATERIALIZED (SELECT * FROM locks WHERE waitstart < clock_timestamp() - interval '1 second'
-                          AND (locktype = 'advisory' OR pid IN (SELECT pid FROM writers)))
-SELECT b.pid, coalesce(a.application_name, ''), coalesce(p.gid, ''), coalesce(a.xact_start, p.prepared, w.waitstart) AS since
-  FROM waits w CROSS JOIN unnest(pg_blocking_pids(w.pid)) b(pid)
-  LEFT JOIN pg_stat_activity a ON a.pid = b.pid
-  LEFT JOIN pg_prepared_xacts p ON b.pid = 0 AND p.transaction = w.transactionid
- WHERE b.pid IN (SELECT pid FROM writers)
- ORDER BY b.pid IN (SELECT pid FROM locks WHERE NOT granted), since LIMIT 1`
 
 func (r *reader) readStall(ctx context.Context) error {
 	var (

@@ -14,6 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
+	"github.com/daybook-go/daybook/internal/pg/blocking"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -29,7 +31,13 @@ type Reading struct {
 	Tenants map[tenancy.State]TenantGroup `json:"inactive_tenants,omitempty"`
 	// Problems are ordered by urgency.
 	Problems []Problem `json:"problems"`
-	Log      Log       `json:"log"`
+	// Unknown names the parts that could not be read. Their fields are zero or incomplete.
+	Unknown []Part `json:"unknown,omitempty"`
+	// Locks are the lasting locks on the tables of the store and its projections, by holder.
+	Locks []blocking.Hold `json:"locks,omitempty"`
+	// Standbys is set while commits wait for a synchronous standby.
+	Standbys *blocking.Standbys `json:"standbys,omitempty"`
+	Log      Log                `json:"log"`
 	// Consumers are ordered by name and version. A shadow follows the version that it rebuilds.
 	Consumers []Consumer `json:"consumers"`
 	// Outbox holds the unpublished messages, and DeadLetters those of all consumers in service.
@@ -49,9 +57,12 @@ type Reading struct {
 	Processes []report.Process `json:"processes"`
 
 	unread         []unreadPart
-	denied         []string // the optional tables that the role may not read
-	deniedRoles    []string // connected, but without access to the store; read only if a process is lost
-	unguarded      bool     // the store has tenants, but does not check appends
+	holds          []blocking.Hold // of the whole database
+	places         versions.Places // read only if a table outside the store is locked
+	readsWait      bool            // a table of the store or a projection is locked against reads
+	denied         []string        // the optional tables that the role may not read
+	deniedRoles    []string        // connected, but without access to the store; read only if a process is lost
+	unguarded      bool            // the store has tenants, but does not check appends
 	cluster        string
 	knownShards    []string              // the directory knows all; another shard knows only the directory
 	copies         map[string]tenantCopy // of a shard: the tenants that it has, had or places

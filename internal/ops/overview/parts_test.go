@@ -26,13 +26,13 @@ func TestLockedTableLeavesOtherPartsReadable(t *testing.T) {
 	defer cancel()
 	r, err := overview.Read(ctx, s.reader, "")
 	livetest.Check(t, err)
-	if p := r.Attention(); r.Has(overview.PartSagas) || len(p) != 2 || p[0].Kind != overview.WorkerMissing || p[1].Kind != overview.Unreadable {
-		t.Errorf("got %+v, want the dead worker and the unreadable sagas", p)
+	if p := r.Attention(); r.Has(overview.PartSagas) || len(p) != 2 || p[0].Kind != overview.WorkerMissing || p[1].Kind != overview.TableLocked {
+		t.Errorf("got %+v, want the dead worker and the lock on the sagas", p)
 	}
 	livetest.Check(t, tx.Rollback(t.Context()))
 
 	s.exec("ALTER TABLE segments RENAME TO hidden", job("report", "-1 hour", "0"))
-	if r, err = overview.ReadParts(ctx, s.reader, ""); err == nil || r.Has(overview.PartConsumers) || r.Schedules.Late.Count != 1 {
+	if r, err = new(overview.Monitor).ReadParts(ctx, s.reader, ""); err == nil || r.Has(overview.PartConsumers) || r.Schedules.Late.Count != 1 {
 		t.Errorf("got %+v, error %v, want the schedules and an error", r, err)
 	}
 }

@@ -44,6 +44,10 @@ type Problem struct {
 
 	waits  bool   // a lock or a missing standby would explain the problem
 	effect string // a clause about the harm, which the line of the cause quotes
+	late   bool   // work is late without an error of its own, although the kind does not say so
+
+	explains func(Problem) bool // set for a cause; see [Reading.absorb]
+	symptoms []Problem          // those that it has absorbed
 
 	cause      cause  // set if the problem reports this cause
 	failedType string // of the latest command that has failed for good
@@ -108,6 +112,8 @@ func (r *Reading) diagnose() {
 	r.sumResults()
 	r.checkResults()
 	r.checkUnread()
+	r.checkWaits()
+	r.absorb()
 	r.rankProblems()
 }
 

@@ -141,11 +141,12 @@ func (r *Reading) checkReports() {
 		if n := len(in.titles) - 1; n > 0 {
 			subject = fmt.Sprintf("%s and %s have", in.titles[0], count(n, "other worker"))
 		}
-		if in.kind != DiskFull || !r.diskFull {
-			in.about.cause = in.cause
-			r.report(in.about, escalate(in.critical, Warning, Critical), in.kind,
-				fmt.Sprintf("%s been failing for %s, because %s.", subject, Span(in.about.Age), in.cause.text), in.cause.remedy)
+		in.about.cause = in.cause
+		if in.kind == DiskFull && !r.diskFull { // otherwise checkStore reports the cause
+			in.about.explains = refusedWrites(report.DiskFull).explains
 		}
+		r.report(in.about, escalate(in.critical, Warning, Critical), in.kind,
+			fmt.Sprintf("%s been failing for %s, because %s.", subject, Span(in.about.Age), in.cause.text), in.cause.remedy)
 	}
 }
 
@@ -183,6 +184,7 @@ func (r *Reading) examine(w report.Worker) (in incident, ok bool) {
 	if in.about.Age < in.cause.grace {
 		return in, false
 	}
+	in.about.waits = mayBeWaiting(w.LastError.Cause)
 	title := w.Name
 	switch w.Kind {
 	case report.Consumer:

@@ -1,7 +1,6 @@
 package overview
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -36,6 +36,8 @@ const (
 const (
 	partTimeout = 30 * time.Second // applies if the context has no deadline
 	lockTimeout = 2 * time.Second
+	// hurriedTimeout limits a step that may meet a lock, on a connection that would wait for it.
+	hurriedTimeout = 250 * time.Millisecond
 )
 
 type unreadPart struct {
@@ -54,26 +56,20 @@ type reader struct {
 	Reading
 	pool *pgxpool.Pool
 	tx   pgx.Tx
+	// hurried is set if a table is locked against reads, and the statements of pool have no lock timeout.
+	hurried bool
 }
 
-// Read uses one connection at a time and needs no write access. If a part other than the log and the consumers times
-// out, the reading has a problem of the kind [Unreadable]. Any other failure is returned.
-// Its cost depends on the number of segments, blocked keys and schedules, not on that of events or finished sagas.
-func Read(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
-	r, err := ReadParts(ctx, pool, schema)
-	if !r.Has(PartConsumers) || slices.ContainsFunc(r.unread, func(u unreadPart) bool { return !isTimeout(u.err) }) {
-		return Reading{}, err
-	}
-	return r, nil
+// onlyTimedOut reports whether no part is missing for another reason than a timeout.
+func (r Reading) onlyTimedOut() bool {
+	return !slices.ContainsFunc(r.unread, func(u unreadPart) bool { return !isTimeout(u.err) })
 }
 
 func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.LockNotAvailable, "57014") // statement timeout
 }
 
-// ReadParts is like [Read], but also returns the readable parts if it fails. See [Reading.Has].
-func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
-	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
+func (r *reader) readAll(ctx context.Context) {
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{"tenants", r.readTenants}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
 		{PartCommands, r.readWaiting}, {PartCommands, r.readRetrying}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
@@ -87,11 +83,6 @@ func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading,
 	if r.Erasures.Count > 0 {
 		r.run(ctx, step{PartErasures, r.readDeletion})
 	}
-	r.diagnose()
-	if len(r.unread) > 0 {
-		return r.Reading, fmt.Errorf("read the status of schema %q: %w", r.Schema, r.unread[0].err)
-	}
-	return r.Reading, nil
 }
 
 // Has reports whether a part was read. Otherwise its fields are zero or incomplete.
@@ -106,6 +97,9 @@ func (r *reader) run(ctx context.Context, s step) (ok bool) {
 	if deadline, set := ctx.Deadline(); set {
 		limit = time.Until(deadline) / 2
 	}
+	if r.hurried && r.tx == nil {
+		limit = min(limit, hurriedTimeout)
+	}
 	if s.part != PartConsumers || r.tx == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
@@ -119,13 +113,19 @@ func (r *reader) run(ctx context.Context, s step) (ok bool) {
 func (r *reader) recordFailure(part Part, err error) {
 	if err != nil && r.Has(part) {
 		r.unread = append(r.unread, unreadPart{part, err})
+		r.Unknown = append(r.Unknown, part)
 	}
 }
 
 // runInSnapshot runs steps in one transaction until one fails, and returns those that remain.
 func (r *reader) runInSnapshot(ctx context.Context, steps []step) []step {
-	err := bulk.Tx{ReadOnly: true, LockTimeout: lockTimeout}.Run(ctx, r.pool, func(tx pgx.Tx) error {
+	settings := bulk.Tx{ReadOnly: true, LockTimeout: lockTimeout}
+	if r.readsWait {
+		settings.LockTimeout = blocking.Impatience
+	}
+	err := settings.Run(ctx, r.pool, func(tx pgx.Tx) error {
 		r.tx = tx
+		defer func() { r.tx = nil }()
 		err := r.row(ctx, snapshotSQL, nil, &r.At, nil, nil)
 		for ok := err == nil; ok && len(steps) > 0; steps = steps[1:] {
 			ok = r.run(ctx, steps[0])
@@ -177,8 +177,9 @@ func (r *Reading) checkUnread() {
 	if isTimeout(r.unread[0].err) {
 		cause = "a query is slow or waits for a lock"
 	}
-	r.report(Problem{Detail: r.unread[0].err.Error()}, Warning, Unreadable,
-		fmt.Sprintf("The status of the %s is unknown, because %s.", strings.Join(names, ", "), cause),
+	about := Problem{Detail: r.unread[0].err.Error(), waits: r.onlyTimedOut()}
+	about.effect = fmt.Sprintf("the status of the %s is unknown", listSome(names))
+	r.report(about, Warning, Unreadable, fmt.Sprintf("The status of the %s is unknown, because %s.", strings.Join(names, ", "), cause),
 		"Look for long transactions and lock waits in pg_stat_activity.")
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -38,21 +39,18 @@ func escalate(serious bool, lower, higher Severity) Severity {
 
 func (r *Reading) checkStore() {
 	if r.diskFull {
-		r.report(Problem{cause: causes[report.DiskFull]}, Critical, DiskFull, "The database's disk is full.", diskRemedy)
+		r.report(refusedWrites(report.DiskFull), Critical, DiskFull, "The database's disk is full.", diskRemedy)
 	} else if r.readOnly {
-		r.report(Problem{cause: causes[report.ReadOnly]}, Critical, WritesFailing, "The database is read-only.",
+		r.report(refusedWrites(report.ReadOnly), Critical, WritesFailing, "The database is read-only.",
 			"Turn off default_transaction_read_only. Managed services turn it on when the disk is nearly full.")
 	}
 	if b := r.Log.Blocker; b != nil && r.Log.Stall >= stallLimit {
-		remedy := endTransaction(b.PID)
-		if b.PID == 0 {
-			remedy = fmt.Sprintf("Commit or roll back the prepared transaction %q.", b.Prepared)
-		}
+		remedy := blocking.Session{PID: b.PID, Prepared: b.Prepared}.Remedy()
 		summary := fmt.Sprintf("An open transaction has hidden new events from all consumers for %s.", Span(r.Log.Stall))
 		if r.Log.blocksAppends {
 			summary = fmt.Sprintf("Appends are waiting for a transaction that has been open for %s.", Span(r.Log.Stall))
 		}
-		r.report(Problem{Age: r.Log.Stall, Detail: b.Application}, Critical, SafeHeadStalled, summary, remedy)
+		r.report(Problem{Age: r.Log.Stall, Detail: b.Application, explains: r.explainedByStall}, Critical, SafeHeadStalled, summary, remedy)
 	}
 	for _, s := range r.Log.Slots {
 		r.report(Problem{}, Warning, SlotLagging, fmt.Sprintf("Replication slot %q retains %.1f GB of write-ahead log.", s.Name, float64(s.Bytes)/(1<<30)),
@@ -72,9 +70,7 @@ func (r *Reading) checkStore() {
 	}
 }
 
-func endTransaction(pid int) string {
-	return fmt.Sprintf("Let it finish, or end it with `SELECT pg_terminate_backend(%d)`.", pid)
-}
+func endTransaction(pid int) string { return blocking.Session{PID: pid}.Remedy() }
 
 func (c Consumer) problem(age time.Duration) Problem {
 	return Problem{Subject: Subject{Consumer: c.Name, ConsumerKind: c.Kind, Version: c.Version}, Detail: c.Reason, Age: age}
@@ -205,7 +201,7 @@ func (r *Reading) checkProgress(c Consumer) {
 	case c.State == Waiting && c.NoWorkerFor >= longLimit: // already a warning
 	case c.State == Rebuilding, c.State == Waiting, c.State == NoWorker && c.replaying:
 		if c.stalledFor >= longLimit {
-			r.report(c.problem(c.stalledFor), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), c.lagRemedy())
+			r.report(c.problem(c.stalledFor).asLate(), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), c.lagRemedy())
 		}
 	case c.State == Running, c.State == Ready, c.State == NoWorker && c.Kind.HoldsLeases(): // an inline view has a queue, not a checkpoint
 		r.checkLag(c)
@@ -272,11 +268,11 @@ func (r *Reading) checkWorkers() {
 		}
 		switch {
 		case len(names) > 1:
-			r.report(Problem{Age: age}, severity, WorkerMissing,
+			r.report(Problem{Age: age}.asLate(), severity, WorkerMissing,
 				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), duration, safetext.Shorten(strings.Join(names, ", "), 80)),
 				r.missingWorkerRemedy()+" If you removed one from the application, see `daybook retire --help`.")
 		case len(names) == 1:
-			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), r.missingWorkerRemedy()+latest.ifRemoved())
+			r.report(latest.problem(age).asLate(), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), r.missingWorkerRemedy()+latest.ifRemoved())
 		}
 	}
 }
@@ -338,6 +334,7 @@ func (r *Reading) checkSaga(s Saga) {
 		summary = fmt.Sprintf("Saga %s %s is stuck%s because %s.", s.Saga, safetext.Shorten(e.Key, 80), step, cmp.Or(stuckCauses[e.Reason], e.Reason))
 		remedy = explainSaga(s.Saga, e.Key)
 	}
+	about.late = s.StuckBy[admin.ReasonReplyOverdue]+s.StuckBy[admin.ReasonTimerOverdue]+s.StuckBy[admin.ReasonOutboxBlocked] >= s.Stuck
 	r.report(about, escalate(s.StuckBy[admin.ReasonCompensationFailed] > 0, Warning, Critical), SagaStuck, summary, remedy)
 }
 

@@ -46,8 +46,6 @@ func (r *Reading) checkVacuum() {
 	t := r.oldest
 	since := Span(t.age)
 	switch {
-	case r.Log.Blocker != nil && r.Log.Blocker.PID == t.pid: // reported as SafeHeadStalled
-		return
 	case t.age == 0 && t.later >= laterGrace:
 		since = fmt.Sprintf("the last %d transactions", t.later)
 	case t.age < transactionGrace:
