@@ -59,6 +59,8 @@ type settings struct {
 	pooler bool
 	// sessionPooler is the flag --session-pooler.
 	sessionPooler bool
+	// reportsWaits is set by a command that finds locks itself, and so needs no notice about them.
+	reportsWaits bool
 	// pollInterval is the time between two reads of an awaited plan. The default is 1 s.
 	pollInterval time.Duration
 	// required and suggested are the names that withDatabase looks up.
@@ -123,6 +125,11 @@ const connectTimeout = 10 * time.Second
 // withDatabase connects and calls f with the pool. Commands that change data set requireExplicit, which forbids the
 // fallback to the development server.
 func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f func(*pgxpool.Pool) error) error {
+	return s.withPool(ctx, requireExplicit, func(pool *pgxpool.Pool) error { return s.withNames(ctx, pool, f) })
+}
+
+// withPool is like withDatabase, but reads no table before it calls f.
+func (s *settings) withPool(ctx context.Context, requireExplicit bool, f func(*pgxpool.Pool) error) error {
 	if requireExplicit && !s.hasExplicitDatabase() {
 		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
 	}
@@ -149,6 +156,8 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 	if err != nil {
 		return err
 	}
+	stopWatch := s.watchWaits(ctx, cfg, s.shard)
+	defer stopWatch()
 	if s.pooler, err = awaitServer(ctx, cfg); s.sessionPooler {
 		s.pooler = false
 	}
@@ -162,7 +171,10 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		return err
 	}
 	defer pool.Close()
-	return explainDenied(s.withNames(ctx, pool, f))
+	if s.reportsWaits {
+		stopWatch()
+	}
+	return explainDenied(f(pool))
 }
 
 // withNames calls f if the shard and the given names exist.
@@ -208,13 +220,17 @@ func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err err
 // withStore runs f with an open store and its pool.
 func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
 	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
-		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
+		store, err := s.openStore(ctx, pool)
 		if err != nil {
 			return err
 		}
 		defer store.Close()
 		return f(pool, store)
 	})
+}
+
+func (s *settings) openStore(ctx context.Context, pool *pgxpool.Pool) (*postgres.Store, error) {
+	return postgres.New(ctx, pool, postgres.Config{Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler})
 }
 
 // addRemedy adds the remedy to an error about a missing table.

@@ -80,6 +80,7 @@ func (s *settings) withShards(ctx context.Context, f func(*placement.Cluster) er
 			return placement.Blame(name, err)
 		}
 		defer c.Pools[name].Close()
+		defer s.watchWaits(ctx, cfg, name)()
 	}
 	return f(c)
 }

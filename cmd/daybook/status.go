@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -37,6 +36,10 @@ a warning if some work is late or waits for an operator. A missing worker is
 critical after 30s, even without lag. Lag is a warning after 1m and critical
 after 10m. Lines marked info need no attention and never trigger --fail-on.
 
+A cause such as a locked table has one line, and the problems that it explains
+have none. They still match --fail-on. The command waits for no lock: it names
+the holder, and shows the parts that it cannot read as unknown.
+
 With shards, the problems of all come first, then the state of each. If a shard
 cannot be read, the others are still shown.
 
@@ -46,8 +49,8 @@ Exit codes: 0 done, 1 the status could not be read, 3 --fail-on matched.`
 type statusReport struct {
 	Status        overview.Severity `json:"status"`
 	Summary       string            `json:"summary"`
-	SchemaVersion int               `json:"schema_version"`
-	Epoch         uuid.UUID         `json:"epoch"`
+	SchemaVersion int               `json:"schema_version,omitzero"`
+	Epoch         uuid.UUID         `json:"epoch,omitzero"`
 	overview.Reading
 
 	epoch  postgres.EpochInfo
@@ -93,22 +96,11 @@ func statusCommand(s *settings) *cobra.Command {
 	return cmd
 }
 
-func (f *statusFlags) read(ctx context.Context, s *settings) (report statusReport, err error) {
-	err = s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
-		r, err := measure(ctx, func() (overview.Reading, error) { return overview.Read(ctx, pool, s.schema) }, f.over, f.auto)
-		if err == nil {
-			report, err = newStatusReport(ctx, pool, store, r)
-		}
-		return err
-	})
-	return report, err
-}
-
 // measure reads the status. If over is positive, it reads again after that time to estimate the rates. With auto, it
 // reads again after one second if a lagging consumer has no estimate.
 func measure(ctx context.Context, read func() (overview.Reading, error), over time.Duration, auto bool) (overview.Reading, error) {
 	first, err := read()
-	if auto && slices.ContainsFunc(first.Consumers, func(c overview.Consumer) bool { return c.Working() && c.Lag.Count > 0 && c.CatchUp == nil }) {
+	if auto && !first.HeldUp() && slices.ContainsFunc(first.Consumers, func(c overview.Consumer) bool { return c.Working() && c.Lag.Count > 0 && c.CatchUp == nil }) {
 		over = time.Second
 	}
 	if err != nil || over == 0 {
@@ -120,22 +112,6 @@ func measure(ctx context.Context, read func() (overview.Reading, error), over ti
 	second, err := read()
 	second.Estimate(first)
 	return second, err
-}
-
-func newStatusReport(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, r overview.Reading) (report statusReport, err error) {
-	report.Reading, report.Epoch = r, store.Epoch()
-	report.Status, report.Summary = r.Headline()
-	if report.SchemaVersion, err = postgres.SchemaVersion(ctx, pool, r.Schema); err != nil {
-		return report, err
-	}
-	if report.epoch, err = postgres.ReadEpoch(ctx, pool, r.Schema); err != nil {
-		return report, err
-	}
-	holder, held, err := store.Blocker(ctx)
-	if held {
-		report.holder = &holder
-	}
-	return report, err
 }
 
 func failConditions() []string {
@@ -159,7 +135,7 @@ func (f *statusFlags) addFailOn(list string) error {
 
 // failure returns an error for the most urgent problem that matches --fail-on, or nil.
 func (f *statusFlags) failure(r overview.Reading) error {
-	for _, p := range r.Attention() {
+	for _, p := range r.AllAttention() {
 		for _, name := range f.failOn {
 			if name == string(overview.Warning) || name == string(p.Severity) || name == string(p.Kind) {
 				return &exitError{exitProblem, fmt.Errorf("--fail-on %s: %s", name, p.Summary)}
@@ -178,10 +154,21 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 	if r.Shard != "" {
 		printf(out, "\nshard       %s", r.Shard)
 	}
-	printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
-	printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
-	printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)
-	if r.holder != nil {
+	if r.SchemaVersion == 0 {
+		printf(out, "\nschema      %q, version unknown\n", r.Schema)
+	} else {
+		printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
+	}
+	if r.Epoch != uuid.Nil {
+		printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
+	}
+	if r.Has(overview.PartLog) {
+		printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)
+	}
+	if len(r.Unknown) > 0 {
+		printf(out, "unknown     %s\n", joinParts(r.Unknown))
+	}
+	if r.holder != nil && r.Standbys == nil { // a commit that waits for a standby must not be ended
 		printf(out, "held by     %s\n", r.holder)
 	}
 	return errors.Join(printConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Shard, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))

@@ -34,8 +34,19 @@ func printProblems(out io.Writer, r overview.Reading) {
 	}
 }
 
+func joinParts(parts []overview.Part) string {
+	names := make([]string, len(parts))
+	for i, part := range parts {
+		names[i] = string(part)
+	}
+	return strings.Join(names, ", ")
+}
+
 // printConsumers prints one row per consumer, or per segment.
 func printConsumers(out io.Writer, r overview.Reading, segments bool) error {
+	if !r.Has(overview.PartConsumers) {
+		return nil
+	}
 	if len(r.Consumers) == 0 {
 		return printLine(out, "consumers   none")
 	}
