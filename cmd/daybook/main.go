@@ -26,6 +26,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -93,7 +94,7 @@ func rootCommand(s *settings) *cobra.Command {
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadLetterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
-		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s))
+		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s), scheduleCommand(s))
 	s.addShardToErrors(root)
 	watchRepeats(root)
 	setUpHelp(root)
@@ -277,6 +278,7 @@ func exitCode(err error) int {
 		return exit.code
 	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound), errors.Is(err, projectionadmin.ErrRefused),
 		errors.Is(err, commandadmin.ErrRefused), errors.Is(err, commandadmin.ErrNotFound),
+		errors.Is(err, scheduleadmin.ErrRefused), errors.Is(err, scheduleadmin.ErrNotFound),
 		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan), refusesTenant(err):
 		return exitRefused
 	}

@@ -94,13 +94,14 @@ func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 		"forget", "stream delete", "projection rebuild", "projection switch", "projection rollback", "projection verify", "command retry", "command cancel",
 	}
 	waitOnRequest := []string{
-		"deadletter redrive", "deadletter plans", "erasure import", "saga plans",
+		"deadletter redrive", "deadletter plans", "erasure import", "saga plans", "schedule run",
 		"saga retry", "saga answer", "saga cancel", "saga mark", "saga skip", "saga pause", "saga resume",
 	}
 	// These commands take effect before they return.
 	immediate := []string{
 		"deadletter discard", "deadletter undo", "deadletter cancel", "projection pause", "projection resume", "projection drop",
 		"saga cancel-plan", "saga withdraw", "saga retire", "retire", "tenant suspend", "tenant resume", "command pause", "command resume",
+		"schedule pause", "schedule resume", "schedule remove",
 	}
 	// These commands write no audit record of their own, so a reason would be lost.
 	unaudited := []string{"deadletter plans", "saga plans", "erasure import"}

@@ -111,11 +111,15 @@ func printSegment(w io.Writer, c overview.Consumer, s overview.Segment, now time
 }
 
 // printSchedules prints the schedule section of the status command.
-func printSchedules(out io.Writer, s schedule.Summary, now time.Time) error {
+func printSchedules(out io.Writer, s schedule.Summary, paused int, now time.Time) error {
 	if s.Schedules == 0 {
 		return nil
 	}
-	if err := printf(out, "\nschedules   %d, %s late, %s failed on the last run\n", s.Schedules, countOrNone(s.Late), countOrNone(s.Failed)); err != nil || len(s.Troubled) == 0 {
+	total := fmt.Sprint(s.Schedules)
+	if paused > 0 {
+		total += fmt.Sprintf(", %d paused", paused)
+	}
+	if err := printf(out, "\nschedules   %s, %s late, %s failed on the last run\n", total, countOrNone(s.Late), countOrNone(s.Failed)); err != nil || len(s.Troubled) == 0 {
 		return err
 	}
 	printLine(out)

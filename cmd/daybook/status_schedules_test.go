@@ -61,7 +61,7 @@ func TestScheduleLateBehindActiveRun(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	s := schedule.Summary{Schedules: 1, Late: 1, Troubled: []schedule.Trouble{{Job: "a", Late: time.Minute, Open: true}}}
-	if err := printSchedules(&out, s, time.Now()); err != nil {
+	if err := printSchedules(&out, s, 0, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	wantContains(t, out.String(), "a    -       1m    an earlier run is active  -       -\n")
