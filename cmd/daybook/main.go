@@ -94,7 +94,7 @@ func rootCommand(s *settings) *cobra.Command {
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadLetterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
-		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s), scheduleCommand(s))
+		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand, workerResultsCommand(s)), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s), scheduleCommand(s))
 	s.addShardToErrors(root)
 	watchRepeats(root)
 	setUpHelp(root)
