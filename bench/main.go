@@ -176,6 +176,8 @@ var groups = []group{
 	{"letters", letterFigures},
 	{"timers", timerFigures},
 	{"evolution", evolutionFigures},
+	{"status/counting", singleFigure(countingFigure)},
+	{"status/idle", singleFigure(idleAppFigure)},
 	{"operations/metrics", singleFigure(metricsFigure)},
 	{"operations/pages", pageFigures},
 }
