@@ -32,6 +32,13 @@ func (a *App) countCommands(next bus.Handler) bus.Handler {
 	}
 }
 
+// countUnknown counts a command whose Go type has no handler, under the name of that type. It reaches no middleware.
+func (a *App) countUnknown(err error) {
+	if unknown, ok := err.(*bus.UnknownCommandError); ok && unknown.GoType != "" {
+		a.tally.Record(report.Work{Kind: report.CommandWork, Name: unknown.GoType}, report.Failed, report.Mark(err, report.NoHandler, ""))
+	}
+}
+
 // judgeCommand returns the ending of a command and, for a fault, its error with the cause.
 func judgeCommand(ctx context.Context, call report.Call, reply bus.Reply, err error) (report.Ending, error) {
 	switch state := bus.StateOf(reply, err); {

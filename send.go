@@ -29,7 +29,9 @@ func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.Send
 	if err := a.checkSend(ctx, command, opts); err != nil {
 		return bus.Reply{}, err
 	}
-	return a.bus.Send(ctx, a.payloadOf(command), append([]bus.SendOption{bus.To(id)}, opts...)...)
+	reply, err := a.bus.Send(ctx, a.payloadOf(command), append([]bus.SendOption{bus.To(id)}, opts...)...)
+	a.countUnknown(err)
+	return reply, err
 }
 
 // Enqueue validates a command, stores it for a process with the [Sagas] role and returns the ID of its operation; see
@@ -41,6 +43,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	payload := a.payloadOf(command)
 	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), payload, append([]bus.SendOption{bus.To(id)}, opts...)...)
 	if err != nil {
+		a.countUnknown(err)
 		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
 	}
 	if err := validate(payload); err != nil {

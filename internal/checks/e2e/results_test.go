@@ -88,6 +88,7 @@ func TestEndingsOfWorkAreCounted(t *testing.T) {
 
 	token := apptest.PlaceOrder(t, app, "1").Token
 	_, _ = app.Send(ctx, "2", apptest.Place{Cents: -1})
+	_, _ = app.Send(ctx, "1", apptest.Order{})
 	for _, how := range []string{"done", "declined", "hang up", "slow", "panic"} {
 		request, hangUp := context.WithCancel(ctx)
 		_, _ = app.Send(context.WithValue(request, hangUpKey{}, hangUp), "1", endAs{how})
@@ -122,8 +123,9 @@ func TestEndingsOfWorkAreCounted(t *testing.T) {
 
 	command, read := report.Work{Kind: report.CommandWork, Name: "end.as"}, report.Work{Kind: report.ReadWork, Name: "order_status"}
 	results := expectResults(t, owner, map[report.Work]report.Counts{
-		{Kind: report.CommandWork, Name: "order.place"}: {Succeeded: 1, Refused: 1},
-		{Kind: report.StoreWork, Name: "enqueue"}:       {Succeeded: 3},
+		{Kind: report.CommandWork, Name: "order.place"}:   {Succeeded: 1, Refused: 1},
+		{Kind: report.CommandWork, Name: "apptest.Order"}: {Failed: 1},
+		{Kind: report.StoreWork, Name: "enqueue"}:         {Succeeded: 3},
 		command: {Succeeded: 2, Refused: 3, Failed: 2, TimedOut: 1},
 		read:    {Succeeded: 2, Refused: 1, TimedOut: 1},
 	})

@@ -47,6 +47,7 @@ var causes = map[report.Cause]cause{
 	report.NewerCode:    {"it needs newer code", deployNewer, workerGrace, true},
 	report.HandlerError: {"its handler fails", "Fix the handler, or restore the service that it calls.", retryGrace, false},
 	report.HungHandler:  {"its handler hangs", "Restore the service that it calls, or restart the process.", retryGrace, false},
+	report.NoHandler:    {"it has no handler", "Register it with daybook.Command or daybook.Handle.", faultGrace, false},
 	report.Panicked:     {"its code panics", "Find the stack trace in the process's log, and deploy a fix or the previous release.", faultGrace, false},
 	report.TooSlow: {"it times out", "Restore the service that it calls, or look for slow statements in pg_stat_activity. If it needs more time, raise its timeout.",
 		lastingAfter, false},

@@ -32,6 +32,7 @@ const (
 	NewerCode           Cause = "newer_code" // only newer code can continue
 	HandlerError        Cause = "handler_error"
 	HungHandler         Cause = "hung_handler"
+	NoHandler           Cause = "no_handler"
 	Panicked            Cause = "panic"
 	TooSlow             Cause = "timeout"        // the work has timed out for an unknown reason
 	Hanging             Cause = "hanging"        // calls neither return nor time out
