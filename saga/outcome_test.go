@@ -17,7 +17,8 @@ var (
 // wantResults checks the outcome of the instance, and the ends of its steps in order.
 func (d *basketDriver) wantResults(outcome, steps string) {
 	d.t.Helper()
-	names := map[flow.Result]string{flow.StepSucceeded: "ok", flow.StepRefused: "refused", flow.StepFailed: "failed", flow.StepTimedOut: "timed out"}
+	names := map[flow.Result]string{flow.StepSucceeded: "ok", flow.StepRefused: "refused", flow.StepFailed: "failed", flow.StepTimedOut: "timed out",
+		flow.StepUnanswered: "unanswered"}
 	var ended []string
 	for _, e := range d.ended {
 		ended = append(ended, e.Step+" "+names[e.Result])
@@ -86,6 +87,22 @@ func TestProcessReportsItsStepsAndOutcome(t *testing.T) {
 			c.run(d)
 			d.wantResults(c.outcome, c.steps)
 		})
+	}
+}
+
+func TestMissingAnswerDiffersFromHangingCommand(t *testing.T) {
+	t.Parallel()
+	p := basketProcess()
+	p.Steps[chargeStep].Deadline = time.Hour
+	p.Steps[chargeStep].Succeeded = byBasket[lineReserved]()
+	for executed, want := range map[bool]string{true: "charge unanswered", false: "charge timed out"} {
+		d, _ := placeBasket(t, p, basketPlaced{})
+		if executed {
+			d.done("charge")
+		}
+		d.fire("charge/deadline")
+		d.done("charge undo")
+		d.wantResults("fault charge", want+", charge/undo ok")
 	}
 }
 

@@ -24,6 +24,8 @@ func (t *transition) missDeadline(step *stepPlan, s *flow.Step, text string) {
 	result := flow.StepTimedOut
 	if step.kind == flow.KindWait {
 		result = flow.StepRefused
+	} else if s.State == flow.Waiting && s.Carried {
+		result = flow.StepUnanswered
 	}
 	t.reportEnd(s, result, text)
 	t.blame(result.Outcome(), step.name)

@@ -5,12 +5,13 @@ import "strings"
 // Result says how a step or its undo has ended.
 type Result int
 
-// The results. The last two are faults.
+// The results. Those after the first two give the outcome [OutcomeFault].
 const (
 	StepSucceeded Result = iota + 1
 	StepRefused          // also a wait for an outside event that has reached its deadline
 	StepFailed
 	StepTimedOut
+	StepUnanswered // its command was executed, but the event that answers it has not come by the deadline
 )
 
 // StepEnd is the end of a step or of its undo. An attempt that will be repeated is no end.

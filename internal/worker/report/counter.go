@@ -23,6 +23,8 @@ const (
 	sampleSize = 3 * rareBelow
 	// recoveryFactor times the usual distance between two faults must pass without one. That is rarely by chance.
 	recoveryFactor = 5
+	// longSilence is the number of unanswered requests in a row that unwilling people do not explain.
+	longSilence = 20
 )
 
 var errUndescribed = errors.New("the error is not known")
@@ -52,6 +54,8 @@ type counter struct {
 	progress     time.Time
 	last         *Failure // never modified
 	episode      episode
+	// excusable is the number of further requests that may stay unanswered. Each success restores it.
+	excusable int
 }
 
 // episode follows the endings from a fault until the work has recovered.
@@ -102,6 +106,9 @@ func (c *counter) end(began, now time.Time, e Ending, fault *Failure) {
 	}
 	c.slotAt(now).counts.count(e)
 	c.expire(now)
+	if e == Succeeded {
+		c.excusable = longSilence
+	}
 	if fault == nil {
 		c.progress = now
 		c.slowest = max(c.slowest, now.Sub(began))
@@ -109,6 +116,17 @@ func (c *counter) end(began, now time.Time, e Ending, fault *Failure) {
 		c.last = fault
 	}
 	c.episode.count(now, e, fault != nil)
+}
+
+// judgeSilence returns the ending as which an [Unanswered] request counts.
+func (c *counter) judgeSilence() Ending {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.excusable == 0 {
+		return TimedOut
+	}
+	c.excusable--
+	return Refused
 }
 
 func (ep *episode) count(now time.Time, e Ending, isFault bool) {

@@ -109,6 +109,26 @@ func TestCallsThatNeverEndAreFaults(t *testing.T) {
 	}
 }
 
+func TestUnansweredRequestsAreFaultsOnceAnswersCease(t *testing.T) {
+	t.Parallel()
+	var tally Tally
+	record := func(n int, e Ending) Counts {
+		for range n {
+			tally.Record(Work{Kind: StepWork}, e, nil)
+		}
+		return tally.Results()[0].Counts
+	}
+	record(1, Unanswered) // there has never been an answer
+	for range 5 {
+		record(1, Succeeded)
+		record(9, Unanswered)
+	}
+	record(1, Succeeded)
+	if got, want := record(longSilence+3, Unanswered), (Counts{Succeeded: 6, Refused: 45 + longSilence, TimedOut: 4}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 func TestResultsAreBounded(t *testing.T) {
 	t.Parallel()
 	var r Reporter

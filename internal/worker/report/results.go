@@ -44,6 +44,9 @@ const (
 	Refused // by a business rule, or because the request is invalid
 	Failed
 	TimedOut
+	// Unanswered is a request that was made, and whose answer has not come in time. Some people never answer, but a
+	// service should. So it counts as refused while other requests get answers, and otherwise as timed out.
+	Unanswered
 )
 
 // Counts holds the number of each ending.

@@ -56,6 +56,9 @@ func (c Call) End(e Ending, err error) {
 	if c.tally == nil {
 		return
 	}
+	if e == Unanswered {
+		e = c.counter.judgeSilence()
+	}
 	fault := c.describe(e, err)
 	c.counter.end(c.began, time.Now(), e, fault)
 	if fault == nil {

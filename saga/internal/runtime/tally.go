@@ -22,6 +22,8 @@ func (sg *Saga) countSteps(ended []flow.StepEnd) {
 			tally.Record(work, report.Refused, nil)
 		case flow.StepFailed:
 			tally.Record(work, report.Failed, errors.New(flow.PlainCause(e.Text)))
+		case flow.StepUnanswered:
+			tally.Record(work, report.Unanswered, errors.New(flow.PlainCause(e.Text)))
 		case flow.StepTimedOut:
 			tally.Record(work, report.TimedOut, errors.New(flow.PlainCause(e.Text)))
 		}
