@@ -129,6 +129,9 @@ func TestEndingsOfWorkAreCounted(t *testing.T) {
 		command: {Succeeded: 2, Refused: 3, Failed: 2, TimedOut: 1},
 		read:    {Succeeded: 2, Refused: 1, TimedOut: 1},
 	})
+	if _, err := overview.Read(ctx, pool, pgsql.DefaultSchema); err != nil {
+		t.Errorf("the status cannot be read through the leaked pool: %v", err)
+	}
 	if f := results[read].LastError; f.Cause != report.PoolExhausted || f.Object != "1" {
 		t.Errorf("got the fault %+v of the read, want the pool of one connection", f)
 	}

@@ -66,25 +66,21 @@ func (m *Monitor) attempt(ctx context.Context, pool *pgxpool.Pool, schema string
 			r.pool = spare.Pool
 		}
 	}
-	closeSpare := func() {
+	defer func() {
 		if spare != nil {
 			spare.Close()
-			spare = nil
 		}
-	}
-	defer closeSpare()
+	}()
 	if isExhausted(ctx, pool) {
 		useSpare()
 	}
 	r.recordFailure("locks", r.readLocks(ctx, &m.observer))
-	if r.readsWait || r.HeldUp() || again {
+	if r.readsWait || r.HeldUp() || again || spare != nil { // the application may have leaked its pool
 		useSpare()
 		r.hurried = r.readsWait && (spare == nil || !spare.Impatient)
 		r.readAll(ctx)
 		return r.Reading, false
 	}
-	closeSpare()
-	r.pool = pool
 	interrupted = m.Guard(ctx, pool, schema, r.readAll)
 	return r.Reading, interrupted
 }
