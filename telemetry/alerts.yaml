@@ -24,7 +24,7 @@ groups:
       - alert: DaybookProblemCritical
         expr: |
           max by (job, daybook_schema, daybook_problem_kind) (
-            daybook_problems{daybook_problem_severity="critical", daybook_problem_kind=~"disk_full|standby_missing|table_locked|history_missing|tenants_unchecked|shard_unread|writes_failing|crash_loop|worker_failing"}
+            daybook_problems{daybook_problem_severity="critical", daybook_problem_kind=~"disk_full|standby_missing|table_locked|history_missing|tenants_unchecked|shard_unread|writes_failing|crash_loop|worker_failing|work_failing"}
           ) > 0
         for: 1m
         labels: {severity: page}
@@ -283,7 +283,7 @@ groups:
       - alert: DaybookProblemWaiting
         expr: |
           max by (job, daybook_schema, daybook_problem_kind) (
-            daybook_problems{daybook_problem_severity="warning", daybook_problem_kind=~"writes_failing|crash_loop|worker_failing|long_transaction|table_locked"}
+            daybook_problems{daybook_problem_severity="warning", daybook_problem_kind=~"writes_failing|crash_loop|worker_failing|work_failing|commands_limited|long_transaction|table_locked"}
             or daybook_problems{daybook_problem_kind=~"inbox_gap|retrying|commands_failed|late_events|tags_not_ready|duplicate_values|findings|replication_slot|paused|tenant_stuck"}
             or (daybook_problems{daybook_problem_kind=~"lag|commands_retrying|breaker_open|no_handler"} unless on (job, daybook_schema) ALERTS{alertname=~"Daybook.*FallingBehind"})
             or (daybook_problems{daybook_problem_kind="rebuild"} unless on (job, daybook_schema) ALERTS{alertname="DaybookRebuildStalled"})
