@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -42,7 +43,7 @@ func TestDrill(t *testing.T) {
 	all := newTools(t)
 	var rows sync.WaitGroup
 	defer rows.Wait()
-	for i, row := range incidents {
+	for i, row := range slices.Concat(incidents, tableIncidents()) {
 		rows.Go(func() {
 			t.Run(row.name, func(t *testing.T) {
 				if s := row.start(t, all, fmt.Sprint("site", i)); row.check != nil {

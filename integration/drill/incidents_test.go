@@ -135,6 +135,17 @@ CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'c
 CREATE TRIGGER no_space BEFORE INSERT ON daybook.events EXECUTE FUNCTION no_space()`, "DROP FUNCTION no_space CASCADE"),
 	},
 
+	{
+		name: "a rare decision panics", alert: critical,
+		line:  `Command type order.quote has failed \d+ of \d+ times .*because its code panics.* Find the stack trace`,
+		cause: whileCalling("quote", quotesPanic),
+	},
+	{
+		name: "the application has leaked its pool", alert: critical,
+		line:  `Reading projection invoices has timed out .*all \d+ connections of the application's pool are in use.* does not close`,
+		cause: whileCalling("invoice", poolLeaks),
+	},
+
 	{name: "a query of the gauges is slow", check: checkSlowGauge},
 	{name: "an operator makes mistakes", check: checkMistakes},
 	{name: "the App starts", check: checkStart},
@@ -147,6 +158,22 @@ func bySQL(cause, repair string) func(*site) func() {
 	return func(s *site) func() {
 		s.exec(cause)
 		return func() { s.exec(repair) }
+	}
+}
+
+// whileCalling returns a cause that begins f, and sends a few requests at each poll, beside an order.
+func whileCalling(action string, f fault) func(*site) func() {
+	return func(s *site) func() {
+		s.begin(f)
+		s.onPoll = func() {
+			var callers errgroup.Group
+			for range 10 {
+				callers.Go(func() error { return s.front.post(action, 1) })
+			}
+			_ = callers.Wait() // they fail during the incident
+			s.mustPlace()
+		}
+		return func() { s.end(f) }
 	}
 }
 
@@ -347,7 +374,7 @@ func checkStart(s *site) {
 	}
 }
 
-// checkLoad places 400 orders from four clients, in about 40 s.
+// checkLoad places 400 orders from four clients, in about 40 s. As many commands are declined.
 func checkLoad(s *site) {
 	var clients errgroup.Group
 	s.expectQuiet(func() {
@@ -356,6 +383,9 @@ func checkLoad(s *site) {
 				for i := range 100 {
 					if err := s.front.post("place", fmt.Sprint("load", client, "x", i)); err != nil {
 						return err
+					}
+					if s.front.post("quote", client) == nil {
+						return errors.New("a quote was not declined")
 					}
 					time.Sleep(400 * time.Millisecond) // paces the load
 				}

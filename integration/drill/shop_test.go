@@ -19,7 +19,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/sdk/metric"
 
@@ -73,6 +72,8 @@ const (
 	inboxExits    fault = "exit"    // the inbox ends its process at each placed order
 	carrierIsDown fault = "carrier" // the saga's last step fails
 	mailIsRefused fault = "mail"    // the command SendReceipt fails permanently
+	quotesPanic   fault = "panic"   // the decision of the command Quote panics, instead of refusing
+	poolLeaks     fault = "leak"    // the application holds all connections of its pool
 )
 
 func (s shop) has(f fault) bool {
@@ -88,6 +89,7 @@ type (
 	Customer    struct{ Email string }
 	Register    struct{ Customer string }
 	SendReceipt struct{}
+	Quote       struct{}
 	Checkout    struct{ Order string }
 )
 
@@ -116,6 +118,30 @@ func (s shop) checkout(version int) saga.Definition {
 	})
 }
 
+func (s shop) invoices() projection.View[string, int64] {
+	return projection.View[string, int64]{
+		Name: "invoices", Version: s.Invoices, Events: apptest.Events,
+		Folds: []projection.Fold[string, int64]{projection.On(projection.ByStream, func(_ int64, e projection.Event[apptest.Placed]) int64 {
+			if s.has([]fault{1: foldV1Fails, 2: foldV2Fails}[s.Invoices]) {
+				panic("no tax rate")
+			}
+			return e.Payload.Cents
+		})},
+	}
+}
+
+func (s shop) customers() projection.View[string, Customer] {
+	return projection.View[string, Customer]{
+		Name: "customers", Version: s.Customers, Events: customerEvents,
+		Folds: []projection.Fold[string, Customer]{projection.On(projection.ByStream, func(c Customer, e projection.Event[Registered]) Customer {
+			if s.has(foldIsSlow) {
+				time.Sleep(2 * time.Second) // the fault itself
+			}
+			return c.Evolve(e.Payload)
+		})},
+	}
+}
+
 // newApp returns the App, and a function that closes it and its brokers.
 func (s shop) newApp(pool *pgxpool.Pool, cfg daybook.Config) (_ *daybook.App, closeAll func(), err error) {
 	var brokers []outbox.Broker
@@ -126,7 +152,12 @@ func (s shop) newApp(pool *pgxpool.Pool, cfg daybook.Config) (_ *daybook.App, cl
 	}
 	cfg.Roles, cfg.Privacy.KMS = s.Roles, privacy.LocalKeyset(filepath.Join(s.Dir, "keyset.json"))
 	app := daybook.New(pool, cfg)
-	apptest.RegisterOrders(app)
+	daybook.Command(app, "order.quote", apptest.RegisterOrders(app), func(_ Quote, _ apptest.Order) ([]apptest.Event, error) {
+		if s.has(quotesPanic) {
+			panic("no tax rate")
+		}
+		return nil, errors.New("the card is declined")
+	})
 	daybook.Command(app, "customer.register", daybook.Aggregate(app, aggregate.Define("customer", Customer.Evolve, customerEvents)), Register.Decide)
 	bus.Handle(app.Bus(), bus.TypeOf[SendReceipt]("receipt.send", bus.WithoutKey()), func(context.Context, SendReceipt) (reply bus.Reply, err error) {
 		if s.has(mailIsRefused) {
@@ -134,23 +165,7 @@ func (s shop) newApp(pool *pgxpool.Pool, cfg daybook.Config) (_ *daybook.App, cl
 		}
 		return reply, err
 	})
-	app.Project(projection.View[string, int64]{
-		Name: "invoices", Version: s.Invoices, Events: apptest.Events,
-		Folds: []projection.Fold[string, int64]{projection.On(projection.ByStream, func(_ int64, e projection.Event[apptest.Placed]) int64 {
-			if s.has([]fault{1: foldV1Fails, 2: foldV2Fails}[s.Invoices]) {
-				panic("no tax rate")
-			}
-			return e.Payload.Cents
-		})},
-	}, projection.View[string, Customer]{
-		Name: "customers", Version: s.Customers, Events: customerEvents,
-		Folds: []projection.Fold[string, Customer]{projection.On(projection.ByStream, func(c Customer, e projection.Event[Registered]) Customer {
-			if s.has(foldIsSlow) {
-				time.Sleep(2 * time.Second) // the fault itself
-			}
-			return c.Evolve(e.Payload)
-		})},
-	})
+	app.Project(s.invoices(), s.customers())
 	for version := range s.Checkout {
 		app.Sagas(s.checkout(version + 1))
 	}
@@ -203,33 +218,9 @@ func (s shop) serve() error {
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: routes(app)}
+	server := &http.Server{Handler: s.routes(app, pool)}
 	defer server.Close()
 	go server.Serve(listener)
 	fmt.Println("listening on", listener.Addr())
 	return app.Run(ctx)
-}
-
-func routes(app *daybook.App) http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.Handler())
-	mux.HandleFunc("GET /health", func(w http.ResponseWriter, r *http.Request) { _ = json.NewEncoder(w).Encode(app.Health(r.Context())) })
-	mux.HandleFunc("POST /{action}/{id}", func(w http.ResponseWriter, r *http.Request) {
-		var err error
-		switch id := r.PathValue("id"); r.PathValue("action") {
-		case "place":
-			_, err = app.Send(r.Context(), id, apptest.Place{Cents: 500})
-		case "register":
-			_, err = app.Send(r.Context(), id, Register{id})
-		case "receipt":
-			var command bus.Command
-			if command, err = app.Bus().Prepare(r.Context(), SendReceipt{}); err == nil {
-				_, err = app.Queue().Enqueue(r.Context(), command)
-			}
-		}
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-		}
-	})
-	return mux
 }
