@@ -184,7 +184,10 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	defer context.AfterFunc(c.lifetime, cancel)()
 	opening, opened := context.WithTimeout(ctx, openTimeout)
 	defer opened()
-	if r.pool, err = c.db.open(opening); err != nil {
+	r.pool, err = c.db.open(opening, &c.monitor)
+	if heldUp := errors.Is(err, errHeldUp); heldUp && r.name != "" { // the Overview only reads, and shows the cause
+		return page{}, unavailable("The database is held up", "A table is locked, or commits wait for a standby. The Overview names the cause.", nil)
+	} else if err != nil && !heldUp {
 		return page{}, err
 	}
 	ctx, done := context.WithTimeout(ctx, c.timeout())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 )
@@ -29,17 +30,22 @@ type database struct {
 
 	latency pgsql.Latency
 
-	lock   chan struct{} // guards the fields below; a channel, so that waiting can be cancelled
-	pool   *pgxpool.Pool
-	closed bool
+	lock    chan struct{} // guards the fields below; a channel, so that waiting can be cancelled
+	pool    *pgxpool.Pool
+	pooler  bool
+	checked bool // the store behind pool is usable
+	closed  bool
 }
 
 func newDatabase(app appview.App, shard string) *database {
 	return &database{app: app, shard: shard, name: app.Pool.Config().ConnConfig.Database, lock: make(chan struct{}, 1)}
 }
 
+// errHeldUp comes with a pool whose store could not be checked, because of a lock or a missing standby.
+var errHeldUp = errors.New("console: the store is held up")
+
 // open connects on first use. After a failure, the next call tries again.
-func (d *database) open(ctx context.Context) (_ *pgxpool.Pool, err error) {
+func (d *database) open(ctx context.Context, monitor *overview.Monitor) (_ *pgxpool.Pool, err error) {
 	select {
 	case d.lock <- struct{}{}:
 		defer func() { <-d.lock }()
@@ -52,6 +58,17 @@ func (d *database) open(ctx context.Context) (_ *pgxpool.Pool, err error) {
 	if d.pool == nil {
 		err = d.connect(ctx)
 	}
+	if err != nil || d.checked {
+		return d.pool, err
+	}
+	if monitor.Guard(ctx, d.pool, d.app.Schema, func(ctx context.Context) { err = d.check(ctx) }) {
+		return d.pool, errHeldUp
+	}
+	if err != nil {
+		d.pool.Close()
+		d.pool = nil
+	}
+	d.checked = err == nil
 	return d.pool, err
 }
 
@@ -82,24 +99,21 @@ func (d *database) connect(ctx context.Context) (err error) {
 			return err
 		})
 	}
-	pool, err := pgsql.NewPool(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	// Opening the store checks the schema version, the epoch and that the server is a primary.
-	store, err := postgres.New(ctx, pool, postgres.Config{
-		Schema: d.app.Schema, MaxConns: 1, TransactionPooler: pooler, SessionPooler: d.app.SessionPooler, Logger: d.app.Logger,
+	d.pooler = pooler
+	d.pool, err = pgsql.NewPool(ctx, cfg)
+	return err
+}
+
+// check opens the store, which checks the schema version, the epoch and that the server is a primary.
+func (d *database) check(ctx context.Context) error {
+	store, err := postgres.New(ctx, d.pool, postgres.Config{
+		Schema: d.app.Schema, MaxConns: 1, TransactionPooler: d.pooler, SessionPooler: d.app.SessionPooler, Logger: d.app.Logger,
 	})
-	if err == nil {
-		store.Close()
-		err = placement.Expect(ctx, pool, d.app.Schema, d.shard)
-	}
 	if err != nil {
-		pool.Close()
 		return err
 	}
-	d.pool = pool
-	return nil
+	store.Close()
+	return placement.Expect(ctx, d.pool, d.app.Schema, d.shard)
 }
 
 func (d *database) close() {

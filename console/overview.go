@@ -36,16 +36,22 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 	if i < 0 {
 		return page{}, badRequest(`Parameter "range" is %q. Use 5m, 1h or 24h.`, r.param("range"))
 	}
-	reading, err := overview.Read(ctx, r.pool, r.schema)
+	reading, err := r.console.monitor.Read(ctx, r.pool, r.schema)
 	if err != nil {
 		return page{}, err
 	}
-	r.console.trends.observe(&reading)
+	complete := reading.Has(overview.PartConsumers) // which needs the log
+	if complete {
+		r.console.trends.observe(&reading)
+	}
 	r.hideOverviewErrors(ctx, &reading)
 	d := newOverviewData(reading)
 	d.Window, d.Windows = windows[i], windows
-	appends, err := appendChart(ctx, r, reading, d.Window)
-	d.Charts = []chart{appends, r.console.trends.lagChart(reading, d.Window)}
+	if complete {
+		var appends chart
+		appends, err = appendChart(ctx, r, reading, d.Window)
+		d.Charts = []chart{appends, r.console.trends.lagChart(reading, d.Window)}
+	}
 	return page{Template: "overview", Title: "Overview", Data: d}, err
 }
 
@@ -132,13 +138,21 @@ func (d overviewData) Stats() []stat {
 		letters = plural(retrying, "message") + " being retried"
 	}
 	return []stat{
-		d.commandStat(),
-		d.consumerStat(),
-		{"Outbox age", duration(d.Outbox.Age), formatBacklog(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
-		{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")},
-		{"Stuck sagas", capped(stuck, moreStuck), "of " + capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
-		{"Overdue timers", capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
+		d.ifKnown(overview.PartProcesses, d.commandStat()),
+		d.ifKnown(overview.PartConsumers, d.consumerStat()),
+		d.ifKnown(overview.PartConsumers, stat{"Outbox age", duration(d.Outbox.Age), formatBacklog(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"}),
+		d.ifKnown(overview.PartConsumers, stat{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")}),
+		d.ifKnown(overview.PartSagas, stat{"Stuck sagas", capped(stuck, moreStuck), "of " + capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")}),
+		d.ifKnown(overview.PartSagas, stat{"Overdue timers", capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")}),
 	}
+}
+
+// ifKnown keeps a part that could not be read from looking healthy.
+func (d overviewData) ifKnown(part overview.Part, s stat) stat {
+	if d.Has(part) {
+		return s
+	}
+	return stat{Label: s.Label, Value: "?", Hint: "could not be read", URL: "#headline"}
 }
 
 // commandStat shows the share of the commands that have failed or timed out. Refusals are no failures.
@@ -182,7 +196,7 @@ func (d overviewData) consumerStat() stat {
 
 // tone returns the color of the most urgent problem of these kinds.
 func (d overviewData) tone(kinds ...overview.Kind) string {
-	for _, p := range d.Attention() {
+	for _, p := range d.AllAttention() {
 		if slices.Contains(kinds, p.Kind) {
 			return toneOf(string(p.Severity))
 		}

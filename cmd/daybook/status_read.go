@@ -79,7 +79,7 @@ var partKeys = map[overview.Part][]string{
 	overview.PartSagas:     {"sagas", "overdue_timers"},
 	overview.PartSchedules: {"schedules"},
 	overview.PartErasures:  {"pending_erasures"},
-	"processes":            {"processes", "results"},
+	overview.PartProcesses: {"processes", "results"},
 }
 
 // MarshalJSON writes null for the values of the parts that could not be read.

@@ -23,7 +23,7 @@ import (
 // Part names a part of a reading that can fail while the others are read.
 type Part string
 
-// The parts that have gauges of their own.
+// The parts that have gauges or figures of their own.
 const (
 	PartLog       Part = "log"
 	PartConsumers Part = "consumers"
@@ -31,6 +31,7 @@ const (
 	PartSagas     Part = "sagas"
 	PartSchedules Part = "schedules"
 	PartErasures  Part = "erasures"
+	PartProcesses Part = "processes"
 )
 
 const (
@@ -72,7 +73,7 @@ func isTimeout(err error) bool {
 func (r *reader) readAll(ctx context.Context) {
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{"tenants", r.readTenants}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
-		{PartCommands, r.readWaiting}, {PartCommands, r.readRetrying}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
+		{PartCommands, r.readWaiting}, {PartCommands, r.readRetrying}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
 	steps := []step{{PartSagas, r.readSagas}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},
