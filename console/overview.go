@@ -84,7 +84,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "retrying")}
 	case p.Kind == overview.DeadLetters:
 		return &button{Label: "View dead letters", URL: link("deadletters", "consumer", s.Consumer)}
-	case p.Kind == overview.TimersOverdue, p.Kind == overview.ScheduleLate, p.Kind == overview.ScheduleFailed:
+	case p.Kind == overview.TimersOverdue, p.Kind == overview.ScheduleLate, p.Kind == overview.ScheduleFailed, p.Kind == overview.WorkPaused && s.Job != "":
 		return &button{Label: "View schedules", URL: link("schedules")}
 	case s.Key != "":
 		return &button{Label: "View saga", URL: link("saga", "saga", s.Saga, "key", s.Key)}
