@@ -69,7 +69,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 	case p.Kind == overview.WorkFailing && d.hasFaults(s.Saga):
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "outcome", admin.OutcomeFault)}
 	case p.Kind == overview.WorkFailing:
-		return &button{Label: "View results", URL: link("results")}
+		return &button{Label: "View results", URL: link("results", "kind", workKindOf(s))}
 	case p.Kind == overview.CommandsFailed:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
 	case p.Kind == overview.CommandsRetrying:
@@ -169,7 +169,7 @@ func (d overviewData) commandStat() stat {
 		}
 	}
 	if sum.Total() > 0 {
-		s.Value = shareOf(sum.Faults(), sum.Total())
+		s.Value = overview.Share(sum.Faults(), sum.Total())
 		s.Hint = number(sum.Faults()) + " of " + number(sum.Total()) + " in 5 min"
 	}
 	return s

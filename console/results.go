@@ -88,6 +88,22 @@ func resultsPage(ctx context.Context, r *request) (page, error) {
 	}{kind, resultTabs, r.resultRows(ctx, results), r.pager("skip", next)}}, nil
 }
 
+// workKindOf returns the kind of the failing work that a problem names. It is empty if the problem covers several works,
+// or those of the store.
+func workKindOf(s overview.Subject) report.WorkKind {
+	switch {
+	case s.CommandType != "":
+		return report.CommandWork
+	case s.Saga != "":
+		return report.StepWork
+	case s.Job != "":
+		return report.JobWork
+	case s.Consumer != "":
+		return report.ReadWork
+	}
+	return ""
+}
+
 // faultsOf returns the work that has had faults in one live process.
 func faultsOf(p report.Process) (faults []overview.Result) {
 	for _, own := range p.Results {

@@ -1,6 +1,7 @@
 package console_test
 
 import (
+	"os"
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -9,7 +10,9 @@ import (
 func TestResultsListTheWorstFirst(t *testing.T) {
 	d := newDepot(t)
 	d.get("results").want(200, "No work has ended")
-	livetest.ReportResults(t, d.pool, "no <card> of ann@example")
+	reports, err := os.ReadFile("../internal/worker/report/testdata/results.sql")
+	livetest.Check(t, err)
+	livetest.Exec(t, d.pool, string(reports), "no <card> of ann@example")
 
 	all := d.get("results").want(200,
 		"Faults pay command failing View failures in the queue 0 0 24 0 100% Latest fault", "Its code panics no <card> of ann@example What to do: Find the stack trace",
@@ -23,6 +26,7 @@ func TestResultsListTheWorstFirst(t *testing.T) {
 	d.get("results?kind=command").want(200, "pay command", "browse command").lacks("delivery", "nightly")
 	d.get("results?skip=1").want(200, "delivery", "First page").lacks("pay command")
 	d.get("results?kind=saga").want(400, "Use command, step, read, job or store")
+	d.get(d.get("").want(200, `href="results?kind=command">View results`).linkTo("results")).want(200, "pay command")
 	d.get("workers").want(200, "pay command View failures in the queue 0 0 10 0 100%", "0 0 14 0 100%", "ann@example").lacks("retired", "nightly")
 
 	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")

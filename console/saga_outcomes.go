@@ -1,7 +1,6 @@
 package console
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -61,7 +60,7 @@ func (d overviewData) EndedSagas() (table endedTable) {
 		for _, o := range table.Columns {
 			n := countOutcomes(s.Ended)[o.Name]
 			list := link("sagas", "saga", s.Saga, "outcome", o.Name, "since", overview.Span(overview.EndedWindow))
-			row.Shares = append(row.Shares, outcomeShare{o, n, shareOf(int64(n), int64(row.Total())), list})
+			row.Shares = append(row.Shares, outcomeShare{o, n, overview.Share(int64(n), int64(row.Total())), list})
 		}
 		table.Rows = append(table.Rows, row)
 	}
@@ -71,16 +70,4 @@ func (d overviewData) EndedSagas() (table endedTable) {
 // hasFaults reports whether a fault has recently ended an instance of the saga.
 func (d overviewData) hasFaults(saga string) bool {
 	return slices.ContainsFunc(d.Sagas, func(s overview.Saga) bool { return s.Saga == saga && s.Ended.Fault > 0 })
-}
-
-// shareOf formats part as a percentage of all. It rounds to neither 0% nor 100%.
-func shareOf(part, all int64) string {
-	switch percent := 100 * float64(part) / float64(max(all, 1)); {
-	case part > 0 && percent < 1:
-		return "<1%"
-	case part < all && percent > 99:
-		return ">99%"
-	default:
-		return fmt.Sprintf("%.0f%%", percent)
-	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -26,7 +27,9 @@ func TestResultsInStatusAndTheirList(t *testing.T) {
 		t.Errorf("got %s, want an empty list", got)
 	}
 
-	livetest.ReportResults(t, pool, controlText)
+	reports, err := os.ReadFile("../../internal/worker/report/testdata/results.sql")
+	livetest.Check(t, err)
+	livetest.Exec(t, pool, string(reports), controlText)
 	const faults = "STATE command pay 0 0 24 0 100% failing step delivery/ship 3 0 0 1 25% - command browse 900 99 1 0 <1% -"
 	status := output("status")
 	wantContains(t, status, "commands 25 of 1024 failed or timed out in the last 5m (2%), 99 refused", faults)

@@ -1,19 +1,8 @@
-package livetest
-
-import (
-	"testing"
-
-	"github.com/jackc/pgx/v5/pgxpool"
-)
-
-// ReportResults stores the reports of three processes in the schema daybook, as if work had ended for some minutes.
-//
-// In the two live processes, the command type pay has failed 24 of 24 times with the given error, and browse has failed
-// once in 1,000. The step ship of the saga delivery has timed out once in 4. The view parcels, the job nightly and the
-// appends have had no fault. The stopped process has the command type retired.
-func ReportResults(t testing.TB, pool *pgxpool.Pool, payError string) {
-	t.Helper()
-	Exec(t, pool, `
+-- Stores the reports of three processes, as if work had ended for some minutes. The tests of the console and the CLI use it.
+--
+-- In the two live processes, the command type pay has failed 24 of 24 times with the error $1, and browse has failed once
+-- in 1,000. The step ship of the saga delivery has timed out once in 4. The view parcels, the job nightly and the appends
+-- have had no fault. The stopped process has the command type retired.
 INSERT INTO daybook.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, stopped, skew, workers)
 SELECT 'web/' || pid, 'web', pid, '', '', '{}', now() - interval '1 hour', now(), now() + interval '1 hour', pid = 3, '0', jsonb_agg(jsonb_build_object(
          'kind', 'result', 'name', result ->> 'name',
@@ -28,5 +17,4 @@ SELECT 'web/' || pid, 'web', pid, '', '', '{}', now() - interval '1 hour', now()
                (2, '{"kind": "job", "name": "nightly", "succeeded": 1}', NULL, NULL),
                (2, '{"kind": "store", "name": "append", "succeeded": 900}', NULL, NULL),
                (3, '{"kind": "command", "name": "retired", "failed": 7}', 'panic', 'an old error')) r(pid, result, cause, error)
- GROUP BY pid`, payError)
-}
+ GROUP BY pid
