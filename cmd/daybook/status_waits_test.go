@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -73,6 +75,12 @@ func TestMissingStandbyIsTheOneCause(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	server, pool := livetest.Server(t)
+	app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Roles: []daybook.Role{daybook.API}, Store: postgres.Config{MaxConns: 2}})
+	t.Cleanup(app.Close)
+	apptest.RegisterOrders(app)
+	apptest.Start(t, app)
+	var sent sync.WaitGroup
+	defer sent.Wait()
 	monitoring := pgtest.URL(livetest.RuntimeRole(t, pool, "daybook"))
 	livetest.Exec(t, pool, `INSERT INTO daybook.consumers (consumer, version, kind, since) VALUES ('relay', 1, 'relay', now() - interval '1 day');
 INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition, expires_at) VALUES ('relay', 1, 0, 0, 63, now() - interval '1 minute')`)
@@ -83,6 +91,17 @@ INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_
 	setStandbys("ANY 2 (gone, lost)")
 	defer setStandbys("")
 	livetest.Until(t, pool, "the setting applies", "SELECT current_setting('synchronous_standby_names') <> ''")
+
+	var orders int
+	livetest.Eventually(t, "commits wait on both connections of the store", func() bool {
+		if orders < 200 {
+			orders++
+			id := fmt.Sprint(orders)
+			sent.Go(func() { _, _ = app.Send(t.Context(), id, apptest.Place{Cents: 1}) })
+		}
+		return livetest.QueryValue[int](t, pool, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") >= 2
+	})
+	livetest.Eventually(t, "Health names the standby", func() bool { return strings.Contains(app.Health(t.Context()).Reason, "Commits wait for a standby") })
 
 	for _, url := range []string{server.URL(), monitoring} {
 		wantRun(t, "status --fail-on no_worker --database "+url, exitProblem, "CRITICAL: Commits wait for a standby", "requires 2, and the server has 0", "!CRITICAL: The outbox relay")
