@@ -26,8 +26,11 @@ func (a *App) countCommands(next bus.Handler) bus.Handler {
 			return next(ctx, c)
 		}
 		call := a.tally.Begin(report.Work{Kind: report.CommandWork, Name: c.Type}).Using(a.pool)
+		var ending report.Ending
+		var fault error
+		defer func() { call.End(ending, fault) }() // also if a hook of the application panics
 		reply, err := next(ctx, c)
-		call.End(judgeCommand(ctx, call, reply, err))
+		ending, fault = judgeCommand(ctx, call, reply, err)
 		return reply, err
 	}
 }

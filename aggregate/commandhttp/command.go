@@ -163,9 +163,13 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	}
 	ctx, cancel := req.api.workContext(req.r.Context())
 	defer cancel()
-	reply, err := req.send(ctx, c, opts, headers.versions)
+	judge := &clientJudge[C]{api: req.api, endpoint: &e, command: c}
+	reply, err := req.send(instrument.WithJudge(ctx, judge), c, opts, headers.versions)
 	if err != nil {
-		return e.classifyError(w, reply, err, c)
+		if reply.Repeated || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, aggregate.ErrExpired) { // a stored outcome
+			w.Header().Set(ReplayedHeader, "true")
+		}
+		return judge.explain(reply, err)
 	}
 	return e.writeReply(req, w, c, reply)
 }
@@ -195,7 +199,6 @@ func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, err 
 // send sends a command with the first expected version. On a mismatch, it retries if the stream's actual version is
 // also in the list.
 func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, versions expectedVersions) (reply bus.Reply, err error) {
-	ctx = instrument.WithJudge(ctx, clientJudge{req.api})
 	if len(versions) == 0 {
 		return req.api.cfg.Bus.Send(ctx, c, opts...)
 	}
@@ -214,12 +217,8 @@ func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, vers
 	return reply, err
 }
 
-// classifyError prepares the error of a failed command for [API.toProblem]. It sets ReplayedHeader if the failure is a
-// stored outcome.
-func (e Endpoint[C]) classifyError(w http.ResponseWriter, reply bus.Reply, err error, c C) error {
-	if reply.Repeated || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, aggregate.ErrExpired) {
-		w.Header().Set(ReplayedHeader, "true")
-	}
+// explainError prepares the error of a failed command for [API.toProblem].
+func (e Endpoint[C]) explainError(reply bus.Reply, err error, c C) error {
 	if e.Explain != nil {
 		if p := e.Explain(err, c); p != nil {
 			return p

@@ -46,14 +46,6 @@ func (a *API) toProblem(err error) *Problem {
 	return serverProblem(err)
 }
 
-// clientJudge tells an App which errors of commands the API answers as the client's mistakes, so that they count as no
-// faults.
-type clientJudge struct{ api *API }
-
-func (j clientJudge) BlamesClient(err error) bool {
-	return !isInvalidWrite(err) && j.api.cfg.Problems.complete(j.api.toProblem(err)).Status < http.StatusInternalServerError
-}
-
 // protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization, tenants and validation.
 // Neither the registry nor the hooks of Config can override these.
 func protocolProblem(err error) *Problem {

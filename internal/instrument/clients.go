@@ -3,7 +3,9 @@ package instrument
 import "context"
 
 // Judge knows which errors of commands are the client's mistakes, such as those that an API answers with a status of 4xx.
-type Judge interface{ BlamesClient(err error) bool }
+type Judge interface {
+	BlamesClient(ctx context.Context, err error) bool
+}
 
 type judgeKey struct{}
 
@@ -15,5 +17,5 @@ func WithJudge(ctx context.Context, j Judge) context.Context {
 // BlamesClient asks the judge of ctx. It reports false if there is none.
 func BlamesClient(ctx context.Context, err error) bool {
 	j, ok := ctx.Value(judgeKey{}).(Judge)
-	return ok && j.BlamesClient(err)
+	return ok && j.BlamesClient(ctx, err)
 }

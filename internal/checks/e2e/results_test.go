@@ -34,7 +34,7 @@ func handleEndAs(ctx context.Context, _ string, c endAs) (bus.Reply, error) {
 	case "declined":
 		return bus.Reply{}, bus.Refuse("declined", errors.New("the card is declined"))
 	case "problem":
-		return bus.Reply{}, &commandhttp.Problem{Detail: "the card is declined"}
+		return bus.Reply{}, errors.New("the card is declined")
 	case "hang up":
 		ctx.Value(hangUpKey{}).(context.CancelFunc)()
 		return bus.Reply{}, ctx.Err()
@@ -96,14 +96,18 @@ func TestEndingsOfWorkAreCounted(t *testing.T) {
 	}
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus()})
 	livetest.Check(t, err)
-	commandhttp.Command(api, "POST /end", commandhttp.Endpoint[endAs]{})
+	var explained int
+	commandhttp.Command(api, "POST /end", commandhttp.Endpoint[endAs]{Explain: func(err error, _ endAs) *commandhttp.Problem {
+		explained++
+		return &commandhttp.Problem{Detail: err.Error()}
+	}})
 	recorder := httptest.NewRecorder()
 	request := httptest.NewRequestWithContext(ctx, http.MethodPost, "/end", strings.NewReader(`{"How": "problem"}`))
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set(commandhttp.KeyHeader, "request-1")
 	api.ServeHTTP(recorder, request)
-	if recorder.Code != http.StatusUnprocessableEntity {
-		t.Fatalf("got status %d and %s, want 422", recorder.Code, recorder.Body)
+	if recorder.Code != http.StatusUnprocessableEntity || explained != 1 {
+		t.Fatalf("got status %d and %s after %d calls of Explain, want 422 after one", recorder.Code, recorder.Body, explained)
 	}
 	for _, how := range []string{"done", "declined", "permanent"} {
 		_, err := app.Enqueue(ctx, "1", endAs{how})
