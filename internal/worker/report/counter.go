@@ -23,8 +23,9 @@ const (
 	sampleSize = 3 * rareBelow
 	// recoveryFactor times the usual distance between two faults must pass without one. That is rarely by chance.
 	recoveryFactor = 5
-	// longSilence is the number of unanswered requests in a row that unwilling people do not explain.
-	longSilence = 20
+	// longSilence is the number of unanswered requests in a row that unwilling people do not explain. firstSilence
+	// applies until the process has seen an answer.
+	longSilence, firstSilence = 20, 5
 )
 
 var errUndescribed = errors.New("the error is not known")
@@ -54,8 +55,8 @@ type counter struct {
 	progress     time.Time
 	last         *Failure // never modified
 	episode      episode
-	// excusable is the number of further requests that may stay unanswered. Each success restores it.
-	excusable int
+	answered     bool
+	silence      int // the unanswered requests since the latest good ending
 }
 
 // episode follows the endings from a fault until the work has recovered.
@@ -104,11 +105,17 @@ func (c *counter) end(began, now time.Time, e Ending, fault *Failure) {
 	if e == Uncounted {
 		return
 	}
+	switch {
+	case e == Unanswered && fault == nil:
+		e = Refused
+	case e == Unanswered:
+		e = TimedOut
+	case fault == nil:
+		c.answered = true
+		c.silence = 0
+	}
 	c.slotAt(now).counts.count(e)
 	c.expire(now)
-	if e == Succeeded {
-		c.excusable = longSilence
-	}
 	if fault == nil {
 		c.progress = now
 		c.slowest = max(c.slowest, now.Sub(began))
@@ -118,15 +125,12 @@ func (c *counter) end(began, now time.Time, e Ending, fault *Failure) {
 	c.episode.count(now, e, fault != nil)
 }
 
-// judgeSilence returns the ending as which an [Unanswered] request counts.
-func (c *counter) judgeSilence() Ending {
+// excusesSilence notes an [Unanswered] request, and reports whether it counts as refused.
+func (c *counter) excusesSilence() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.excusable == 0 {
-		return TimedOut
-	}
-	c.excusable--
-	return Refused
+	c.silence++
+	return c.silence <= firstSilence || c.answered && c.silence <= longSilence
 }
 
 func (ep *episode) count(now time.Time, e Ending, isFault bool) {
@@ -206,7 +210,7 @@ func (c *counter) result(now time.Time) Result {
 func (c *counter) hanging(now time.Time) (n int64, since time.Time) {
 	since = now
 	add := func(running int64, began time.Time) {
-		if running > 0 && now.Sub(began) >= max(hangsAfter, 2*c.slowest) {
+		if running > 0 && now.Sub(began) >= max(hangsAfter, min(2*c.slowest, Window)) {
 			n += running
 			if began.Before(since) {
 				since = began

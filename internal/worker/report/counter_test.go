@@ -99,13 +99,15 @@ func TestCallsThatNeverEndAreFaults(t *testing.T) {
 			t.Fatalf("after %v: got %+v, want 3 hanging calls", h.now.Sub(began), r)
 		}
 	}
-	took := h.now.Sub(began)
 	for range 3 {
 		h.end(began, h.now, Succeeded, nil)
 		h.begin(h.now)
 	}
-	if h.wait(took); h.result(h.now).Hanging != 0 {
+	if h.wait(Window - slotLength); h.result(h.now).Hanging != 0 {
 		t.Errorf("got %+v, but calls have succeeded after that long", h.result(h.now))
+	}
+	if h.wait(2 * slotLength); h.result(h.now).Hanging != 3 {
+		t.Errorf("got %+v, want 3 hanging calls after five minutes", h.result(h.now))
 	}
 }
 
@@ -118,13 +120,13 @@ func TestUnansweredRequestsAreFaultsOnceAnswersCease(t *testing.T) {
 		}
 		return tally.Results()[0].Counts
 	}
-	record(1, Unanswered) // there has never been an answer
+	record(firstSilence+1, Unanswered) // there has never been an answer
 	for range 5 {
 		record(1, Succeeded)
 		record(9, Unanswered)
 	}
-	record(1, Succeeded)
-	if got, want := record(longSilence+3, Unanswered), (Counts{Succeeded: 6, Refused: 45 + longSilence, TimedOut: 4}); got != want {
+	record(1, Refused)
+	if got, want := record(longSilence+3, Unanswered), (Counts{Succeeded: 5, Refused: firstSilence + 46 + longSilence, TimedOut: 4}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

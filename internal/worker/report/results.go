@@ -102,7 +102,7 @@ type Result struct {
 	// Counts cover the last five minutes.
 	Counts
 	// Hanging is the number of calls that have not returned for half a minute, and for twice as long as any call that
-	// went well.
+	// went well, or else for five minutes.
 	Hanging int64 `json:"hanging,omitempty"`
 	// Progress is when the work last succeeded or was refused.
 	Progress time.Time `json:"progress,omitzero"`

@@ -56,10 +56,10 @@ func (c Call) End(e Ending, err error) {
 	if c.tally == nil {
 		return
 	}
-	if e == Unanswered {
-		e = c.counter.judgeSilence()
-	}
 	fault := c.describe(e, err)
+	if e == Unanswered && !c.counter.excusesSilence() {
+		fault = c.describe(TimedOut, err)
+	}
 	c.counter.end(c.began, time.Now(), e, fault)
 	if fault == nil {
 		return
