@@ -59,7 +59,7 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 }
 
 func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
-	for _, p := range reading.Attention() {
+	for _, p := range reading.AllAttention() {
 		if p.Kind.DegradesHealth() {
 			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
 		}

@@ -62,12 +62,12 @@ func TestWorkThatKeepsFailing(t *testing.T) {
 		"two causes":                  {processes: processes{{faults(pay, 4, 0, 40, 0, unknown, ""), faults(refund, 4, 0, 40, 0, unknown, "")}}, problems: "warning work_failing, warning work_failing"},
 		"one cause": {
 			processes: processes{{faults(pay, 40, 0, 9, 0, denied, "table streams"), faults(refund, 4, 0, 9, 0, denied, "table streams"), faults(appends, 44, 0, 9, 0, denied, "table streams")}},
-			problems:  "critical work_failing", first: "Command type pay has failed 40 of 40 times (100%) in 9s, like command type refund, because permission is denied for table streams."},
-		"appends without commands": {processes: processes{{faults(appends, 4, 0, 9, 0, denied, "table totals")}}, problems: "warning work_failing",
+			problems:  "critical work_failing [writes_failing]", first: "Command type pay has failed 40 of 40 times (100%) in 9s, like command type refund, because permission is denied for table streams."},
+		"appends without commands": {processes: processes{{faults(appends, 4, 0, 9, 0, denied, "table totals")}}, problems: "warning work_failing [writes_failing]",
 			first: "Appending events has failed 4 of 4 times (100%) in 9s, because permission is denied for table totals."},
 		"leaked pool": {processes: processes{{faults(read, 40, 0, 20, 0, report.PoolExhausted, "4"), faults(enqueue, 9, 0, 20, 0, report.PoolExhausted, "4")}}, problems: "critical work_failing",
 			first: "Reading projection orders has timed out 40 of 40 times (100%) in 20s, like enqueuing commands, because all 4 connections of the application's pool are in use."},
-		"paused view": {processes: processes{{faults(read, 5, 0, 20, 0, report.ViewBehind, "orders")}}, consumer: Paused, problems: "warning paused",
+		"paused view": {processes: processes{{faults(read, 5, 0, 20, 0, report.ViewBehind, "orders")}}, consumer: Paused, problems: "warning paused [work_failing]",
 			first: "Projection orders v1 is paused. Reading projection orders has failed 5 of 5 times (100%) in 20s."},
 	} {
 		for _, state := range []string{report.Alive, report.Stopped} {
@@ -85,7 +85,7 @@ func TestWorkThatKeepsFailing(t *testing.T) {
 			r.diagnose()
 			var found []string
 			for _, p := range r.Attention() {
-				found = append(found, fmt.Sprint(p.Severity, " ", p.Kind))
+				found = append(found, strings.TrimSuffix(fmt.Sprint(p.Severity, " ", p.Kind, " ", p.Explains), " []"))
 				if p.Remedy == "" || strings.Contains(p.Summary+p.Remedy, "secret") {
 					t.Errorf("%s: want a remedy, and no stored error outside Detail: %+v", name, p)
 				}

@@ -16,7 +16,9 @@ import (
 func (r *Reading) checkResults() {
 	for _, group := range groupByCause(r.symptoms()) {
 		if !r.addToCause(group) {
-			r.reportSymptoms(group)
+			p := r.problemOf(group)
+			r.addEndedInstances(&p, group)
+			r.Problems = append(r.Problems, p)
 		}
 	}
 }
@@ -34,8 +36,7 @@ func (r *Reading) symptoms() (all []symptom) {
 	// The appends and loads of a failing command are no further symptom.
 	commands := slices.DeleteFunc(slices.Clone(all), func(s symptom) bool { return s.Kind != report.CommandWork && s.Kind != report.StepWork })
 	return slices.DeleteFunc(all, func(s symptom) bool {
-		return s.Kind == report.StoreWork && (s.Name == "append" || s.Name == "load") &&
-			slices.ContainsFunc(commands, func(o symptom) bool { return causeOf(o.last) == causeOf(s.last) })
+		return s.isAppendOrLoad() && slices.ContainsFunc(commands, func(o symptom) bool { return causeOf(o.last) == causeOf(s.last) })
 	})
 }
 
@@ -66,12 +67,11 @@ func (r *Reading) addToCause(group []symptom) bool {
 	if best < 0 {
 		return false
 	}
-	p, effect := &r.Problems[best], r.describeSymptoms(group)
-	if severity := severityOf(group); severity.rank() > p.Severity.rank() {
-		p.Severity = severity
-	}
-	p.Summary += " " + capitalize(effect) + "."
-	p.effect = cmp.Or(p.effect, effect)
+	p, failing := &r.Problems[best], r.problemOf(group)
+	p.Summary += " " + capitalize(failing.effect) + "."
+	p.effect = cmp.Or(p.effect, failing.effect)
+	failing.effect = "" // it is quoted already
+	p.symptoms = append(append(p.symptoms, failing), failing.symptoms...)
 	r.addEndedInstances(p, group)
 	return true
 }
@@ -100,7 +100,7 @@ var waitingCauses = []report.Cause{
 	report.TooSlow, report.Hanging, report.PoolExhausted, report.Overloaded, report.ViewBehind, report.Locked, report.TableLocked, report.DatabaseUnavailable,
 }
 
-func (r *Reading) reportSymptoms(group []symptom) {
+func (r *Reading) problemOf(group []symptom) Problem {
 	s := group[0]
 	about := Problem{Detail: s.last.Error, Age: r.age(s.Since), effect: r.describeSymptoms(group), waits: slices.Contains(waitingCauses, s.last.Cause)}
 	if len(group) == 1 {
@@ -113,8 +113,28 @@ func (r *Reading) reportSymptoms(group []symptom) {
 	if r.age(s.last.At) >= report.Quiet {
 		remedy += " The warning ends when the work succeeds, or 15 minutes after its last fault."
 	}
-	r.report(about, severityOf(group), WorkFailing, summary+".", remedy)
-	r.addEndedInstances(&r.Problems[len(r.Problems)-1], group)
+	about.Severity = severityOf(group)
+	about.Kind = WorkFailing
+	about.Summary = summary + "."
+	about.Remedy = OnShard(r.Shard, remedy)
+	if r.storeFailsLike(s) { // `--fail-on writes_failing` also covers a store that fails only in part
+		writes := about
+		writes.Kind = WritesFailing
+		writes.effect = ""
+		about.symptoms = []Problem{writes}
+	}
+	return about
+}
+
+// storeFailsLike reports whether appends or loads keep failing for the cause of s, other than by a timeout.
+func (r *Reading) storeFailsLike(s symptom) bool {
+	return slices.ContainsFunc(r.Results, func(o Result) bool {
+		return o.Failing && o.symptom.isAppendOrLoad() && o.symptom.Failed > 0 && causeOf(o.symptom.last) == causeOf(s.last)
+	})
+}
+
+func (s symptom) isAppendOrLoad() bool {
+	return s.Kind == report.StoreWork && (s.Name == "append" || s.Name == "load")
 }
 
 // severityOf is critical if most of some frequent work fails.
