@@ -210,9 +210,9 @@ WITH looked AS (
    CROSS JOIN LATERAL (
          SELECT min(coalesce(f.requested_at, f.slot)) FILTER (WHERE f.state = 'waiting') AS waits, coalesce(bool_or(f.state <> 'waiting'), false) AS begun
            FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL) o
-    LEFT JOIN LATERAL (
-         SELECT f.slot, f.state, f.error FROM {schema}.schedule_firings f
-          WHERE f.job = s.job AND f.tenant = s.tenant AND f.state IN ('done', 'failed') ORDER BY f.slot DESC LIMIT 1) e ON true
+    LEFT JOIN LATERAL (` + jobtimer.LastRunSQL(`
+         SELECT f.slot, f.state, f.error, f.requested_at, f.ended_at FROM {schema}.schedule_firings f
+          WHERE f.job = s.job AND f.tenant = s.tenant AND f.state IN ('done', 'failed')`) + `) e ON true
    WHERE $1::text IS NULL OR s.tenant = $1)
 SELECT n.schedules, n.late, n.failed, n.troubled, t.job, coalesce(t.tenant, ''), coalesce(t.late, interval '0'), coalesce(t.begun, false), t.seen_at,
        coalesce(t.orphaned, false), t.slot, coalesce(t.error, '')

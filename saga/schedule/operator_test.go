@@ -189,6 +189,31 @@ func TestRequestedRunsObeyOverlap(t *testing.T) {
 	w.wantSlots("replace", "60:replaced 61:done")
 }
 
+func TestExtraRunHidesNoLaterFailure(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	livetest.Exec(t, w.pool, `
+INSERT INTO daybook.schedules (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at)
+VALUES ('report', '', '0 2 * * *', 'UTC', 'once', 'forbid', '0', now() + interval '1 day', now());
+INSERT INTO daybook.schedule_firings (job, tenant, slot, state, requested_at, ended_at)
+VALUES ('report', '', '2026-03-01 02:00Z', 'failed', NULL, '2026-03-01 02:01Z'),
+       ('report', '', '2026-03-01 09:00Z', 'done', '2026-03-01 09:00Z', '2026-03-01 09:01Z')`)
+	for _, c := range []struct {
+		name, change string
+		failed       int
+	}{
+		{"an extra run after the failure", "error = ''", 0},
+		{"the slot ran after a pause", "ended_at = '2026-03-01 10:00Z'", 1},
+		{"its repetition failed too", "requested_at = '2026-03-01 11:00Z', ended_at = '2026-03-01 11:01Z'", 1},
+		{"its repetition succeeded", "state = 'done'", 0},
+	} {
+		livetest.Exec(t, w.pool, "UPDATE daybook.schedule_firings SET "+c.change+" WHERE state = 'failed'")
+		if s, err := Summarize(t.Context(), w.pool); err != nil || s.Failed != c.failed {
+			t.Errorf("%s: got %d failed schedules and error %v, want %d", c.name, s.Failed, err, c.failed)
+		}
+	}
+}
+
 func TestEachRunIsCountedOnce(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -135,9 +135,9 @@ SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.too_late, c
  CROSS JOIN LATERAL (
        SELECT count(*) AS open, count(*) FILTER (WHERE x.attempt > 0) AS started, count(x.requested_at) AS requested
          FROM {schema}.schedule_firings x WHERE x.job = s.job AND x.tenant = s.tenant AND x.ended_at IS NULL) o
-  LEFT JOIN LATERAL (
+  LEFT JOIN LATERAL (` + jobtimer.LastRunSQL(`
        SELECT x.tenant, x.slot, x.state, x.attempt, x.error, x.requested_at, x.started_at, x.ended_at FROM {schema}.schedule_firings x
-        WHERE x.job = s.job AND x.tenant = s.tenant AND x.state IN ('done', 'failed') ORDER BY x.slot DESC LIMIT 1) f ON true
+        WHERE x.job = s.job AND x.tenant = s.tenant AND x.state IN ('done', 'failed')`) + `) f ON true
  WHERE ($1::text = '' OR s.job = $1) AND ($2::text = '' OR s.tenant = $2) AND (s.job, s.tenant) > ($3::text, $4::text)
  ORDER BY s.job, s.tenant LIMIT nullif($5::int, 0) + 1`
 

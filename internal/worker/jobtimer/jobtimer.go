@@ -67,3 +67,13 @@ func Title(job, tenant string) string {
 	}
 	return job + " of " + tenant
 }
+
+// LastRunSQL selects the last run of a schedule. ended must select its finished runs, with the columns slot, requested_at
+// and ended_at. The last run has the latest slot, but an extra run does not hide a scheduled one that has ended after it.
+func LastRunSQL(ended string) string {
+	return `
+SELECT * FROM (
+  SELECT *, max(ended_at) FILTER (WHERE NOT extra) OVER () AS scheduled_end FROM (
+    SELECT *, coalesce(requested_at <= slot + interval '10 minutes', false) AS extra FROM (` + ended + ` ORDER BY slot DESC LIMIT 5) latest) latest) latest
+ WHERE NOT extra OR (ended_at < scheduled_end) IS NOT TRUE ORDER BY slot DESC LIMIT 1`
+}
