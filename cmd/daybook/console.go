@@ -141,6 +141,7 @@ func (f consoleFlags) access(password string, namedDatabase bool) (console.Autho
 
 // open serves the console of the database, or of all shards.
 func (f consoleFlags) open(ctx context.Context, s *settings, password string) error {
+	s.reportsWaits = true // on its pages
 	logs := slog.NewTextHandler(s.errOut, nil)
 	cfg := daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}}
 	authorize, access := f.access(password, s.hasExplicitDatabase())

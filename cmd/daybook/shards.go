@@ -80,7 +80,9 @@ func (s *settings) withShards(ctx context.Context, f func(*placement.Cluster) er
 			return placement.Blame(name, err)
 		}
 		defer c.Pools[name].Close()
-		defer s.watchWaits(ctx, cfg, name)()
+		if !s.reportsWaits {
+			defer s.watchWaits(ctx, cfg, name)()
+		}
 	}
 	return f(c)
 }
