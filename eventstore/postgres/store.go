@@ -173,7 +173,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
 	s.lockWaits = lockwait.New(max(1, cfg.MaxConns/2-1)) // fewer than s.locking, so that other streams can still be locked
 	s.appends = report.Appends{DB: pool, Schema: cfg.Schema, Logger: cfg.Logger, ProbeSQL: probeSQL, Join: s.reporter}
-	s.appends.CountIn(report.TallyFrom(ctx))
+	s.appends.Count(ctx)
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,7 @@ type Appends struct {
 	Join func(context.Context) (r *Reporter, leave func())
 
 	tally   *Tally
+	inApp   bool
 	tracker Tracker               // fails while the probe does
 	suspect atomic.Pointer[Cause] // of a fault since the last probe
 	probing sync.Mutex
@@ -44,10 +46,21 @@ type Appends struct {
 	closed    bool
 }
 
-// CountIn makes t count the appends and loads, and includes all its results in the report. Call it before the first use.
-func (a *Appends) CountIn(t *Tally) {
-	a.tally = t
-	t.callOnFault(a.startWatch)
+// Count starts the counting: in the tally of [WithTally] if ctx has one, all of whose results the report then includes.
+// Call it before the first use.
+func (a *Appends) Count(ctx context.Context) {
+	if a.tally, a.inApp = ctx.Value(tallyKey{}).(*Tally); !a.inApp {
+		a.tally = new(Tally)
+	}
+	a.tally.callOnFault(a.startWatch)
+}
+
+// needsReport reports whether work fails often enough to start a report in a process that has none. The timeouts of a
+// store without an App start no background work.
+func (a *Appends) needsReport() bool {
+	return slices.ContainsFunc(a.tally.Results(), func(r Result) bool {
+		return r.Trouble != nil && r.Trouble.Significant() && (a.inApp || r.Trouble.Failed >= minFaults && r.LastError.Cause != DatabaseUnavailable)
+	})
 }
 
 // Record records the result of an append of the given number of events.
@@ -111,7 +124,7 @@ func (a *Appends) watch(ctx context.Context) {
 	for joined, needed := false, true; needed && backoff.Sleep(ctx, probeEvery); {
 		failing := a.Check(ctx).Failing()
 		a.mu.Lock()
-		unreported := a.reporters == 0 && (failing || a.tally.troubled())
+		unreported := a.reporters == 0 && (failing || a.needsReport())
 		if needed = failing || unreported || a.suspect.Load() != nil; !needed {
 			defer a.endWatch()
 			a.endWatch = nil

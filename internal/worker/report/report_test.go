@@ -119,11 +119,14 @@ func TestAppendsIgnoreErrorsOfTheRequest(t *testing.T) {
 	for _, err := range []error{
 		&eventstore.ConflictError{}, &eventstore.InvalidError{}, eventstore.ErrBusy, context.Canceled, context.DeadlineExceeded,
 		errors.New("refused by an inline view"), &net.OpError{Err: errors.New("another service is down")},
-		personal.ErrNoKeys, &pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
+		&pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
 	} {
 		if report.StoreEnding(err, 0) == report.Failed {
 			t.Errorf("%v counts as a failure", err)
 		}
+	}
+	if report.StoreEnding(personal.ErrNoKeys, 0) != report.Failed {
+		t.Error("missing keys need an operator, but count as no failure")
 	}
 }
 

@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -129,11 +128,6 @@ func (t *Tally) resultsAt(now time.Time) (all []Result) {
 	return all
 }
 
-// troubled reports whether any work has had enough faults to be a problem.
-func (t *Tally) troubled() bool {
-	return slices.ContainsFunc(t.Results(), func(r Result) bool { return r.Trouble != nil && r.Trouble.Significant() })
-}
-
 // callOnFault makes t call notify after each fault.
 func (t *Tally) callOnFault(notify func()) {
 	t.mu.Lock()
@@ -146,12 +140,4 @@ type tallyKey struct{}
 // WithTally returns the context with which an App opens its store. The store then counts in t, and reports it.
 func WithTally(ctx context.Context, t *Tally) context.Context {
 	return context.WithValue(ctx, tallyKey{}, t)
-}
-
-// TallyFrom returns the tally of ctx, or a new one.
-func TallyFrom(ctx context.Context) *Tally {
-	if t, ok := ctx.Value(tallyKey{}).(*Tally); ok {
-		return t
-	}
-	return new(Tally)
 }
