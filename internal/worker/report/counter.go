@@ -62,7 +62,8 @@ type counter struct {
 // episode follows the endings from a fault until the work has recovered.
 type episode struct {
 	Trouble
-	calm int64 // the endings since the latest fault
+	// calm holds the endings since the latest fault.
+	calm Counts
 	// sample holds the latest endings, so that an episode ends when its faults have become rare.
 	sample      Counts
 	sampleSince time.Time
@@ -140,9 +141,9 @@ func (ep *episode) count(now time.Time, e Ending, isFault bool) {
 	case ep.Since.IsZero():
 		return
 	case isFault:
-		ep.calm = 0
+		ep.calm = Counts{}
 	default:
-		ep.calm++
+		ep.calm.count(e)
 	}
 	ep.Counts.count(e)
 	ep.sample.count(e)
@@ -158,7 +159,11 @@ func (ep *episode) count(now time.Time, e Ending, isFault bool) {
 }
 
 // mixed returns the number of good endings between the episode's first and latest fault.
-func (ep *episode) mixed() int64 { return ep.Total() - ep.Faults() - ep.calm }
+func (ep *episode) mixed() int64 { return ep.Total() - ep.Faults() - ep.calm.Total() }
+
+// seemsRepaired reports whether the work has succeeded for the first time since the faults began. A refusal shows less,
+// because it may not have reached the faulty code. The episode resumes if another fault follows.
+func (ep *episode) seemsRepaired() bool { return ep.Succeeded > 0 && ep.Succeeded == ep.calm.Succeeded }
 
 // expire ends an episode whose faults have stopped.
 func (c *counter) expire(now time.Time) {
@@ -169,7 +174,7 @@ func (c *counter) expire(now time.Time) {
 	if quiet >= faultExpiry {
 		c.last = nil
 		*ep = episode{}
-	} else if quiet >= calmFor && ep.calm*ep.Faults() >= recoveryFactor*(ep.Faults()+ep.mixed()) {
+	} else if quiet >= calmFor && ep.calm.Total()*ep.Faults() >= recoveryFactor*(ep.Faults()+ep.mixed()) {
 		*ep = episode{}
 	}
 }
@@ -184,8 +189,7 @@ func (c *counter) result(now time.Time) Result {
 			r.Add(s.counts)
 		}
 	}
-	// After nothing but faults, one good ending suggests a repair. The episode resumes if another fault follows.
-	if ep := c.episode; !ep.Since.IsZero() && (ep.calm == 0 || ep.mixed() > 0) {
+	if ep := c.episode; !ep.Since.IsZero() && !ep.seemsRepaired() {
 		r.Trouble = &ep.Trouble
 	}
 	var since time.Time

@@ -48,19 +48,21 @@ func TestTroubleLastsUntilWorkRecovers(t *testing.T) {
 		events func(*history)
 		want   bool
 	}{
-		"two faults":           {func(h *history) { h.repeat(2, "F", time.Second) }, false},
-		"refusals":             {func(h *history) { h.repeat(1000, "r", ms) }, false},
-		"rare work":            {func(h *history) { h.repeat(3, "F", 10*time.Minute) }, true},
-		"rare work, half good": {func(h *history) { h.repeat(3, "sF", 3*time.Minute) }, true},
-		"one in twenty":        {func(h *history) { sometimes(h, 200, 19) }, true},
-		"one in five hundred":  {func(h *history) { sometimes(h, 200, 499) }, false},
-		"outage after a day":   {func(h *history) { sometimes(h, 200, 499); h.repeat(50, "F", 10*ms) }, true},
-		"bursts":               {func(h *history) { h.repeat(3, "FFFFFssssssssssssssssssssssssssssssssssssssss", 100*ms) }, true},
-		"repaired":             {func(h *history) { h.repeat(500, "F", time.Second); h.repeat(1, "s", ms) }, false},
-		"repaired, but mixed":  {func(h *history) { h.repeat(50, "FFs", time.Second); h.repeat(12, "s", time.Second) }, false},
-		"fault after recovery": {func(h *history) { h.repeat(500, "F", ms); h.repeat(1, "sssssssssssF", time.Second) }, false},
-		"back to rare faults":  {func(h *history) { h.repeat(9000, "F", 10*ms); sometimes(h, 5, 499) }, false},
-		"no further call":      {func(h *history) { h.repeat(5, "F", ms); h.wait(faultExpiry) }, false},
+		"two faults":              {func(h *history) { h.repeat(2, "F", time.Second) }, false},
+		"refusals":                {func(h *history) { h.repeat(1000, "r", ms) }, false},
+		"rare work":               {func(h *history) { h.repeat(3, "F", 10*time.Minute) }, true},
+		"rare work, half good":    {func(h *history) { h.repeat(3, "sF", 3*time.Minute) }, true},
+		"one in twenty":           {func(h *history) { sometimes(h, 200, 19) }, true},
+		"one in five hundred":     {func(h *history) { sometimes(h, 200, 499) }, false},
+		"outage after a day":      {func(h *history) { sometimes(h, 200, 499); h.repeat(50, "F", 10*ms) }, true},
+		"bursts":                  {func(h *history) { h.repeat(3, "FFFFFssssssssssssssssssssssssssssssssssssssss", 100*ms) }, true},
+		"repaired":                {func(h *history) { h.repeat(500, "F", time.Second); h.repeat(1, "s", ms) }, false},
+		"refused before the bug":  {func(h *history) { h.repeat(1, "FFFFr", time.Minute) }, true},
+		"repaired after refusals": {func(h *history) { h.repeat(1, "FFFFrFs", time.Second) }, false},
+		"repaired, but mixed":     {func(h *history) { h.repeat(50, "FFs", time.Second); h.repeat(12, "s", time.Second) }, false},
+		"fault after recovery":    {func(h *history) { h.repeat(500, "F", ms); h.repeat(1, "sssssssssssF", time.Second) }, false},
+		"back to rare faults":     {func(h *history) { h.repeat(9000, "F", 10*ms); sometimes(h, 5, 499) }, false},
+		"no further call":         {func(h *history) { h.repeat(5, "F", ms); h.wait(faultExpiry) }, false},
 	} {
 		h := &history{now: epoch}
 		if c.events(h); h.significant() != c.want {

@@ -79,6 +79,19 @@ func (r *Reporter) collectResults() []Result {
 	return all
 }
 
+// hasRecovered reports whether work that is a problem in the stored row is none any more.
+func (r *Reporter) hasRecovered() bool {
+	isProblem := func(r Result) bool { return r.Trouble != nil && r.Trouble.Significant() }
+	if !slices.ContainsFunc(r.storedResults, isProblem) {
+		return false
+	}
+	troubled := map[Work]bool{}
+	for _, now := range r.collectResults() {
+		troubled[now.Work] = troubled[now.Work] || now.Trouble != nil
+	}
+	return slices.ContainsFunc(r.storedResults, func(stored Result) bool { return isProblem(stored) && !troubled[stored.Work] })
+}
+
 // sameResult reports whether a row that holds a need not be replaced to show b.
 func sameResult(a, b Result) bool {
 	return a.Work == b.Work && a.Counts == b.Counts && a.Progress.Equal(b.Progress) && a.LastError == b.LastError &&

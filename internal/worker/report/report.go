@@ -4,8 +4,8 @@
 // A worker keeps its successes and failures in a [Tracker], and adds itself to the [Reporter] of its process. The
 // Reporter sends the row with the lease renewals, or alone if there are none.
 //
-// A [Tally] counts how commands, reads, saga steps and jobs end. Its results travel in the same row, and never cause a
-// write of their own.
+// A [Tally] counts how commands, reads, saga steps and jobs end. Its results travel in the same row. Only the end of a
+// problem causes a write of its own.
 //
 // # Invariants
 //

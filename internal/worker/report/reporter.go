@@ -216,7 +216,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 		return nil
 	}
 	d := &Delivery{r: r, workers: r.collect()}
-	changed := r.stored == nil || !slices.EqualFunc(r.stored, d.workers, sameCondition)
+	changed := r.stored == nil || !slices.EqualFunc(r.stored, d.workers, sameCondition) || r.hasRecovered()
 	due := time.Since(r.renewedAt) >= age
 	switch {
 	case r.started.IsZero(), !changed && !due,
