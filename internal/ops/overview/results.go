@@ -124,7 +124,7 @@ func (r *Reading) judge(sum Result, parts []processResult) (all symptom, failing
 func (r *Reading) lasts(s symptom) bool {
 	c := causeOf(s.last)
 	lasted := s.last.At.Sub(s.Since)
-	if !c.shared && s.Faults() == s.Total() { // nothing suggests that the fault has passed
+	if !c.shared && s.Succeeded == 0 { // nothing suggests that the fault has passed
 		lasted = r.age(s.Since)
 	}
 	return s.Significant() && lasted >= min(c.grace, lastingAfter)

@@ -96,3 +96,41 @@ func TestWorkThatKeepsFailing(t *testing.T) {
 		}
 	}
 }
+
+func TestFailingStepJoinsTheLineOfItsCause(t *testing.T) {
+	t.Parallel()
+	now := time.Unix(1e9, 0)
+	failing := func(step string) report.Result {
+		counts := report.Counts{Failed: 5}
+		return report.Result{
+			Work: report.Work{Kind: report.StepWork, Name: "hire", Step: step}, Counts: counts,
+			Trouble: &report.Trouble{Since: now.Add(-time.Minute), Counts: counts}, LastError: &report.Failure{Cause: report.HandlerError, At: now},
+		}
+	}
+	breaker := func(commandType string) []Problem {
+		return []Problem{{Severity: Warning, Kind: BreakerOpen, Subject: Subject{CommandType: commandType}}}
+	}
+	type results = []report.Result
+	for name, c := range map[string]struct {
+		results results
+		others  []Problem
+		want    string
+	}{
+		"a step and its undo":  {results{failing("deposit"), failing("deposit/undo")}, nil, "[work_failing]"},
+		"two steps":            {results{failing("deposit"), failing("lock")}, nil, "[work_failing work_failing]"},
+		"its breaker":          {results{failing("deposit"), failing("deposit/undo")}, breaker("saga.hire.v2.deposit"), "[breaker_open]"},
+		"another breaker":      {results{failing("deposit")}, breaker("saga.hire.v2.deposits"), "[breaker_open work_failing]"},
+		"undos that are stuck": {results{failing("deposit/undo")}, []Problem{{Severity: Critical, Kind: SagaStuck, Subject: Subject{Saga: "hire"}}}, "[saga_stuck]"},
+	} {
+		r := Reading{At: now, Problems: c.others, Processes: []report.Process{{State: report.Alive, Results: c.results}}}
+		r.sumResults()
+		r.checkResults()
+		var kinds []Kind
+		for _, p := range r.Problems {
+			kinds = append(kinds, p.Kind)
+		}
+		if fmt.Sprint(kinds) != c.want {
+			t.Errorf("%s: got %v, want %s", name, kinds, c.want)
+		}
+	}
+}

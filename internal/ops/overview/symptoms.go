@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -40,12 +41,14 @@ func (r *Reading) symptoms() (all []symptom) {
 	})
 }
 
-// groupByCause joins the symptoms that have one known cause. Panics of one kind of work usually share a bug.
+// groupByCause joins the symptoms that have one known cause. Panics of one kind of work usually share a bug, and a step
+// shares its service with its undo.
 func groupByCause(all []symptom) (groups [][]symptom) {
 	for _, s := range all {
 		c := causeOf(s.last)
 		i := slices.IndexFunc(groups, func(g []symptom) bool {
-			return causeOf(g[0].last) == c && (c.shared || s.last.Cause == report.Panicked && s.Kind == g[0].Kind)
+			sameStep := s.Kind == report.StepWork && g[0].Kind == s.Kind && g[0].Name == s.Name && g[0].declaredStep() == s.declaredStep()
+			return causeOf(g[0].last) == c && (c.shared || sameStep || s.last.Cause == report.Panicked && s.Kind == g[0].Kind)
 		})
 		if i < 0 {
 			groups = append(groups, []symptom{s})
@@ -84,11 +87,15 @@ func (p Problem) explainsAll(group []symptom) bool {
 			p.Kind == WorkerMissing && p.Subject == Subject{}
 	case p.cause.shared && p.cause == causeOf(s.last):
 		return true
+	case s.Kind == report.StepWork && (p.Kind == BreakerOpen || p.Kind == CommandsRetrying):
+		return s.isCalledBy(p.Subject.CommandType)
 	case len(group) > 1:
 		return false
 	case s.Kind == report.CommandWork:
 		return p.Subject.CommandType == s.Name && slices.Contains([]Kind{HandlerMissing, BreakerOpen, CommandsRetrying}, p.Kind) ||
 			p.Kind == CommandsFailed && p.failedType == s.Name
+	case s.Kind == report.StepWork: // an undo that has failed waits for an operator
+		return s.isUndo() && p.Kind == SagaStuck && p.Subject.Saga == s.Name
 	case s.Kind == report.JobWork:
 		return p.Subject.Job == s.Name && (p.Kind == ScheduleFailed || p.Kind == Retrying)
 	}
@@ -194,14 +201,25 @@ func (s symptom) title() string {
 	case report.ReadWork:
 		return "reading projection " + name
 	case report.StepWork:
-		if step, undo := strings.CutSuffix(s.Step, "/undo"); undo {
-			return fmt.Sprintf("the undo of step %s of saga %s", step, name)
+		if s.isUndo() {
+			return fmt.Sprintf("the undo of step %s of saga %s", s.declaredStep(), name)
 		}
 		return fmt.Sprintf("step %s of saga %s", s.Step, name)
 	case report.JobWork:
 		return "job " + name
 	}
 	return cmp.Or(storeWorkTitles[s.Name], "work "+name)
+}
+
+func (s symptom) isUndo() bool { return strings.HasSuffix(s.Step, flow.UndoSuffix) }
+
+func (s symptom) declaredStep() string { return strings.TrimSuffix(s.Step, flow.UndoSuffix) }
+
+// isCalledBy reports whether a command type runs the function of the step s or of its undo, in any version.
+func (s symptom) isCalledBy(commandType string) bool {
+	rest, ofSaga := strings.CutPrefix(commandType, "saga."+s.Name+".v")
+	parts := strings.Split(rest, ".") // the version, the step and, for an undo, a suffix
+	return ofSaga && len(parts) > 1 && parts[1] == s.declaredStep()
 }
 
 func (s symptom) subject() Subject {
@@ -228,7 +246,7 @@ func (s symptom) reason() string {
 
 func (s symptom) remedy() string {
 	remedy := causeOf(s.last).remedy
-	if s.last.Cause == report.HandlerError && (s.Kind == report.CommandWork || s.Kind == report.StepWork) {
+	if s.last.Cause == report.HandlerError && (s.Kind == report.CommandWork || s.Kind == report.StepWork && !s.isUndo()) {
 		remedy += " If the error is a business refusal, return it with bus.Refuse."
 	}
 	return remedy

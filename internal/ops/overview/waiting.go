@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/queue"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // This file has the commands that wait in the table queued_commands, which the dispatcher's checkpoint does not show.
@@ -156,7 +157,9 @@ func (r *Reading) checkWaiting(c Consumer) {
 			about.Subject.Tenant = w.Tenant
 			about.Detail = w.Reason
 			about.Age = r.age(w.OpenedAt)
-			r.report(about, severityAfter(about.Age), BreakerOpen,
+			// The retries before the breaker opened may have been a warning already.
+			lasting := lag.Age >= retryGrace || retry.Policy{}.Exhausted(w.Failures)
+			r.report(about, escalate(lasting && about.Age < retryGrace, severityAfter(about.Age), Warning), BreakerOpen,
 				fmt.Sprintf("The circuit breaker of command type %s%s has been open for %s, and holds %s.", name, w.describeTenants(), Span(about.Age), lag.describe("command")),
 				"Restore the service that the handler calls, or fix the handler. One attempt runs every second, and the first success closes the breaker.")
 		case w.Cause == queue.ForHandler:

@@ -69,6 +69,8 @@ SELECT position, position, id, 0, 'commands', key, '', recorded_at FROM queued_c
 			"The command dispatcher is retrying 2 commands of type charge, the oldest for 2m.", 2, 2},
 		{"breaker", sql{dispatcher, waiting("charge", "acme", 2), failedTwice, waiting("charge", "acme", 3), oneRuns, breakerOpen}, "warning breaker_open",
 			"The circuit breaker of command type charge for tenant acme has been open for 2m, and holds 5 commands.", 5, 5},
+		{"breaker that has just opened", sql{dispatcher, waiting("charge", "", 2), failedTwice, breakerOpen, `UPDATE command_lanes SET opened_at = now() + interval '1 hour'`},
+			"warning breaker_open", "The circuit breaker of command type charge has been open for 0s, and holds 2 commands.", 2, 2},
 		{"breakers of two tenants", sql{dispatcher, waiting("charge", "acme", 2), waiting("charge", "bolt", 1), failedTwice, breakerOpen}, "warning breaker_open",
 			"The circuit breaker of command type charge for tenant acme and 1 other has been open for 2m, and holds 3 commands.", 3, 3},
 		{"no handler", sql{dispatcher, waiting("charge", "", 2), handedOver}, "critical no_handler",
