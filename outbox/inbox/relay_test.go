@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -200,6 +201,7 @@ func TestRejectedMessageFromRelayToInbox(t *testing.T) {
 	open := func() (stop func()) {
 		cfg := fx.config()
 		cfg.Partitions = 64
+		cfg.Lease = 20 * time.Second // an inbox without its lease unsubscribes, and the channel then drops the messages
 		in, err := New(service, channel, cfg, recordMessage)
 		if err != nil {
 			t.Fatal(err)
