@@ -82,7 +82,9 @@ func (r *reader) readFailing(ctx context.Context) error {
 			w.subject, w.remedy = Subject{Saga: saga, Key: key}, explainSaga(saga, key)
 			w.title = fmt.Sprintf("Timer %s of saga %s %s", timer, saga, safetext.Shorten(key, 80))
 		case "job":
-			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."+ifJobRemoved(owner)
+			w.subject = Subject{Job: owner}
+			w.title = "Job " + owner
+			w.remedy = "Fix the job, or restore the service that it calls." + ifJobRemoved(owner)
 		default:
 			w.subject, w.title = Subject{}, "The erasure callback OnForget of projection "+owner
 			w.remedy = "See the error with `daybook erasure list`, and deploy a fix."
