@@ -23,7 +23,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -52,31 +51,7 @@ func newPrimary(t *testing.T) primary {
 
 const waitingForStandby = " FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
-func (p primary) setStandbys(names string) {
-	livetest.Exec(p.t, p.admin, "ALTER SYSTEM SET synchronous_standby_names = '"+names+"'")
-	livetest.Exec(p.t, p.admin, "SELECT pg_reload_conf()")
-}
-
-// loseStandby returns when commits wait. The returned function ends the waits.
-func (p primary) loseStandby() (restore func()) {
-	p.setStandbys("absent")
-	livetest.Eventually(p.t, "commits wait", func() bool {
-		ended := make(chan error, 1)
-		go func() { ended <- pgsql.AwaitStandbys(p.t.Context(), p.admin) }()
-		livetest.Eventually(p.t, "the commit returns", func() bool {
-			p.cancelWaits()
-			return len(ended) > 0
-		})
-		return errors.Is(<-ended, eventstore.ErrUnconfirmed)
-	})
-	restore = func() { p.setStandbys("") }
-	p.t.Cleanup(restore)
-	return restore
-}
-
-func (p primary) cancelWaits() {
-	livetest.Exec(p.t, p.admin, "SELECT pg_cancel_backend(pid)"+waitingForStandby)
-}
+func (p primary) cancelWaits() { livetest.CancelStandbyWaits(p.t, p.admin) }
 
 // interrupt runs call, and cancels its wait for the standby through its context or on the server.
 func (p primary) interrupt(byContext bool, call func(context.Context) error) error {
@@ -171,7 +146,7 @@ func TestCancelledWaitForStandbyIsUnconfirmed(t *testing.T) {
 		livetest.Check(t, call(t.Context(), "first-"+name))
 	}
 
-	restore := p.loseStandby()
+	restore := livetest.LoseStandby(t, p.admin)
 	livetest.Check(t, postgres.Migrate(t.Context(), p.pool, postgres.MigrateConfig{})) // it has nothing to commit
 	for name, call := range calls {
 		for _, byContext := range []bool{false, true} {
@@ -291,7 +266,7 @@ func TestInboxAcknowledgesNoUnconfirmedCommit(t *testing.T) {
 	close(broker.start)
 	livetest.Eventually(t, "the handler runs", handling.Load)
 
-	restore := p.loseStandby()
+	restore := livetest.LoseStandby(t, p.admin)
 	const epochSQL = "SELECT epoch FROM daybook.segments WHERE consumer = 'mail'"
 	epoch := livetest.QueryValue[int](t, p.admin, epochSQL)
 	close(standbyLost)

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -154,4 +155,14 @@ func TestClassify(t *testing.T) {
 			t.Errorf("%v with fallback %s: got %s of %q, want %s of %q", c.err, c.fallback, cause, object, c.want, c.object)
 		}
 	}
+}
+
+func TestReportDoesNotWaitForAStandby(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	_, pool := livetest.Server(t)
+	restore := livetest.LoseStandby(t, pool)
+	defer restore() // a write that waits would hold up the reporter's stop
+	start(t, pool, "a")
+	await(t, pool, "a", func(p report.Process) bool { return p.State == report.Alive })
 }

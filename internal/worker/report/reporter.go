@@ -31,7 +31,8 @@ const (
 )
 
 const (
-	writeSQL = `SELECT {schema}.write_report($1::text::jsonb)`
+	// writeSQL does not wait for the disk or a standby. The next report replaces a lost one.
+	writeSQL = `SELECT {schema}.write_report($1::text::jsonb) FROM set_config('synchronous_commit', 'off', true)`
 	// CarrySQL writes a report as the [registry.Extra] of a lease renewal.
 	CarrySQL = `SELECT {schema}.write_report($10::text::jsonb)`
 )
