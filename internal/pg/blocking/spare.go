@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // Impatience is how long a statement on a [Spare] waits for a lock.
@@ -42,17 +43,11 @@ func (o *Observer) OpenSpare(ctx context.Context, like *pgxpool.Config) (*Spare,
 	if cfg.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // the URL may lead through a pooler
 	}
-	setUp := cfg.AfterConnect
-	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		if setUp != nil {
-			if err := setUp(ctx, conn); err != nil {
-				return err
-			}
-		}
+	pgsql.AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {
 		// A pooler announces its own process ID instead of the backend's.
 		_, err := conn.Exec(ctx, fmt.Sprintf("SELECT set_config('lock_timeout', '%s', false) WHERE pg_backend_pid() = %d", Impatience, conn.PgConn().PID()))
 		return err
-	}
+	})
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
 		o.spare.Unlock()
