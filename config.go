@@ -62,7 +62,8 @@ type Config struct {
 	// Roles selects what this process runs. Default: API and Workers.
 	Roles []Role
 	// MaxConns limits the connections that the App opens, in addition to those of the pool passed to [New].
-	// Default 16, at least 6, or 8 with a KMS. An erasure and the check of a slow statement briefly take one more each.
+	// Default 16, at least 6, or 8 with a KMS. An erasure, the check of a slow statement, and a slow reading of Health
+	// or the gauges briefly take one more each.
 	MaxConns int32
 	// Schema is the PostgreSQL schema of the event store. Default "daybook".
 	Schema string

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook"
@@ -38,12 +39,18 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 		livetest.Check(t, apptest.WaitIdle(t, app))
 		apptest.WantStatus(t, pool, apptest.StatusView("status119"), prefix+"31", "shipped")
 	}
+	start := func(pool *pgxpool.Pool) *daybook.App { // apptest.Start calls Health, whose slow reading takes one more
+		app := apptest.New(t, pool, register)
+		livetest.Check(t, app.Migrate(t.Context()))
+		livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+		return app
+	}
 	activePool, activeConns := apptest.CountConns(t, pool)
-	active := apptest.Start(t, apptest.New(t, activePool, register))
+	active := start(activePool)
 	work(active, "first")
 
 	standbyPool, standbyConns := apptest.CountConns(t, pool)
-	standby := apptest.Start(t, apptest.New(t, standbyPool, register))
+	standby := start(standbyPool)
 	livetest.Until(t, pool, "both processes relay",
 		"SELECT count(DISTINCT owner) = 2 FROM daybook.segments WHERE consumer = 'outbox-relay' AND expires_at > now()")
 	work(standby, "second")
