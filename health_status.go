@@ -2,6 +2,7 @@ package daybook
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,10 @@ const (
 	statusTimeout = 2 * time.Second
 	// A reading takes about thirty statements, so Health reuses it. A problem expires sooner, so that its repair shows.
 	statusQuietFor, statusProblemFor = 15 * time.Second, time.Second
+	// statusUnknownFor replaces statusQuietFor after a reading that ran out of time, and so may have missed a problem.
+	statusUnknownFor = 3 * time.Second
+	// statusDoubtFor is how long a problem outlasts readings that lack a part.
+	statusDoubtFor = 30 * time.Second
 )
 
 // statusCache holds the problem of the latest reading of the store's status.
@@ -27,6 +32,7 @@ type statusCache struct {
 
 	reading sync.Mutex // held by the caller that reads; the others use the previous result
 	expires time.Time
+	seen    time.Time // when a reading last had a problem
 }
 
 // statusProblem returns the most urgent problem of `daybook status` that holds up work, or nil. It covers the problems
@@ -42,20 +48,34 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 	}
 	bounded, cancel := a.latency.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	// After an error, the previous result stays. The store's health shows an outage.
-	if reading, err := c.monitor.Read(bounded, a.healthDB(r), a.cfg.Schema); err == nil {
-		c.problem.Store(firstBlockingProblem(reading))
+	reading, err := c.monitor.Read(bounded, a.healthDB(r), a.cfg.Schema)
+	if err == nil || ctx.Err() == nil { // if only this caller gave up, the next one reads again
+		c.update(reading, err, time.Now())
+	}
+	return c.problem.Load()
+}
+
+// update takes the result of a reading. After an error, the previous problem stays; the store's health shows an outage.
+func (c *statusCache) update(reading overview.Reading, err error, now time.Time) {
+	problem := firstBlockingProblem(reading)
+	incomplete := len(reading.Unknown) > 0
+	if problem != nil {
+		c.seen = now
+	}
+	inDoubt := problem == nil && incomplete && !c.heldUp.Load() && now.Sub(c.seen) < statusDoubtFor
+	if err == nil && !inDoubt {
+		c.problem.Store(problem)
 		urgent := reading.Attention()
 		c.heldUp.Store(len(urgent) > 0 && (urgent[0].Kind == overview.TableLocked || urgent[0].Kind == overview.StandbyMissing))
-	} else if ctx.Err() != nil { // only this caller gave up, so the next one reads again
-		return c.problem.Load()
 	}
-	problem, keep := c.problem.Load(), statusQuietFor
-	if problem != nil || c.monitor.Undecided() {
-		keep = statusProblemFor
+	switch {
+	case c.problem.Load() != nil, c.monitor.Undecided():
+		c.expires = now.Add(statusProblemFor)
+	case incomplete, errors.Is(err, context.DeadlineExceeded):
+		c.expires = now.Add(statusUnknownFor)
+	default:
+		c.expires = now.Add(statusQuietFor)
 	}
-	c.expires = time.Now().Add(keep)
-	return problem
 }
 
 func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
