@@ -20,10 +20,6 @@ const maxLocks = 3
 // readLocks finds the locks on the tables of the store and its projections, and a missing standby. It waits for none of
 // them, but watches a new lock until it has ended or is lasting, for at most half of the remaining time.
 func (r *reader) readLocks(ctx context.Context, observer *blocking.Observer) error {
-	patience := 2 * blocking.Lasting
-	if deadline, set := ctx.Deadline(); set {
-		patience = min(patience, time.Until(deadline)/2)
-	}
 	var placesRead bool
 	matters := func(l blocking.Lock) bool {
 		if l.Schema != r.Schema && !placesRead {
@@ -32,7 +28,7 @@ func (r *reader) readLocks(ctx context.Context, observer *blocking.Observer) err
 		}
 		return l.Schema == r.Schema || r.places.Owner(l.Schema, l.Parent) != ""
 	}
-	scene, err := observer.Settle(ctx, r.pool, r.Schema, patience, matters)
+	scene, err := observer.Settle(ctx, r.pool, r.Schema, matters)
 	r.holds = scene.Holds
 	r.Standbys = scene.Standbys
 	r.readsWait = scene.Any(func(l blocking.Lock) bool { return l.BlocksReads && matters(l) })

@@ -44,11 +44,15 @@ func (o *Observer) Look(ctx context.Context, db pgsql.DB, schema string) (Scene,
 	return Scene{Holds: findHolds(all), Standbys: findStandbys(setting, asynchronous, connected, waited)}, nil
 }
 
-// Settle looks until each lock for which matters is true has ended or is lasting, but for at most patience. It does not
-// follow locks that appear meanwhile, and leaves them out.
-func (o *Observer) Settle(ctx context.Context, db pgsql.DB, schema string, patience time.Duration, matters func(Lock) bool) (Scene, error) {
-	end := time.Now().Add(patience)
+// Settle looks until each lock for which matters is true has ended or is lasting, but for at most half of the time that
+// ctx has left after the first look. It does not follow locks that appear meanwhile, and leaves them out.
+func (o *Observer) Settle(ctx context.Context, db pgsql.DB, schema string, matters func(Lock) bool) (Scene, error) {
 	scene, err := o.Look(ctx, db, schema)
+	patience := 2 * Lasting
+	if deadline, set := ctx.Deadline(); set {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	end := time.Now().Add(patience)
 	first := map[string]bool{}
 	for _, h := range scene.Holds {
 		for _, l := range h.Locks {
