@@ -186,7 +186,7 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	defer opened()
 	r.pool, err = c.db.open(opening, &c.monitor)
 	if heldUp := errors.Is(err, errHeldUp); heldUp && r.name != "" { // the Overview only reads, and shows the cause
-		return page{}, unavailable("The database is held up", "A table is locked, or commits wait for a standby. The Overview names the cause.", nil)
+		return page{}, unavailable("The database is held up", "A table is locked, commits wait for a standby, or the server is slow. See the Overview for the cause.", nil)
 	} else if err != nil && !heldUp {
 		return page{}, err
 	}

@@ -61,7 +61,8 @@ func (d *database) open(ctx context.Context, monitor *overview.Monitor) (_ *pgxp
 	if err != nil || d.checked {
 		return d.pool, err
 	}
-	if monitor.Guard(ctx, d.pool, d.app.Schema, func(ctx context.Context) { err = d.check(ctx) }) {
+	interrupted := monitor.Guard(ctx, d.pool, d.app.Schema, func(ctx context.Context) { err = d.check(ctx) })
+	if interrupted || ctx.Err() == nil && pgsql.Is(err, "57014") { // the statement timeout can come before Guard has seen the lock
 		return d.pool, errHeldUp
 	}
 	if err != nil {
