@@ -81,8 +81,8 @@ func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
 	}))
-	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	for name, streams := range map[string]int{"one stream": 1, "several": 2, "no events": 0} {
+		store := openStore(t, pool, postgres.Config{MaxConns: 1})
 		newWrites := func() (writes []eventstore.Write) {
 			for range streams {
 				writes = append(writes, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
@@ -104,6 +104,7 @@ func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 		if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}, writes...); !got.Repeated || got.Text != "mine" {
 			t.Errorf("%s: another call: got %+v, want the first outcome, marked Repeated", name, got)
 		}
+		store.Close() // its probe of the database would take the next cut
 	}
 }
 

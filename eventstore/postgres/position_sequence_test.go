@@ -102,7 +102,7 @@ func TestCallersTransactionIsRefusedWhileTheSequenceLags(t *testing.T) {
 	if !errors.Is(err, postgres.ErrNoRange) {
 		t.Errorf("append: %v, want ErrNoRange", err)
 	}
-	await(t, "the repair", func() bool { return lastDrawnPosition(t, pool) == 110 })
+	await(t, "the repair", func() bool { return lastDrawnPosition(t, pool) >= 110 }) // a probe may already have drawn the next
 }
 
 func TestLaggingSequenceIsFoundWithoutAnAppend(t *testing.T) {

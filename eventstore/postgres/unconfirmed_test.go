@@ -45,7 +45,6 @@ func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
 	}))
-	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	for name, writes := range map[string]func() []eventstore.Write{
 		"one stream": func() []eventstore.Write {
 			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("1"), eventWithID("2"))}
@@ -54,6 +53,7 @@ func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("1")), eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("2"))}
 		},
 	} {
+		store := openStore(t, pool, postgres.Config{MaxConns: 1})
 		mustAppend(t, store, writes()...) // Prepares the statements.
 		again := writes()
 		before := len(logEvents(t, store, eventstore.Position{}))
@@ -69,6 +69,7 @@ func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 		if got := len(logEvents(t, store, eventstore.Position{})); got != before+2 {
 			t.Errorf("%s: %d events, want %d", name, got, before+2)
 		}
+		store.Close() // its probe of the database would take the next cut
 	}
 }
 
