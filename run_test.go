@@ -48,9 +48,11 @@ func TestRolesSplitTheWork(t *testing.T) {
 	t.Parallel()
 	pool, broker := pgtest.New(t), apptest.NewRecorder()
 	api := apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.API))
-	if h := api.Health(t.Context()); len(h.Parts) != 1 || !h.Ready {
-		t.Fatalf("got health %+v, want a ready store as the only part", h)
-	}
+	var h eventstore.Health
+	livetest.Eventually(t, "a ready store is the only part", func() bool { // a query that takes a second adds one
+		h = api.Health(t.Context())
+		return len(h.Parts) == 1 && h.Ready
+	}, func() string { return fmt.Sprintf("%+v", h) })
 	token := apptest.PlaceOrder(t, api, "1").Token
 
 	apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.Projections))

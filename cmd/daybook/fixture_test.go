@@ -29,7 +29,8 @@ func run(t *testing.T, args ...string) (string, error) {
 // fails the test.
 func runWithDevServer(t *testing.T, devURL string, args ...string) (string, error) {
 	t.Helper()
-	var out, errOut bytes.Buffer
+	var out bytes.Buffer
+	var errOut livetest.LogBuffer
 	cmd := rootCommand(&settings{out: &out, errOut: &errOut, findDevServer: func(context.Context, io.Writer) (string, func(), error) {
 		if devURL == "" {
 			t.Errorf("%v looked for the development server", args)
@@ -44,7 +45,8 @@ func runWithDevServer(t *testing.T, devURL string, args ...string) (string, erro
 
 // runInteractive runs a command as if on a terminal, where the operator types answer.
 func runInteractive(ctx context.Context, answer string, args ...string) (out, errOut string, err error) {
-	var o, e bytes.Buffer
+	var o bytes.Buffer
+	var e livetest.LogBuffer
 	s := &settings{in: strings.NewReader(answer), out: &o, errOut: &e, interactive: func() bool { return true }, pollInterval: 5 * time.Millisecond}
 	cmd := rootCommand(s)
 	cmd.SetArgs(args)

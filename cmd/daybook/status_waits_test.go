@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -93,11 +94,16 @@ INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_
 	livetest.Until(t, pool, "the setting applies", "SELECT current_setting('synchronous_standby_names') <> ''")
 
 	var orders int
+	var unanswered atomic.Int32 // commits pass until the checkpointer has the setting too
 	livetest.Eventually(t, "commits wait on both connections of the store", func() bool {
-		if orders < 200 {
+		if unanswered.Load() < 200 {
+			unanswered.Add(1)
 			orders++
 			id := fmt.Sprint(orders)
-			sent.Go(func() { _, _ = app.Send(t.Context(), id, apptest.Place{Cents: 1}) })
+			sent.Go(func() {
+				_, _ = app.Send(t.Context(), id, apptest.Place{Cents: 1})
+				unanswered.Add(-1)
+			})
 		}
 		return livetest.QueryValue[int](t, pool, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") >= 2
 	})

@@ -84,9 +84,13 @@ func (s *reportedStore) await(kind report.Kind, ok func(report.Worker) bool) (p 
 	return p, w
 }
 
-func (s *reportedStore) awaitState(app *daybook.App, state string) {
+func (s *reportedStore) awaitState(app *daybook.App, state string) (h eventstore.Health) {
 	s.t.Helper()
-	livetest.Eventually(s.t, "the App is "+state, func() bool { return app.Health(s.t.Context()).State == state })
+	livetest.Eventually(s.t, "the App is "+state, func() bool {
+		h = app.Health(s.t.Context())
+		return h.State == state
+	}, func() string { return h.State + ": " + h.Reason })
+	return h
 }
 
 // awaitResult returns the result of some work in a live process, once it satisfies ok.
@@ -135,6 +139,7 @@ CREATE TRIGGER fail BEFORE INSERT ON daybook.events EXECUTE FUNCTION fail()`
 		t.Run(string(c.cause), func(t *testing.T) {
 			s := newReportedStore(t)
 			app := s.start(daybook.API)
+			s.start(daybook.Projections) // or the view would lack a worker after half a minute
 			c.fault(s)
 			if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
 				t.Fatal("the command succeeded")
@@ -143,8 +148,8 @@ CREATE TRIGGER fail BEFORE INSERT ON daybook.events EXECUTE FUNCTION fail()`
 			if w.LastError.Cause != c.cause || w.LastError.Object != c.object || !slices.Equal(p.Roles, []string{"api"}) {
 				t.Errorf("got %+v from roles %v, want %s of %q from the role api", w.LastError, p.Roles, c.cause, c.object)
 			}
-			s.awaitState(app, "unavailable")
-			if h := app.Health(t.Context()); h.Ready || !strings.Contains(h.Reason, c.cause.Remedy()) || !strings.Contains(s.log.String(), "appends fail") {
+			h := s.awaitState(app, "unavailable")
+			if h.Ready || !strings.Contains(h.Reason, c.cause.Remedy()) || !strings.Contains(s.log.String(), "appends fail") {
 				t.Errorf("got health %+v and log %q, want both to report the failure", h, s.log.String())
 			}
 
@@ -252,8 +257,9 @@ func TestUnwritableReportCostsNoLease(t *testing.T) {
 			fault(s)
 			until := livetest.QueryValue[time.Time](t, s.owner, "SELECT now() + interval '19 seconds'") // a renewal in 9 s
 			livetest.Until(t, s.owner, "the lease is renewed", "SELECT expires_at > $1 "+lease, until)
-			if got := livetest.QueryValue[int](t, s.owner, "SELECT epoch "+lease); got != epoch || !app.Health(t.Context()).Ready {
-				t.Errorf("got lease epoch %d and health %+v, want epoch %d and a ready App", got, app.Health(t.Context()), epoch)
+			livetest.Eventually(t, "the App is ready", func() bool { return app.Health(t.Context()).Ready }) // a lock interrupts a slow call
+			if got := livetest.QueryValue[int](t, s.owner, "SELECT epoch "+lease); got != epoch {
+				t.Errorf("got lease epoch %d, want %d", got, epoch)
 			}
 			if log := s.log.String(); name != "lock" && !strings.Contains(log, "daybook grants") {
 				t.Errorf("got log %q, want the remedy", log)
@@ -332,22 +338,19 @@ func TestPartlyFailingAppendsLeaveTheAppReady(t *testing.T) {
 	register := func(app *daybook.App) { registerStatusView(app); app.Project(view) }
 	livetest.Check(t, apptest.New(t, s.owner, register).Migrate(t.Context()))
 	s.alter("GRANT SELECT ON ALL TABLES IN SCHEMA readmodels TO")
-	app := apptest.New(t, s.pool, register, daybook.API)
+	app := apptest.New(t, s.pool, register, daybook.API, daybook.Projections)
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 	s.awaitState(app, "running")
 	var h eventstore.Health
-	livetest.Eventually(t, "the App is degraded", func() bool {
+	livetest.Eventually(t, "Health names the command type and the table of the inline view", func() bool {
 		if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
 			t.Fatal("the command succeeded")
 		}
 		if h = app.Health(t.Context()); !h.Ready {
 			t.Fatalf("got %+v, want a ready App", h)
 		}
-		return h.State == "degraded"
-	})
-	if !strings.Contains(h.Reason, "Command type order.place has failed") || !strings.Contains(h.Reason, "table totals") {
-		t.Errorf("got %+v, want the command type and the table of the inline view", h)
-	}
+		return h.State == "degraded" && strings.Contains(h.Reason, "Command type order.place has failed") && strings.Contains(h.Reason, "table totals")
+	}, func() string { return h.State + ": " + h.Reason })
 	s.alter("GRANT INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels TO")
 	apptest.PlaceOrder(t, app, "1")
 	s.awaitState(app, "running")

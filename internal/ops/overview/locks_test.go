@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -126,16 +127,23 @@ func TestLockHolderIsNamed(t *testing.T) {
 			s.hold("pg_dump", "LOCK events, streams IN ACCESS SHARE MODE")
 			s.hold("build", "LOCK readmodels.orders_v2, public.other")
 			migration := s.session("migration")
-			livetest.Exec(s, migration, "BEGIN; LOCK daybook.timers")
-			done := make(chan error)
-			go func() {
-				_, err := migration.Exec(s.Context(), "SELECT pg_sleep(0.1); COMMIT") // a short migration, which the reading meets
-				done <- err
-			}()
-			if r := s.read(); len(r.Problems) > 0 {
-				s.Errorf("got %+v, want no problem", r.Problems)
-			}
-			livetest.Check(s, <-done)
+			livetest.Eventually(s, "a migration is short", func() bool { // on a slow machine, its lock can really last
+				began := time.Now()
+				livetest.Exec(s, migration, "BEGIN; LOCK daybook.timers")
+				var took time.Duration
+				done := make(chan error, 1)
+				go func() {
+					_, err := migration.Exec(s.Context(), "SELECT pg_sleep(0.1); COMMIT") // so that the reading meets it
+					took = time.Since(began)
+					done <- err
+				}()
+				r := s.read()
+				livetest.Check(s, <-done)
+				if took < blocking.Lasting && len(r.Problems) > 0 {
+					s.Errorf("got %+v, want no problem", r.Problems)
+				}
+				return took < blocking.Lasting
+			})
 		},
 		"appends behind a row": func(s system) {
 			s.reader = s.owner
