@@ -48,6 +48,7 @@ func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("CREATE UNIQUE INDEX ON seen (position)")
+	w.dropLateRenewals()
 	frozen, thaw := make(chan struct{}), make(chan struct{})
 	freeze := sync.OnceFunc(func() {
 		close(frozen)
@@ -64,7 +65,7 @@ func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
 	at := w.append("a", "once")
 	stop := w.run(first)
 	<-frozen
-	w.exec("UPDATE daybook.segments SET expires_at = '-infinity'")
+	w.expireFrozenLease()
 	w.run(w.worker(Config{Lease: time.Second, Classify: permanent}))
 	w.waitForCheckpoint(at)
 	close(thaw)

@@ -87,6 +87,19 @@ func (sc *scenario) fixAndRedrive() {
 	sc.waitForKeyState(sc.a, "")
 }
 
+// dropLateRenewals keeps a lease expired after [world.expireFrozenLease], until it changes hands. A probe freezes only
+// the work of an owner, which would go on renewing.
+func (w *world) dropLateRenewals() {
+	w.exec(`
+CREATE FUNCTION keep_expired() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.expires_at := OLD.expires_at; RETURN NEW; END $$;
+CREATE TRIGGER keep_expired BEFORE UPDATE ON daybook.segments FOR EACH ROW
+  WHEN (OLD.expires_at = '-infinity' AND NEW.owner = OLD.owner AND NEW.epoch = OLD.epoch) EXECUTE FUNCTION keep_expired()`)
+}
+
+func (w *world) expireFrozenLease() {
+	w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE owner <> ''")
+}
+
 // An owner freezes at a probe point while another takes over. It must do no harm when it resumes.
 func TestFrozenAtEveryProbePoint(t *testing.T) {
 	testscale.Long(t)
@@ -95,6 +108,7 @@ func TestFrozenAtEveryProbePoint(t *testing.T) {
 		t.Run(fmt.Sprint("visit ", visit), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
+			w.dropLateRenewals()
 			for i, sc := range newScenarios(w) {
 				point := probePoints[i]
 				t.Log(point)
@@ -115,7 +129,7 @@ func TestFrozenAtEveryProbePoint(t *testing.T) {
 				}()
 				select {
 				case <-frozen:
-					w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE owner <> ''")
+					w.expireFrozenLease()
 					stopOther = w.run(w.worker(Config{Classify: permanent, BatchSize: 3, Lease: time.Minute}))
 					<-fixed
 				case <-fixed: // the worker did not reach the point often enough to freeze
