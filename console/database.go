@@ -41,7 +41,7 @@ func newDatabase(app appview.App, shard string) *database {
 	return &database{app: app, shard: shard, name: app.Pool.Config().ConnConfig.Database, lock: make(chan struct{}, 1)}
 }
 
-// errHeldUp comes with a pool whose store could not be checked, because of a lock or a missing standby.
+// errHeldUp comes with a pool whose store could not be checked, because of a lock, a missing standby or a slow server.
 var errHeldUp = errors.New("console: the store is held up")
 
 // open connects on first use. After a failure, the next call tries again.
@@ -62,7 +62,7 @@ func (d *database) open(ctx context.Context, monitor *overview.Monitor) (_ *pgxp
 		return d.pool, err
 	}
 	interrupted := monitor.Guard(ctx, d.pool, d.app.Schema, func(ctx context.Context) { err = d.check(ctx) })
-	if interrupted || ctx.Err() == nil && pgsql.Is(err, "57014") { // the statement timeout can come before Guard has seen the lock
+	if interrupted || ctx.Err() == nil && pgsql.Is(err, pgsql.QueryCanceled) { // the statement timeout can come before Guard has seen the lock
 		return d.pool, errHeldUp
 	}
 	if err != nil {

@@ -67,7 +67,7 @@ func (r Reading) onlyTimedOut() bool {
 }
 
 func isTimeout(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.LockNotAvailable, "57014") // statement timeout
+	return errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.LockNotAvailable, pgsql.QueryCanceled) // statement timeout
 }
 
 func (r *reader) readAll(ctx context.Context) {
