@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
@@ -98,11 +99,17 @@ func TestCallersTransactionIsRefusedWhileTheSequenceLags(t *testing.T) {
 	if _, err := pool.Exec(t.Context(), insertMessageSQL, "t", "k", []byte("x")); err == nil || !strings.Contains(err.Error(), "position sequence") {
 		t.Errorf("insert into the outbox: got %v, want an error about the position sequence", err)
 	}
+	began := time.Now()
 	_, err := store.WithTx(beginTx(t, pool)).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("x")))
 	if !errors.Is(err, postgres.ErrNoRange) {
 		t.Errorf("append: %v, want ErrNoRange", err)
 	}
-	await(t, "the repair", func() bool { return lastDrawnPosition(t, pool) >= 110 }) // a probe may already have drawn the next
+	await(t, "the repair", func() bool { return lastDrawnPosition(t, pool) >= 110 })
+	drawn := lastDrawnPosition(t, pool)
+	const probeEvery = 2 * time.Second // after a fault; each probe draws a position
+	if probes := int64(time.Since(began) / probeEvery); drawn > 110+probes {
+		t.Errorf("the sequence is at %d after at most %d probes, want it repaired to 110", drawn, probes)
+	}
 }
 
 func TestLaggingSequenceIsFoundWithoutAnAppend(t *testing.T) {
