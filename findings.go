@@ -81,23 +81,32 @@ func (a *App) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	var refused []error
-	for _, f := range found {
-		allowed := f.Accepted || f.Guess
-		if !allowed && f.AfterRollback {
-			if allowed, err = a.findingStore(pool).StartedWithout(ctx, f); err != nil {
-				return err
-			}
-		}
-		if !allowed {
-			refused = append(refused, fmt.Errorf("%w: %s: %s; to accept the risk, add %q to Config.Accept", ErrFinding, f.Cause, f.Remedy, f.ID()))
-		}
+	refused, err := a.refusedFindings(ctx, pool, found)
+	if err != nil {
+		return err
 	}
 	if len(refused) > 0 {
 		return listMistakes(refused...)
 	}
 	a.logFindings(found)
 	return a.storeFindings(ctx, pool, findingstore.Start, found)
+}
+
+// refusedFindings returns an error for each finding that Config.Strict refuses. It writes nothing.
+func (a *App) refusedFindings(ctx context.Context, pool *pgxpool.Pool, found []Finding) (refused []error, err error) {
+	for _, f := range found {
+		allowed := f.Accepted || f.Guess
+		if !allowed && f.AfterRollback {
+			allowed, err = a.findingStore(pool).StartedWithout(ctx, f)
+			if err != nil {
+				return nil, err
+			}
+		}
+		if !allowed {
+			refused = append(refused, fmt.Errorf("%w: %s: %s; to accept the risk, add %q to Config.Accept", ErrFinding, f.Cause, f.Remedy, f.ID()))
+		}
+	}
+	return refused, nil
 }
 
 // watchFindings keeps the stored findings current until ctx ends. Only a process with workers runs the audits.

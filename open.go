@@ -87,22 +87,9 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	} else if keys != nil {
 		defer keys.Close()
 	}
-	installSagas := func(dryRun bool) error {
-		cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
-		return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.sagas...)
-	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
-	recordShapes, shapesErr := a.checkStored(ctx, pool, shapecheck.Budget{})
-	errs := []error{shapesErr, installSagas(true)}
-	for _, p := range a.wiring.projections() {
-		if errors.Is(shapesErr, ErrIncompatibleChange) {
-			break // until an event's rename is declared, its projections would wrongly seem to need a new version
-		}
-		if changed := projection.Check(ctx, pool, p); errors.As(changed, new(*projection.ShapeError)) {
-			errs = append(errs, changed)
-		}
-	}
-	if err := listMistakes(errs...); err != nil {
+	recordShapes, refusals := a.checkInstall(ctx, pool)
+	if err := listMistakes(refusals...); err != nil {
 		return err
 	}
 	if err := a.checkFindings(ctx, pool); err != nil {
@@ -117,13 +104,34 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.projections()...); err != nil {
 		return err
 	}
-	if err := installSagas(false); err != nil {
+	if err := a.installSagas(ctx, pool, false); err != nil {
 		return err
 	}
 	if err := listMistakes(recordShapes()); err != nil {
 		return err
 	}
 	return pgsql.AwaitStandbys(ctx, pool)
+}
+
+// checkInstall returns the reasons not to install the App. It works on read-only connections. If there are none, the
+// returned function records the App's names and shapes.
+func (a *App) checkInstall(ctx context.Context, pool *pgxpool.Pool) (record func() error, refusals []error) {
+	record, shapesErr := a.checkStored(ctx, pool, shapecheck.Budget{})
+	refusals = []error{shapesErr, a.installSagas(ctx, pool, true)}
+	for _, p := range a.wiring.projections() {
+		if errors.Is(shapesErr, ErrIncompatibleChange) {
+			break // until an event's rename is declared, its projections would wrongly seem to need a new version
+		}
+		if changed := projection.Check(ctx, pool, p); errors.As(changed, new(*projection.ShapeError)) {
+			refusals = append(refusals, changed)
+		}
+	}
+	return record, slices.DeleteFunc(refusals, func(err error) bool { return err == nil })
+}
+
+func (a *App) installSagas(ctx context.Context, pool *pgxpool.Pool, dryRun bool) error {
+	cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
+	return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.sagas...)
 }
 
 // connect checks the wiring and returns a temporary pool whose settings suit the App's connections.
