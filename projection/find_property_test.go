@@ -84,18 +84,21 @@ func (c modelColumn) randomCondition(r *rand.Rand) (any, func(any) bool) {
 		}
 		return In(set...), func(v any) bool { return slices.ContainsFunc(set, func(w any) bool { return c.order(v, w) == 0 }) }
 	}
-	var b [4]any
+	var b, stored [4]any
 	for i := range b {
 		if v := pick(r, c.values); r.IntN(3) == 0 && !isNaN(v) {
-			if at, ok := v.(time.Time); ok {
-				v = at.Add(time.Duration(r.IntN(3) - 1)) // finer than the column
-			}
 			b[i] = v
+			stored[i] = v
+			if at, ok := v.(time.Time); ok {
+				at = at.Add(time.Duration(r.IntN(3) - 1)) // finer than the column
+				b[i] = at
+				stored[i] = at.Truncate(time.Microsecond)
+			}
 		}
 	}
 	return Range{b[0], b[1], b[2], b[3]}, func(v any) bool {
 		for i, allowed := range [][]int{{0, 1}, {1}, {-1, 0}, {-1}} {
-			if b[i] != nil && (v == nil || isNaN(v) || !slices.Contains(allowed, c.compare(v, b[i]))) {
+			if b[i] != nil && (v == nil || isNaN(v) || !slices.Contains(allowed, c.compare(v, stored[i]))) {
 				return false
 			}
 		}
@@ -190,6 +193,9 @@ func TestFindMatchesAModel(t *testing.T) {
 				gotKeys = append(gotKeys, row.Key.Number)
 			}
 			q.After = page.Next
+		}
+		if n, err := v.Count(t.Context(), w.pool, q); err != nil || n != int64(len(want)) {
+			t.Fatalf("round %d, %+v: Count is %d, %v; want %d", round, q, n, err, len(want))
 		}
 		if !slices.Equal(gotKeys, wantKeys) {
 			t.Fatalf("round %d, %+v:\ngot  %v\nwant %v", round, q, gotKeys, wantKeys)

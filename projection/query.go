@@ -7,11 +7,13 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
+// Query selects rows for [View.Find], [View.Count] and [View.Sum]. Columns are named as in SQL. The zero value selects
+// all rows, of which Find returns the first 100 by key.
 type Query struct {
 	// Where maps each column to the value it must equal, or to a [Range], [In] or [Prefix]. Nil matches NULL. A value must
 	// have the field's type, be a number that fits the field, or be a string if the field has UnmarshalText. A type like
-	// sql.Null also accepts its inner value. The values of an In have at most 4 MiB together.
+	// sql.Null also accepts its inner value. The values of an In have at most 4 MiB together. Every value and bound is
+	// normalized like a stored value; for example, a time loses its nanoseconds.
 	Where map[string]any
 	// OrderBy lists the columns to sort by. A "-" before a name, as in "-cost", sorts that column in descending order.
 	// The key breaks ties, in the direction of the last column. Columns sort like their Go values, and NULL sorts above
@@ -92,4 +94,58 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 		return Page[K, S]{}, err
 	}
 	return page, nil
+}
+
+// Count returns the number of rows that meet q.Where. It ignores the order, the cursor and the limit, so a list can pass
+// the Query of any of its pages. Options, tenants, versions and errors are those of [View.Find].
+//
+// Count visits every matching row. It is a separate read, so it may include a write that an earlier page did not.
+func (v View[K, S]) Count(ctx context.Context, db Querier, q Query, opts ...ReadOption) (int64, error) {
+	return v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
+		return mapping.NewCount(t, q.Where)
+	})
+}
+
+// Sum adds up a numeric column over the rows that [View.Count] counts, and stores the result in the variable that total
+// points to. NULL adds nothing, and the sum of no rows is zero.
+//
+//	var cents int64
+//	err := Orders.Sum(ctx, pool, q, "cents", &cents)
+//
+// The sum of integers or decimals is exact. Its variable is an integer, a big.Int, a big.Rat, a decimal type with
+// MarshalText and UnmarshalText, or has the field's type. The sum of floats needs a float. Sum returns an
+// [*eventstore.InvalidError] if the column is not numeric, or if the variable cannot hold the sum exactly. After an error
+// the variable is unchanged.
+func (v View[K, S]) Sum(ctx context.Context, db Querier, q Query, column string, total any, opts ...ReadOption) error {
+	_, err := v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
+		return mapping.NewSum(t, q.Where, column, total)
+	})
+	return err
+}
+
+// total runs the count or sum that define returns, and returns the number of its rows.
+func (v View[K, S]) total(ctx context.Context, db Querier, opts []ReadOption, define func(*mapping.Table) (*mapping.Total, error)) (_ int64, err error) {
+	counted := countRead(ctx, db, v.ConsumerRef())
+	defer counted.end(ctx, &err)
+	r, err := v.reader(ctx, db)
+	if err != nil {
+		return 0, err
+	}
+	total, err := define(r.own)
+	if err != nil {
+		return 0, r.wrapError(err)
+	}
+	err = r.run(ctx, v, opts, func() (bool, error) {
+		if _, err := r.locate(ctx, nil); err != nil {
+			return false, err
+		}
+		sql, args := r.scope.Restrict(r.from.Quoted, total.SQL(r.from, r.guard()), total.Args)
+		err := query(ctx, r.db, total.Scan, sql, args...)
+		return err == nil && total.Rows > 0, err // the guard of an emptied version gives a count of zero
+	})
+	if err != nil {
+		return 0, err
+	}
+	total.Store()
+	return total.Rows, nil
 }

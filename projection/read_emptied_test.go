@@ -41,6 +41,10 @@ func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
 			}
 			return state, err
 		},
+		"Sum": func(db Querier, opts ...ReadOption) (state sumOnly, _ error) {
+			err := v1.Sum(t.Context(), db, Query{}, "sum", &state.Sum, opts...)
+			return state, err
+		},
 		"All": func(db Querier, opts ...ReadOption) (sumOnly, error) {
 			for row, err := range v1.All(t.Context(), db, opts...) {
 				return row.State, err

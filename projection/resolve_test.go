@@ -47,6 +47,9 @@ func wantRow[S comparable](t *testing.T, db Querier, v View[string, S], want S, 
 	if page, err := v.Find(ctx, db, Query{}, opts...); err != nil || len(page.Rows) == 0 || page.Rows[0].State != want {
 		t.Errorf("Find: %+v, %v, want %+v", page, err, want)
 	}
+	if n, err := v.Count(ctx, db, Query{Where: map[string]any{"key": "a"}}, opts...); err != nil || n != 1 {
+		t.Errorf("Count: %d, %v, want 1", n, err)
+	}
 }
 
 func wantRebuilding[S any](t *testing.T, db Querier, v View[string, S], opts ...ReadOption) {
@@ -92,6 +95,8 @@ func TestReadersGetOnlyCompleteVersions(t *testing.T) {
 		wantRow(t, db, v2, sumOnly{1})
 		wantRebuilding(t, db, v3)
 		wantRebuilding(t, db, v3, Lenient())
+		_, err := v3.Count(t.Context(), db, Query{})
+		mustBe[*RebuildingError](t, err)
 	}
 	wantRow(t, w.pool, v2, sumOnly{301}, AtLeast(w.append("a", added{300})))
 

@@ -92,4 +92,15 @@ func TestRebuildRestoresADamagedRow(t *testing.T) {
 	if err != nil || len(page.Rows) != 1 || page.Rows[0].Key != "ada" {
 		t.Errorf("page %+v, %v; want the row of ada", page, err)
 	}
+
+	// region totals
+	q := projection.Query{Where: map[string]any{"cents": projection.Range{Min: 100}}, Limit: 20}
+	accounts, err := Balances.Count(ctx, pool, q, projection.AtLeast(token))
+	check(t, err)
+	var cents int64
+	err = Balances.Sum(ctx, pool, q, "cents", &cents, projection.AtLeast(token))
+	// endregion
+	if err != nil || accounts != 1 || cents != 100 {
+		t.Errorf("%d accounts with %d cents, %v; want 1 with 100", accounts, cents, err)
+	}
 }

@@ -110,6 +110,10 @@ func (r *replicated) readers() map[string]sumReader {
 			}
 			return sum, err
 		},
+		"Sum": func(db projection.Querier, opts ...projection.ReadOption) (sum int64, _ error) {
+			err := r.async.Sum(ctx, db, projection.Query{}, "cents", &sum, opts...)
+			return sum, err
+		},
 		"inline All": func(db projection.Querier, opts ...projection.ReadOption) (int64, error) {
 			for row, err := range r.inline.All(ctx, db, opts...) {
 				return row.State.Cents, err

@@ -137,7 +137,8 @@ func TestRangeFindAndLate(t *testing.T) {
 		return describeAll(t, v.Range(w.ctx, w.pool, key, from, to))
 	}
 	expect(t, "on borders", between("", time.Unix(10, 0), time.Unix(30, 0)), "10=5 20=3/open")
-	expect(t, "just after borders", between("", time.Unix(10, 1), time.Unix(30, 1)), "20=3/open 30=1/open")
+	expect(t, "just after borders", between("", time.Unix(10, 1000), time.Unix(30, 1000)), "20=3/open 30=1/open")
+	expect(t, "within the microsecond of borders", between("", time.Unix(10, 999), time.Unix(30, 999)), "10=5 20=3/open")
 	expect(t, "another key", between("o'k", time.Unix(0, 0), time.Time{}), "o'k30=1/open")
 	for row := range v.Range(w.ctx, w.pool, "", time.Time{}, time.Time{}) {
 		expect(t, "first row", row, window.Row[int]{Start: time.Unix(0, 0).UTC(), End: time.Unix(10, 0).UTC(), Status: window.Final, Firings: 1, Value: 5})
@@ -153,6 +154,12 @@ func TestRangeFindAndLate(t *testing.T) {
 		expect(t, "page", describe(rows[0]), want)
 	}
 	expect(t, "last cursor", q.After, "")
+	open, err := v.Count(w.ctx, w.pool, q, projection.AtLeast(token))
+	livetest.Check(t, err)
+	expect(t, "open windows", open, 3)
+	var clicks int
+	livetest.Check(t, v.Sum(w.ctx, w.pool, q, "value", &clicks))
+	expect(t, "clicks in open windows", clicks, 5)
 
 	late, _, err := v.Late(w.ctx, w.pool, projection.Query{})
 	livetest.Check(t, err)

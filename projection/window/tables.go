@@ -209,3 +209,26 @@ func (t table[R]) find(ctx context.Context, r versionReader, db projection.Queri
 	}
 	return page, next, nil
 }
+
+// total runs the count or sum that define returns, and returns the number of its rows.
+func (t table[R]) total(ctx context.Context, r versionReader, db projection.Querier, opts []projection.ReadOption, define func(*mapping.Table) (*mapping.Total, error)) (int64, error) {
+	var total *mapping.Total
+	err := r.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, scope mapping.Scope) (_ bool, err error) {
+		total, err = define(t.Table)
+		if err != nil {
+			return false, err
+		}
+		table := t.in(schema)
+		rows, err := queryIn(ctx, db, scope, table, total.SQL(table, guard), total.Args...)
+		if err != nil {
+			return false, err
+		}
+		err = total.Scan(rows)
+		return err == nil && total.Rows > 0, err
+	})
+	if err != nil {
+		return 0, err
+	}
+	total.Store()
+	return total.Rows, nil
+}

@@ -76,20 +76,21 @@ func New[S any](cfg Config[S]) *View[S] {
 }
 
 // Range yields the windows of key that start at or after from and before to, in order. A zero time leaves that side
-// unbounded. It is one query, which holds a connection until the loop ends. An error ends the sequence. Versions are
-// chosen as in [View.Find].
+// unbounded. Both times are truncated to microseconds, as event times are. It is one query, which holds a connection
+// until the loop ends. An error ends the sequence. Versions are chosen as in [View.Find].
 func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, from, to time.Time, opts ...projection.ReadOption) iter.Seq2[Row[S], error] {
 	if to.IsZero() {
 		to = endOfTime
 	}
-	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
+	from = from.Truncate(time.Microsecond)
+	to = to.Truncate(time.Microsecond)
 	return func(yield func(Row[S], error) bool) {
 		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, scope mapping.Scope) (found bool, _ error) {
 			if err := v.rows.Keys[:1].NormalizeInput(reflect.ValueOf(&Row[S]{Key: key}).Elem()); err != nil {
 				return false, err
 			}
 			t := v.rows.in(schema)
-			rows, err := queryIn(ctx, db, scope, t, t.ScanSQL+guard+rangeClauses, key, from.Add(roundUp), to.Add(roundUp))
+			rows, err := queryIn(ctx, db, scope, t, t.ScanSQL+guard+rangeClauses, key, from, to)
 			if err != nil {
 				return false, err
 			}
@@ -113,6 +114,22 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 // the error is a [*projection.RebuildingError]. db needs the store's runtime grants.
 func (v *View[S]) Find(ctx context.Context, db projection.Querier, q projection.Query, opts ...projection.ReadOption) (rows []Row[S], next string, err error) {
 	return v.rows.find(ctx, v.reader, db, q, opts)
+}
+
+// Count is [projection.View.Count] for the windows that q selects in [View.Find].
+func (v *View[S]) Count(ctx context.Context, db projection.Querier, q projection.Query, opts ...projection.ReadOption) (int64, error) {
+	return v.rows.total(ctx, v.reader, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
+		return mapping.NewCount(t, q.Where)
+	})
+}
+
+// Sum is [projection.View.Sum] for the windows that q selects in [View.Find]. Sliding windows overlap, so their sum
+// includes an event several times.
+func (v *View[S]) Sum(ctx context.Context, db projection.Querier, q projection.Query, column string, total any, opts ...projection.ReadOption) error {
+	_, err := v.rows.total(ctx, v.reader, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
+		return mapping.NewSum(t, q.Where, column, total)
+	})
+	return err
 }
 
 // Late is [View.Find] for the events that missed a window, by default in log order. The columns for q are the fields of

@@ -44,6 +44,17 @@ func viewsWantRows(t *testing.T, ctx context.Context, db projection.Querier, v v
 	if !maps.Equal(got, want) {
 		t.Errorf("%s has %v, want %v", v.Name, got, want)
 	}
+	if n, err := v.Count(ctx, db, projection.Query{}, opts...); err != nil || n != int64(len(want)) {
+		t.Errorf("%s counts %d rows, %v; want %d", v.Name, n, err, len(want))
+	}
+	var sum, wantSum int64
+	for _, cents := range want {
+		wantSum += cents
+	}
+	all := projection.Query{Where: map[string]any{"cents": projection.Range{Min: 0}}}
+	if err := v.Sum(ctx, db, all, "cents", &sum, opts...); err != nil || sum != wantSum {
+		t.Errorf("%s sums %d cents, %v; want %d", v.Name, sum, err, wantSum)
+	}
 }
 
 // viewsWantRefused checks that every kind of read fails with want.
@@ -58,6 +69,9 @@ func viewsWantRefused(t *testing.T, ctx context.Context, pool *pgxpool.Pool, v v
 	for _, where := range []map[string]any{nil, {"cents": projection.In[int64]()}, {"cents": projection.Range{Min: 9, Max: 1}}} {
 		_, err = v.Find(ctx, pool, projection.Query{Where: where})
 		wantIs(t, err, want)
+		_, err = v.Count(ctx, pool, projection.Query{Where: where})
+		wantIs(t, err, want)
+		wantIs(t, v.Sum(ctx, pool, projection.Query{Where: where}, "cents", new(int64)), want)
 	}
 	err = nil
 	for _, err = range v.All(ctx, pool) {

@@ -3,7 +3,9 @@ package mapping
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -21,6 +23,22 @@ type Prefix struct{ Text string }
 
 // bounds has the same fields as projection.Range, so that one type converts to the other.
 type bounds struct{ Min, Above, Max, Below any }
+
+// where translates Query.Where to a WHERE clause.
+func (s *Search) where(t *Table, conditions map[string]any) (string, error) {
+	where := " WHERE true"
+	for _, name := range slices.Sorted(maps.Keys(conditions)) {
+		condition, err := s.condition(t, name, conditions[name])
+		if err != nil {
+			return "", err
+		}
+		if condition == "false" { // PostgreSQL would skip the check of [Scope.Restrict]
+			condition = "x." + t.Keys[0].quoted() + " = ANY ('{}')"
+		}
+		where += " AND " + condition
+	}
+	return where, nil
+}
 
 // condition translates one entry of Query.Where.
 func (s *Search) condition(t *Table, name string, value any) (condition string, err error) {
@@ -103,19 +121,15 @@ func (s *Search) within(c *Column, b bounds) (string, error) {
 	term := c.term(0, order, false)
 	var conditions []string
 	for _, bound := range []struct {
-		value any
-		name  string
-		// No row lies between a time and its truncation to microseconds, so truncated is exact for such a time.
-		operator, truncated string
-	}{{b.Min, "Min", ">=", ">"}, {b.Above, "Above", ">", ">"}, {b.Max, "Max", "<=", "<="}, {b.Below, "Below", "<", "<="}} {
+		value          any
+		name, operator string
+	}{{b.Min, "Min", ">="}, {b.Above, "Above", ">"}, {b.Max, "Max", "<="}, {b.Below, "Below", "<"}} {
 		switch text, err := c.Literal(c.typ, order, bound.value); {
 		case err != nil:
 			return "", fmt.Errorf("%s: %w", bound.name, err)
 		case text == nil:
 		case *text == "NaN" && c.SQL != "text":
 			return "", fmt.Errorf("%s: pass a number, not NaN", bound.name)
-		case c.Truncates(c.typ, bound.value):
-			conditions = append(conditions, s.Compare(term, bound.truncated, *text))
 		default:
 			conditions = append(conditions, s.Compare(term, bound.operator, *text))
 		}

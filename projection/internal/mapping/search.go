@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,16 +53,9 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 	for i := range s.Terms {
 		s.Terms[i].Reversed = s.Terms[i].Reversed != reversed
 	}
-	where := " WHERE true"
-	for _, name := range slices.Sorted(maps.Keys(q.Where)) {
-		condition, err := s.condition(t, name, q.Where[name])
-		if err != nil {
-			return nil, err
-		}
-		if condition == "false" { // PostgreSQL would skip the check of [Scope.Restrict]
-			condition = "x." + t.Keys[0].quoted() + " = ANY ('{}')"
-		}
-		where += " AND " + condition
+	where, err := s.where(t, q.Where)
+	if err != nil {
+		return nil, err
 	}
 	after, ok := []string{"true"}, true
 	if q.After != "" {
@@ -80,10 +72,15 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 		s.branches = append(s.branches, where+" AND "+condition)
 	}
 	s.limit = " LIMIT " + s.Bind(s.Limit+1)
+	s.chooseExecMode()
+	return s, nil
+}
+
+// chooseExecMode completes Args. No parameter may be bound afterwards.
+func (s *Search) chooseExecMode() {
 	if s.replan {
 		s.Args = slices.Insert(s.Args, 0, any(pgx.QueryExecModeExec))
 	}
-	return s, nil
 }
 
 // Scan returns the search for all rows of t in key order.
@@ -119,7 +116,7 @@ func (t *Table) column(field, name string) (int, error) {
 		names = append(names, p.Name)
 	}
 	remedy := "use one of " + strings.Join(names, ", ")
-	if field != "Where" {
+	if field != "Where" && field != sumField {
 		remedy += `; put "-" before a name to sort in descending order`
 	}
 	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: remedy}

@@ -62,20 +62,18 @@ func CopyText(columns []Column, rows int) (data []byte) {
 	return data
 }
 
-// Literal converts a value from a query to t, the Go type of the column. It returns the value as text that PostgreSQL
-// can parse, or nil for NULL. o is the order in which the value will be compared.
+// Literal converts a value from a query to t, the Go type of the column, and normalizes it like a stored value. It
+// returns the value as text that PostgreSQL can parse, or nil for NULL. o is the order in which the value will be
+// compared.
 func (w *Codec) Literal(t reflect.Type, o Order, value any) (*string, error) {
-	text, err := w.literal(t, value)
-	if err == nil && text != nil {
-		err = cmp.Or(checkLiteral(w.SQL, *text), o.checkCast(*text))
-	}
+	text, err := w.literal(t, o, value)
 	if err != nil {
 		return nil, fmt.Errorf("pass a valid %s: %w", t, Problem(err))
 	}
 	return text, nil
 }
 
-func (w *Codec) literal(t reflect.Type, value any) (*string, error) {
+func (w *Codec) literal(t reflect.Type, o Order, value any) (*string, error) {
 	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
 	if !from.IsValid() {
 		return nil, nil
@@ -86,35 +84,41 @@ func (w *Codec) literal(t reflect.Type, value any) (*string, error) {
 	if err := w.convert(from, to); err != nil {
 		return nil, err
 	}
-	if err := CheckSize(to); err != nil {
+	text, err := w.encodeLiteral(to, o)
+	if err != nil || text == nil {
 		return nil, err
 	}
-	if w.IsDocument() && isPlainWrapper(t) && !to.Field(1).Bool() {
+	if stored, ok := w.normalized(to, *text); ok {
+		return w.encodeLiteral(stored, o)
+	}
+	return text, nil
+}
+
+func (w *Codec) encodeLiteral(v reflect.Value, o Order) (*string, error) {
+	if err := CheckSize(v); err != nil {
+		return nil, err
+	}
+	if w.IsDocument() && isPlainWrapper(v.Type()) && !v.Field(1).Bool() {
 		return nil, nil
 	}
 	data := w.NewColumn(1)
-	if err := data.Add(to); err != nil {
+	if err := data.Add(v); err != nil {
 		return nil, err
 	}
-	if text, ok := data.LiteralAt(0); ok {
-		return &text, nil
+	text, ok := data.LiteralAt(0)
+	if !ok {
+		return nil, nil
 	}
-	return nil, nil
+	return &text, cmp.Or(checkLiteral(w.SQL, text), o.checkCast(text))
 }
 
-// Truncates reports whether value, which [Codec.Literal] has accepted, is a time between two microseconds. Its literal
-// is then the earlier one.
-func (w *Codec) Truncates(t reflect.Type, value any) bool {
-	to := reflect.New(t).Elem()
-	if w.SQL != "timestamptz" || w.convert(reflect.Indirect(reflect.ValueOf(value)), to) != nil {
-		return false
+// normalized returns the value that a row holds after a fold has returned v, whose literal is text. It reports false if
+// storing changes no value of the type, or if no row can hold v. Such a value can still be a bound.
+func (w *Codec) normalized(v reflect.Value, text string) (reflect.Value, bool) {
+	if w.IsDocument() { // NormalizeDocument would change the caller's maps and slices
+		return w.valueOf(v.Type(), text)
 	}
-	stored := to.Interface()
-	if valuer, ok := to.Addr().Interface().(sqlValue); ok {
-		stored, _ = valuer.Value()
-	}
-	at, _ := stored.(time.Time)
-	return at.Nanosecond()%1000 != 0
+	return v, w.Normalize != nil && succeeds(func() bool { return w.Normalize(v) == nil })
 }
 
 func (w *Codec) convert(from, to reflect.Value) error {
