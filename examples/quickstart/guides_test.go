@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/projection"
+)
+
+func registerSecondVersion(app *daybook.App) {
+	// region version
+	type Balance struct {
+		Cents    int64
+		Deposits int // new
+	}
+	app.Project(projection.View[string, Balance]{
+		Name: "balance", Version: 2, Events: Events, // the version was 1
+		Folds: []projection.Fold[string, Balance]{
+			projection.On(projection.ByStream, func(b Balance, e projection.Event[Deposited]) Balance {
+				return Balance{b.Cents + e.Payload.Cents, b.Deposits + 1}
+			}),
+			projection.On(projection.ByStream, func(b Balance, e projection.Event[Withdrawn]) Balance {
+				return Balance{b.Cents - e.Payload.Cents, b.Deposits}
+			}),
+		},
+	})
+	// endregion
+}
+
+type Transfer struct {
+	To         string
+	Cents, Fee int64
+}
+
+func registerTransfer(app *daybook.App, accounts *aggregate.Repository[Account, Event]) {
+	// region transfer
+	daybook.Handle(app, "account.transfer", func(ctx context.Context, payer string, c Transfer) (bus.Reply, error) {
+		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+			if err := accounts.In(w, payer).Decide(Withdraw{c.Cents + c.Fee}.Decide); err != nil {
+				return err
+			}
+			if err := accounts.In(w, c.To).Decide(Deposit{c.Cents}.Decide); err != nil {
+				return err
+			}
+			return accounts.In(w, "fees").Decide(Deposit{c.Fee}.Decide) // the hot account
+		})
+		return bus.Reply{Token: receipt.Token}, err
+	})
+	// endregion
+}
+
+type SendReceipt struct{ Order string }
+
+// flakyMailer fails its first call.
+type flakyMailer struct{ calls atomic.Int32 }
+
+func (m *flakyMailer) Send(context.Context, string) error {
+	if m.calls.Add(1) == 1 {
+		return errors.New("the mail server is down")
+	}
+	return nil
+}
+
+func registerReceipts(app *daybook.App, mailer *flakyMailer) {
+	// region provider
+	daybook.Handle(app, "receipt.send", func(ctx context.Context, _ string, c SendReceipt) (bus.Reply, error) {
+		return bus.Reply{}, mailer.Send(ctx, c.Order) // an error is retried
+	}, bus.WithoutKey())
+	// endregion
+}
+
+func enqueueReceipt(ctx context.Context, app *daybook.App, order string) error {
+	// region provider
+	_, err := app.Enqueue(ctx, "receipt/"+order, SendReceipt{order}) // each receipt has its own target
+	// endregion
+	return err
+}
+
+func TestOpeningExamplesOfTheGuides(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	var mailer flakyMailer
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		accounts := daybook.Aggregate(app, AccountType)
+		daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+		registerSecondVersion(app)
+		registerTransfer(app, accounts)
+		registerReceipts(app, &mailer)
+	})
+	for _, command := range []any{Deposit{100}, Transfer{"bob", 40, 1}, Transfer{"bob", 20, 2}} {
+		_, err := app.Send(ctx, "ada", command)
+		check(t, err)
+	}
+	check(t, enqueueReceipt(ctx, app.App, "7"))
+	app.Settle(t)
+	if got := queryInt(t, app.Pool, "SELECT cents FROM readmodels.balance WHERE key = 'fees' AND deposits = 2"); got != 3 {
+		t.Errorf("fees of %d cents, want 3", got)
+	}
+	if got := mailer.calls.Load(); got != 2 {
+		t.Errorf("%d calls of the mailer, want a failure and a retry", got)
+	}
+}
+
+// The remaining snippets are compiled, but not run.
+
+func _() *eventstore.Catalog {
+	type Issued struct{ Number string }
+	// region tag
+	number := eventstore.UniqueKey{Name: "number"}
+	events := eventstore.NewCatalog(eventstore.TypeOf[Issued]("invoice.issued",
+		eventstore.Claims(number, func(e Issued) string { return e.Number }))) // new
+	// endregion
+	return events
+}
+
+func _(ctx context.Context, pool *pgxpool.Pool, serve func(context.Context, *aggregate.Repository[Account, Event]) error) error {
+	// region components
+	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{}); err != nil {
+		return err
+	}
+	if err := projection.Install(ctx, pool, Balances); err != nil {
+		return err
+	}
+	store, err := postgres.New(ctx, pool, postgres.Config{})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
+	if err != nil {
+		return err
+	}
+	accounts := aggregate.NewRepository(store, AccountType)
+
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return store.Run(ctx) })
+	group.Go(func() error { return runner.Run(ctx) })
+	group.Go(func() error { return serve(ctx, accounts) })
+	return group.Wait()
+	// endregion
+}
