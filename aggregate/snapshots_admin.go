@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/streamfold"
 )
 
 var errNoSnapshots = errors.New("the repository has no snapshots: create it with aggregate.WithSnapshots")
@@ -16,12 +17,16 @@ type SnapshotKeeper struct {
 	rebuild, drop  func(ctx context.Context, id string) error
 	dropAll, drain func(ctx context.Context) error
 	audit          func(ctx context.Context, ids []string) (bool, error)
+	foldHandle
 }
 
 // Snapshots returns the repository's [SnapshotKeeper]. Without [WithSnapshots], Drain and Audit do nothing, and the
 // other methods return an error.
 func (r *Repository[S, E]) Snapshots() *SnapshotKeeper {
-	return &SnapshotKeeper{rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots}
+	return &SnapshotKeeper{
+		rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots,
+		foldHandle: streamfold.NewHandle(r.describeFold),
+	}
 }
 
 // Rebuild replaces the snapshots of an aggregate with a new one, folded from all its events. Use it after fixing a bug

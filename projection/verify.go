@@ -4,6 +4,7 @@ import (
 	"context"
 	"hash/maphash"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -42,12 +43,12 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
 	c.table.SkipEqualRows()
-	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant()}
+	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint}
 	for _, p := range c.table.Keys {
-		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
+		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Type: p.SQL, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
 	}
 	for _, p := range c.table.Values {
-		t.Values = append(t.Values, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: p.Cast})
+		t.Values = append(t.Values, viewcheck.Column{Name: p.Name, Type: p.SQL, Document: p.IsDocument(), Wire: p.Transport, Cast: p.Cast})
 	}
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
@@ -63,6 +64,33 @@ type replayedRows[K comparable, S any] struct {
 	seed     maphash.Seed
 	selected func(mapping.Key[K]) bool
 	rows     map[mapping.Key[K]]S
+	// origins and mayBeLate are nil without TrackOrder.
+	origins   map[mapping.Key[K]]rowOrigin
+	mayBeLate func(partitionKey string) bool
+}
+
+// rowOrigin describes the partition keys of a row's events.
+type rowOrigin struct {
+	first         uint64 // a hash
+	several, late bool
+}
+
+func (o rowOrigin) isUnordered() bool { return o.several && o.late }
+
+func (r *replayedRows[K, S]) TrackOrder(mayBeLate func(string) bool) {
+	r.origins = map[mapping.Key[K]]rowOrigin{}
+	r.mayBeLate = mayBeLate
+}
+
+func (r *replayedRows[K, S]) noteOrigin(k mapping.Key[K], e *eventstore.RecordedEvent) {
+	hash := maphash.String(r.seed, e.PartitionKey)
+	o, known := r.origins[k]
+	if !known {
+		o.first = hash
+	}
+	o.several = o.several || o.first != hash
+	o.late = o.late || r.mayBeLate(e.PartitionKey)
+	r.origins[k] = o
 }
 
 func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
@@ -71,6 +99,7 @@ func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
 		return from <= hash && hash < to
 	}
 	maps.DeleteFunc(r.rows, func(k mapping.Key[K], _ S) bool { return !r.selected(k) })
+	maps.DeleteFunc(r.origins, func(k mapping.Key[K], _ rowOrigin) bool { return !r.selected(k) })
 }
 
 func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err error) {
@@ -82,12 +111,18 @@ func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err 
 }
 
 func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	return r.c.replay(events, r.rows, func(k mapping.Key[K], _ *eventstore.RecordedEvent) bool { return r.selected(k) })
+	return r.c.replay(events, r.rows, func(k mapping.Key[K], e *eventstore.RecordedEvent) bool {
+		selected := r.selected(k)
+		if selected && r.origins != nil {
+			r.noteOrigin(k, e)
+		}
+		return selected
+	})
 }
 
-func (r *replayedRows[K, S]) Len() int { return len(r.rows) }
+func (r *replayedRows[K, S]) Len() int { return max(len(r.rows), len(r.origins)) }
 
-func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
+func (r *replayedRows[K, S]) Encode(size int, f func(viewcheck.Chunk) error) error {
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
 		p := viewPlan[K, S]{c: r.c, keys: keys, rows: make([]row[S], len(keys))}
 		for i, k := range keys {
@@ -99,7 +134,13 @@ func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 		}
 		values, _, err := r.c.table.Values.Args(len(keys), p.stateAt)
 		if err == nil {
-			err = f(append(columns, values...))
+			err = f(viewcheck.Chunk{
+				Columns:   append(columns, values...),
+				Unordered: func(i int) bool { return r.origins[keys[i]].isUnordered() },
+				ReadDifferently: func(ctx context.Context, tx pgx.Tx, rows []int) ([]int, error) {
+					return r.readDifferently(ctx, tx, keys, rows)
+				},
+			})
 		}
 		if err != nil {
 			return err
@@ -108,15 +149,33 @@ func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	return nil
 }
 
+// readDifferently returns the indexes of those keys whose stored row does not decode to the replayed one.
+func (r *replayedRows[K, S]) readDifferently(ctx context.Context, tx pgx.Tx, all []mapping.Key[K], indexes []int) ([]int, error) {
+	keys := make([]mapping.Key[K], len(indexes))
+	for n, i := range indexes {
+		keys[n] = all[i]
+	}
+	stored := map[mapping.Key[K]]S{}
+	err := r.c.readRows(ctx, tx, keys, stored)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(indexes, func(i int) bool {
+		got := stored[all[i]]
+		want := r.rows[all[i]]
+		return r.c.table.Values.Same(reflect.ValueOf(&got).Elem(), reflect.ValueOf(&want).Elem())
+	}), nil
+}
+
 // Extra calls report for each selected key that is in the table but was not produced by the replay. It also reports
 // keys that cannot be decoded.
-func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(string)) error {
+func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(key string, unordered bool)) error {
 	var text string
 	cells, targets := r.c.table.Keys.Cells()
 	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {
 		key, err := r.c.restoreKey(cells)
 		if _, expected := r.rows[key]; r.selected(key) && (err != nil || !expected) {
-			report(text)
+			report(text, r.origins[key].isUnordered())
 		}
 		return nil
 	})
@@ -140,7 +199,8 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled[K, S]) subject() viewcheck.Subject {
-	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds()}
+	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds(), Lossy: c.table.Lossy()}
+	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
 		sample := &viewcheck.ViewSample[mapping.Key[K], S]{Replay: c.replay, Same: c.table.Values.Same}
 		sample.Text = func(k mapping.Key[K]) string { return s.Keys.Stored(k.Tenant, k.Key) }

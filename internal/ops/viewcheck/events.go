@@ -35,6 +35,7 @@ type applied struct {
 	start        int64            // exclusive; not 0 if a subscription began at the head
 	settled      int64            // up to here, only dead letters and old backlogs can still be applied
 	end          int64
+	everything   bool // no build exists yet, so all events up to end count
 }
 
 // readApplied reads which events the view has applied. tx must have one snapshot, or hold locks that keep the view from
@@ -111,7 +112,7 @@ func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Sel
 		if err != nil {
 			return err
 		}
-		if !w.Build.IsInline() {
+		if !w.Build.IsInline() && !a.everything {
 			// A source may share its pages between readers.
 			page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e eventstore.RecordedEvent) bool {
 				return e.Position.Ordinal() > end || !a.contains(&e)
@@ -145,7 +146,7 @@ func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Select
 		for q.After < end {
 			var page eventstore.Page
 			var err error
-			if w.Build.IsInline() {
+			if w.Build.IsInline() || w.Source == nil {
 				page, err = log.Scan(ctx, q)
 			} else {
 				page, err = w.readSource(ctx, q.After)

@@ -28,9 +28,14 @@ func (s viewStamp) sameRows(other viewStamp) bool {
 	return s.table == other.table && s.build == other.build
 }
 
-func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, now viewStamp, err error) {
+func readStamp(ctx context.Context, db pgsql.DB, s Subject) (versions.Build, viewStamp, error) {
+	return readStampAs(ctx, db, s, versions.Active)
+}
+
+// readStampAs returns the zero stamp unless the subject's version has the role.
+func readStampAs(ctx context.Context, db pgsql.DB, s Subject, role string) (b versions.Build, now viewStamp, err error) {
 	builds, err := versions.List(ctx, db, s.Ref.Store, s.Ref.Name)
-	if b, _ = versions.Find(builds, s.Ref.Version); err != nil || b.Role != versions.Active {
+	if b, _ = versions.Find(builds, s.Ref.Version); err != nil || b.Role != role {
 		return b, now, err
 	}
 	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(s.Types, t) })
@@ -97,9 +102,7 @@ func (r *replay) load(ctx context.Context, tx pgx.Tx, keys Keys, safe int64) (er
 		return err
 	}
 	r.after, r.scanEnd = r.applied.start, r.applied.end
-	err = tx.QueryRow(ctx, r.sql(`
-SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR source <> '')
-    OR `+parking.HasFailedSQL("$1", "$2")), r.Build.Name, r.Build.Version).Scan(&r.reordered)
+	err = tx.QueryRow(ctx, r.sql(`SELECT `+unorderedSQL+` OR `+parking.HasFailedSQL("$1", "$2")), r.Build.Name, r.Build.Version).Scan(&r.reordered)
 	if err != nil {
 		return err
 	}
@@ -126,6 +129,9 @@ SELECT EXISTS (SELECT FROM (`+registry.InputSQL+`) c WHERE kind = 'inline' OR so
 	}
 	return err
 }
+
+// unorderedSQL is true if the view $1, version $2, does not receive the events of different partition keys in log order.
+const unorderedSQL = `EXISTS (SELECT FROM (` + registry.InputSQL + `) c WHERE kind = 'inline' OR source <> '')`
 
 // listStreams restricts the replay to the streams of the sample, if the keys name them. It prefers short streams.
 func (r *replay) listStreams(ctx context.Context, tx pgx.Tx, keys Keys) (bool, error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -23,6 +24,10 @@ type Subject struct {
 	// Findings follow from the definition alone.
 	Findings  []finding.Finding
 	NewSample func() Sample
+	// NewWorker returns a Worker for a build, without a pool and a source. It is nil except for a view.
+	NewWorker func(versions.Build) Worker
+	// Lossy is the reason why the view's table cannot be created, or nil.
+	Lossy error
 }
 
 // SampleRows is the number of rows that a [Sample] takes from each end of the table, and from the start of the log.

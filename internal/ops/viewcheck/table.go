@@ -14,15 +14,23 @@ type Table struct {
 	Name         string // quoted
 	Keys, Values []Column
 	PerTenant    bool // the first key column is the tenant
+	Fingerprint  string
+
+	tenant string // unless empty, sizeSQL and keysSQL select only its rows
 }
 
 // Column describes one column of a [Table].
 type Column struct {
 	Name string // unquoted
+	// Type is the column's SQL type. Document is set if it holds JSON.
+	Type     string
+	Document bool
 	// Wire is the SQL type in which values are sent and received.
 	Wire string
 	// Cast converts an expression of that type to the column's type.
 	Cast func(expression string) string
+
+	omitted bool // compareSQL ignores the column
 }
 
 func join(columns []Column, f func(i int, c Column) string) string {
@@ -86,25 +94,45 @@ func (t Table) fromKey(column func(int, Column) string) string {
 	return " FROM " + t.Name + " x WHERE (" + join(t.Keys, stored) + ") = (" + join(t.Keys, column) + ")"
 }
 
+// fromSelected is FROM and WHERE for all rows, or those of the selected tenant. Its parameters are selectedArgs.
+func (t Table) fromSelected() string {
+	if t.tenant == "" {
+		return " FROM " + t.Name + " x"
+	}
+	return " FROM " + t.Name + " x WHERE x.tenant = $1"
+}
+
+func (t Table) selectedArgs() []any {
+	if t.tenant == "" {
+		return nil
+	}
+	return []any{t.tenant}
+}
+
 // sizeSQL counts the rows and estimates their uncompressed size.
 func (t Table) sizeSQL() string {
-	return "SELECT (SELECT count(*) FROM " + t.Name + "), coalesce(avg(octet_length(ROW(x.*)::text)), 200)::int FROM (SELECT * FROM " + t.Name + " LIMIT 1000) x"
+	return "SELECT (SELECT count(*)" + t.fromSelected() + "), coalesce(avg(octet_length(ROW(x.*)::text)), 200)::int FROM (SELECT *" + t.fromSelected() + " LIMIT 1000) x"
 }
 
 func (t Table) keysSQL() string {
-	return "SELECT " + join(t.Keys, received) + ", " + t.keyText(stored) + " FROM " + t.Name + " x"
+	return "SELECT " + join(t.Keys, received) + ", " + t.keyText(stored) + t.fromSelected()
 }
 
-// compareSQL selects the sent rows that are missing or stored with other values.
+// compareSQL selects the sent rows that are missing or stored with other values. n numbers them from 1.
 func (t Table) compareSQL() string {
 	all := slices.Concat(t.Keys, t.Values)
 	return fmt.Sprintf(tenantsql.Own(`
-SELECT %s, d.changed IS NULL, d.changed FROM unnest(%s) AS u(%s)
+SELECT u.n, %s, d.changed IS NULL, d.changed FROM unnest(%s) WITH ORDINALITY AS u(%s, n)
   LEFT JOIN LATERAL (SELECT ARRAY[%s]::boolean[] AS changed %s LIMIT 1) d ON true
  WHERE d.changed IS NULL OR true = ANY (d.changed)`),
 		t.keyText(sent),
 		join(all, array),
 		join(all, alias),
-		join(t.Values, func(i int, c Column) string { return stored(i, c) + " IS DISTINCT FROM " + sent(len(t.Keys)+i, c) }),
+		join(t.Values, func(i int, c Column) string {
+			if c.omitted {
+				return "false"
+			}
+			return stored(i, c) + " IS DISTINCT FROM " + sent(len(t.Keys)+i, c)
+		}),
 		t.fromKey(sent))
 }

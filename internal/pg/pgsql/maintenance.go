@@ -48,8 +48,17 @@ func MaintenanceTxIdleFor(limit time.Duration) pgx.TxOptions {
 
 // SnapshotTx returns the options of a read-only transaction without any timeout. It takes its snapshot at once.
 func SnapshotTx() pgx.TxOptions {
-	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; " + maintenanceSQL}
+	return pgx.TxOptions{BeginQuery: beginSnapshotSQL + maintenanceSQL}
 }
+
+// SnapshotTxOf is [SnapshotTx] for a reader of a table, whose name is quoted. It locks the table first, because a
+// snapshot does not see the rows of a table that takes the name later.
+func SnapshotTxOf(table string) pgx.TxOptions {
+	const noTimeouts = "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0; "
+	return pgx.TxOptions{BeginQuery: beginSnapshotSQL + noTimeouts + "LOCK TABLE " + table + " IN ACCESS SHARE MODE; " + maintenanceSQL}
+}
+
+const beginSnapshotSQL = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; "
 
 // Maintenance returns a DB that runs each statement or batch in a [MaintenanceTx], and plans it with its arguments. That
 // takes one more round trip. If db is not a pool, it may be in the caller's transaction, and is returned unchanged.
@@ -71,7 +80,7 @@ func Maintenance(db DB) DB {
 			conn.Release()
 		}
 		// The settings cannot be part of the batch: pgx prepares its statements first, and that already waits for locks.
-		if _, err := conn.Exec(ctx, begin); err != nil {
+		if _, err := conn.Exec(ctx, begin+accessModeSQL(conn.Conn())); err != nil {
 			release()
 			return pgx.FailedBatchResults(b, err)
 		}

@@ -88,6 +88,11 @@ func HasFailedSQL(consumer, version string) string {
 	return "EXISTS (SELECT" + lettersOf(consumer, version) + ")"
 }
 
+// FailedKeysSQL selects the keys for which a consumer has a dead letter in any state.
+func FailedKeysSQL(consumer, version string) string {
+	return "SELECT DISTINCT own.sequence" + lettersOf(consumer, version)
+}
+
 // DiscardedSQL selects the discarded dead letters of a consumer.
 func DiscardedSQL(consumer, version string) string {
 	return "SELECT own.topic, own.sequence, own.position" + lettersOf(consumer, version) + " AND own.state = 'discarded'"

@@ -1,0 +1,157 @@
+// Package rehearsal runs an application's folds against the stored history, and reports what a deployment would change.
+// It writes nothing, and calls no handler.
+package rehearsal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/streamfold"
+)
+
+// Conns is the number of connections that a rehearsal needs: for a view, for streams and for their snapshots.
+const Conns = 3
+
+const progressInterval = 2 * time.Second
+
+// Plan describes the code to rehearse, and its store.
+type Plan struct {
+	Pool   *pgxpool.Pool
+	Schema string
+	Logger *slog.Logger
+	// Accept is Config.Accept.
+	Accept []string
+	// HasTenants is set if the store has tenants. Tenant, unless empty, selects one.
+	HasTenants bool
+	Tenant     string
+
+	// Start runs the checks of a start.
+	Start       func(context.Context) (Start, error)
+	Projections []Projection
+	Aggregates  []streamfold.Aggregate
+	Sagas       []flow.Parts
+	// RetiredSagas are the names whose instances no code has to advance.
+	RetiredSagas []string
+	// StrictFields is that of the sagas' configuration.
+	StrictFields bool
+}
+
+// Start is the result of the checks of a start.
+type Start struct {
+	Refusals []error
+	// Findings are those that would only be logged.
+	Findings []finding.Finding
+	// NewKeys are the tags and unique keys that would be installed.
+	NewKeys []string
+}
+
+// Projection is a registered projection of any kind.
+type Projection struct {
+	viewcheck.Subject
+	// Filtered is set if it reads a topic that lacks or changes events of the log.
+	Filtered bool
+}
+
+// run is one rehearsal in progress.
+type run struct {
+	Plan
+	view                       atomic.Pointer[string] // the one being compared, and how far
+	events, streams, instances atomic.Int64
+}
+
+// Run rehearses the plan. After an error, the report has the parts that were finished.
+func (p Plan) Run(ctx context.Context) (Report, error) {
+	r := &run{Plan: p}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var logging sync.WaitGroup
+	logging.Go(func() { r.logProgress(ctx) })
+	defer logging.Wait()
+	defer cancel(nil)
+
+	start, err := p.Start(ctx)
+	if err != nil {
+		return Report{}, err
+	}
+	var views, aggregates, sagas []Part
+	var passes sync.WaitGroup
+	pass := func(parts *[]Part, f func(context.Context) ([]Part, error)) {
+		var err error
+		*parts, err = f(ctx)
+		if err != nil {
+			cancel(err)
+		}
+	}
+	passes.Go(func() { pass(&views, r.projections) })
+	passes.Go(func() {
+		pass(&aggregates, r.aggregates)
+		pass(&sagas, r.sagas)
+	})
+	passes.Wait()
+	return Report{slices.Concat(start.Parts(), views, aggregates, sagas, []Part{r.remainder()})}, context.Cause(ctx)
+}
+
+func (r *run) logProgress(ctx context.Context) {
+	ticker := time.NewTicker(progressInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		attributes := []any{"streams", r.streams.Load(), "events", r.events.Load(), "saga_instances", r.instances.Load()}
+		if view := r.view.Load(); view != nil {
+			attributes = append(attributes, "view", *view)
+		}
+		r.Logger.InfoContext(ctx, "daybook: rehearsing", attributes...)
+	}
+}
+
+// Parts describes the start.
+func (s Start) Parts() (parts []Part) {
+	for _, err := range s.Refusals {
+		parts = append(parts, Part{Kind: "start", Summary: "refused: " + err.Error(), Problem: startRefused, refusal: err})
+	}
+	if len(parts) == 0 {
+		parts = []Part{{Kind: "start", Summary: "the checks pass"}}
+	}
+	for _, f := range s.Findings {
+		parts = append(parts, Part{Kind: "finding", Name: f.ID(), Summary: f.Cause + ": " + f.Remedy})
+	}
+	for _, name := range s.NewKeys {
+		parts = append(parts, Part{Kind: "key", Name: name, Summary: "will be added to the stored events", NotCompared: "its values, which may be duplicates"})
+	}
+	return parts
+}
+
+// remainder names what no rehearsal compares.
+func (r *run) remainder() Part {
+	p := Part{Kind: "other", NotCompared: "decisions, command handlers, saga steps and calls, jobs, inboxes, published messages and Setup"}
+	if r.Tenant != "" {
+		p.omit("all tenants but %s", r.Tenant)
+	}
+	return p
+}
+
+// Unfinished returns r with a part that says that the rehearsal has ended with an error.
+func Unfinished(r Report) Report {
+	return Report{append(r.Parts, Part{Kind: "other", NotCompared: "everything else, because the rehearsal ended with an error"})}
+}
+
+func wrap(kind, name string, err error) error {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return err
+	}
+	return fmt.Errorf("%s %s: %w", kind, name, err)
+}

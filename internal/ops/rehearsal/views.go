@@ -1,0 +1,142 @@
+package rehearsal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// projections rehearses one view at a time, so that memory holds the rows of one.
+func (r *run) projections(ctx context.Context) (parts []Part, _ error) {
+	defer r.view.Store(nil)
+	for _, p := range r.Projections {
+		found, err := r.projection(ctx, p)
+		if err != nil {
+			return parts, wrap("projection", p.Ref.Name, err)
+		}
+		parts = append(parts, found...)
+	}
+	return parts, nil
+}
+
+// projection compares a view with the active version, and with its own if that is being built.
+func (r *run) projection(ctx context.Context, p Projection) ([]Part, error) {
+	builds, err := versions.List(ctx, pgsql.Maintenance(r.Pool), r.Schema, p.Ref.Name)
+	if err != nil {
+		return nil, err
+	}
+	own, installed := versions.Find(builds, p.Ref.Version)
+	part := Part{Kind: "view", Name: p.Ref.Name, Version: p.Ref.Version}
+	if !installed {
+		part.Summary = "will be built"
+	}
+	switch {
+	case p.NewWorker == nil && p.Table != "":
+		part.Kind = "window"
+		part.omit("its rows")
+		return []Part{part}, nil
+	case p.NewWorker == nil:
+		part.Kind = "projection"
+		part.omit("SQL handlers")
+		return []Part{part}, nil
+	case p.Filtered:
+		part.omit("it reads a topic that lacks or changes events")
+		return []Part{part}, nil
+	case !installed && p.Lossy != nil:
+		return Start{Refusals: []error{fmt.Errorf("projection %s: %w", p.Ref, p.Lossy)}}.Parts(), nil
+	}
+	var stored []*versions.Build
+	if active, ok := versions.ActiveOf(builds); ok && active.IsView() {
+		stored = append(stored, &active)
+	}
+	if installed && own.Role == versions.Building && own.IsView() {
+		stored = append(stored, &own)
+	}
+	if len(stored) == 0 {
+		stored = append(stored, nil)
+	}
+	var parts []Part
+	for _, b := range stored {
+		compared, err := r.compareView(ctx, p, b, part)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, compared)
+	}
+	return parts, nil
+}
+
+// compareView adds the result of one comparison to part. stored is nil if there is no table.
+func (r *run) compareView(ctx context.Context, p Projection, stored *versions.Build, part Part) (Part, error) {
+	progress := func(done float64) { r.view.Store(new(fmt.Sprintf("%s: %.0f%%", part.Name, 100*done))) }
+	progress(0)
+	o, err := viewcheck.Rehearsal{
+		Pool: r.Pool, Subject: p.Subject, Stored: stored, HasTenants: r.HasTenants, Tenant: r.Tenant, Progress: progress,
+	}.Run(ctx)
+	var result string
+	switch {
+	case errors.Is(err, viewcheck.ErrInconclusive):
+		part.Inconclusive = true
+		part.omit("inconclusive, because %v; rehearse again later", err)
+		return part, nil
+	case errors.Is(err, viewcheck.ErrGlobal):
+		part.omit("%v; rehearse without a tenant", err)
+		return part, nil
+	case err != nil:
+		return part, err
+	case o.Failure != nil:
+		result = "cannot fold the stored events: " + causeOf(o.Failure, o.Personal)
+		part.flag(viewFails, "correct the fold or the upcaster", r.Accept)
+		part.omit("its rows")
+	case !o.Compared:
+		result = fmt.Sprintf("the events fold into %d rows", o.Rows)
+		part.Checked = o.Rows
+		if stored != nil {
+			part.omit("its rows, because v%d has another key", stored.Version)
+		}
+	default:
+		result = r.describeRows(&part, o, *stored)
+	}
+	part.Summary = strings.TrimPrefix(part.Summary+"; "+result, "; ")
+	return part, nil
+}
+
+func (r *run) describeRows(part *Part, o viewcheck.Outcome, stored versions.Build) (result string) {
+	part.Checked = o.Rows + o.Missing
+	part.Affected = o.Different
+	part.Fields = o.Columns
+	if !o.Personal {
+		for _, d := range o.Differences {
+			part.Keys = append(part.Keys, d.Key)
+		}
+	}
+	result = fmt.Sprintf("%d of %d rows change", part.Affected, part.Checked)
+	if stored.Version != part.Version {
+		result += fmt.Sprintf(" from v%d", stored.Version)
+	} else if part.Affected > 0 {
+		part.flag(rowsChange, "raise Version", r.Accept)
+	}
+	if o.Missing+o.Extra > 0 {
+		result += fmt.Sprintf(", of which %d appear and %d disappear", o.Missing, o.Extra)
+	}
+	result += part.examples()
+	if o.Personal && part.Affected > 0 {
+		result += "; the keys are hidden, because its events have personal fields"
+	}
+	if len(o.Omitted) > 0 {
+		part.omit("the new, removed or retyped columns %s", strings.Join(o.Omitted, ", "))
+	}
+	if stored.Parked > 0 {
+		part.omit("the events that wait behind dead letters")
+	}
+	if o.Unordered > 0 {
+		part.Inconclusive = true
+		part.omit("%d rows that differ, but have events of several streams that may have been applied in another order", o.Unordered)
+	}
+	return result
+}
