@@ -115,7 +115,7 @@ func TestBatchAppends(t *testing.T) {
 		"extended":          {deposits(22), deposits(30), "8 new, 22 known, cash 30", 1 + 4 + 2},
 		"one duplicate":     {deposits(2)[1:], deposits(8), "7 new, 1 known, cash 8", 1 + 4 + 1},
 		"spends a deposit":  {nil, append(deposits(2), deposit(3, "Rent", -2)), "3 new, 0 known, cash 0", 1},
-		"other accent form": {deposits(1), []string{deposit(1, "Tip", 1), deposit(2, "Cafe\u0301 1", 1)}, "1 new, 1 known, cash 2", 1},
+		"other accent form": {deposits(1), []string{deposit(1, "Tip", 1), deposit(2, "Cafe\u0301 1", 1)}, "1 new, 1 known, cash 2", 1 + 2},
 		"byte limit":        {nil, []string{wide(1), wide(2)}, "2 new, 0 known, cash 220", 2},
 	} {
 		s := newBatchStore(t)

@@ -81,23 +81,33 @@ type importer struct {
 	progress progress
 	start    time.Time
 	asIs     bool
+	// spellings is nil until the file has a name with an accent.
+	spellings spellings
 }
 
 // postFile posts the entries of file in order, and stops at the first error.
 func (i *importer) postFile(ctx context.Context, file *os.File) error {
 	defer i.progress.done()
-	keys, accents := journal.NewKeyer(), newAccentKeys()
+	keys, decomposed := journal.NewKeyer(), decomposedKeys{journal.NewKeyer()}
 	for entry, err := range journal.Read(io.TeeReader(file, i.progress), file.Name()) {
 		if err == nil {
-			entry.AsIs = i.asIs
 			key := keys.Key(entry)
-			err = i.add(ctx, entry, key, accents.aliases(key, entry))
+			err = i.postEntry(ctx, entry, key, decomposed.aliases(key, entry))
 		}
 		if err != nil {
 			return cmp.Or(i.flush(ctx), err) // the error of a queued entry wins, because it comes earlier in the file
 		}
 	}
 	return i.flush(ctx)
+}
+
+func (i *importer) postEntry(ctx context.Context, e journal.Entry, key string, aliases []string) error {
+	e.AsIs = i.asIs
+	e, err := i.inLedgerSpelling(ctx, e)
+	if err != nil {
+		return err
+	}
+	return i.add(ctx, e, key, aliases)
 }
 
 // explainFailure extends err with how much of the file was imported and how to continue.

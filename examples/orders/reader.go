@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/govalues/decimal"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/daybook-go/daybook/examples/internal/table"
 )
@@ -125,7 +126,7 @@ func parseID(row table.Row, column string) (string, error) {
 
 // parseIDs reads a single ID or a list such as ['a','b']. The result is sorted and not empty.
 func parseIDs(row table.Row, column string, limit int) ([]string, error) {
-	field := row.Get(column)
+	field := norm.NFC.String(row.Get(column)) // both ways to write an accent name the same object
 	// A spreadsheet may write the ID 880001 as 8.80001E+05. A shorter mantissa may be rounded, and would merge IDs.
 	if mantissa, _, ok := strings.Cut(field, "E+"); ok {
 		n, _ := table.ParseNumber(field)

@@ -30,6 +30,14 @@ func TestEquivalentRowsHaveSameDigest(t *testing.T) {
 	}
 }
 
+func TestAccentsOfIDsAreComposed(t *testing.T) {
+	rows := "1,place order,2025-03-01 09:00:00,[a],caf\u00e9,,1\n2,pay order,2025-03-02 09:00:00,,cafe\u0301,,\n"
+	commands, err := readLog(strings.NewReader(header + rows))
+	if err != nil || commands[0].target != "caf\u00e9" || commands[1].target != "caf\u00e9" {
+		t.Errorf("got %+v, %v; want two commands for the order café", commands, err)
+	}
+}
+
 func TestBadRowsNameFileLineAndRemedy(t *testing.T) {
 	for _, c := range []struct{ old, new, want string }{
 		{"1.0", "", "missing or invalid ID: write"},

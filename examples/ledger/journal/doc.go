@@ -31,7 +31,7 @@
 // are allowed. The text is UTF-8 or UTF-16, separated by commas, semicolons or tabs. Header case, title lines, blank rows
 // and spaces around a field are ignored. A header without rows is an empty journal; a file without a header is an error.
 // The commodity may be empty, as hledger prints it for a bare number. The rows of an entry must agree on date and
-// description.
+// description. Accents are composed (Unicode NFC), so both ways to write é give the same name.
 //
 // An account in brackets or parentheses marks a virtual posting; see [Kind]. In the optional column posting-comment,
 // "date:DATE" or "[DATE]" gives a posting its own date.

@@ -17,8 +17,8 @@ type Entry struct {
 	Date Date
 	// Description is free text and may be empty.
 	Description string
-	// PaddedKey is the key that earlier releases gave an entry with spaces around its description or a commodity. Read
-	// sets it for such an entry only.
+	// PaddedKey is the key that earlier releases gave an entry with spaces around its description or a commodity, or
+	// with a decomposed accent. Read sets it for such an entry only.
 	PaddedKey string
 	// Postings are in file order.
 	Postings []Posting

@@ -87,10 +87,11 @@ func readEntries(r io.Reader, yield func(Entry) bool) error {
 	}
 }
 
-// paddedKeyer collects an entry's untrimmed description and commodities, to compute its PaddedKey.
+// paddedKeyer collects an entry's text as it is written, to compute its PaddedKey.
 type paddedKeyer struct {
 	keys        *Keyer
 	description string
+	accounts    []string
 	commodities []string
 }
 
@@ -98,6 +99,8 @@ func (p *paddedKeyer) add(row table.Row) {
 	if len(p.commodities) == 0 {
 		p.description = strings.ReplaceAll(row.Raw("description"), "\t", " ")
 	}
+	account, _ := cutBrackets(strings.Clone(row.Get("account")))
+	p.accounts = append(p.accounts, account)
 	p.commodities = append(p.commodities, strings.Clone(row.Raw("commodity")))
 }
 
@@ -105,9 +108,13 @@ func (p *paddedKeyer) finish(e Entry) Entry {
 	written, differs := e, p.description != e.Description
 	written.Description, written.Postings = p.description, slices.Clone(e.Postings)
 	for i, commodity := range p.commodities {
-		written.Postings[i].Commodity, differs = commodity, differs || commodity != e.Postings[i].Commodity
+		written.Postings[i].Account = p.accounts[i]
+		written.Postings[i].Commodity = commodity
+		differs = differs || commodity != e.Postings[i].Commodity || p.accounts[i] != e.Postings[i].Account
 	}
-	if p.commodities = nil; differs {
+	p.accounts = nil
+	p.commodities = nil
+	if differs {
 		e.PaddedKey = p.keys.Key(written)
 	}
 	return e

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/govalues/decimal"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/daybook-go/daybook/examples/internal/table"
 )
@@ -22,13 +23,16 @@ func parseTxnidx(row table.Row) (uint64, error) {
 	return number, nil
 }
 
+// textOf returns a field with its accents composed. Editors and operating systems differ in the form that they write.
+func textOf(row table.Row, column string) string { return norm.NFC.String(row.Get(column)) }
+
 // addRow appends a row's posting to e. The first row also sets the date and description.
 func (s *rowSource) addRow(e *Entry, row table.Row) error {
 	date, err := s.parseDate(row)
 	if err != nil {
 		return err
 	}
-	description := strings.ReplaceAll(row.Get("description"), "\t", " ") // hledger allows tabs here
+	description := strings.ReplaceAll(textOf(row, "description"), "\t", " ") // hledger allows tabs here
 	const agree = "rows with the same txnidx are one entry: make them agree, or give each entry its own txnidx"
 	switch {
 	case len(e.Postings) == 0:
@@ -44,8 +48,8 @@ func (s *rowSource) addRow(e *Entry, row table.Row) error {
 	case description != e.Description:
 		return row.Invalid("description", fmt.Sprintf("differs from %q at line %d", Shorten(e.Description), e.Line), agree)
 	}
-	p := Posting{Line: row.Line, Commodity: strings.Clone(row.Get("commodity"))}
-	p.Account, p.Kind = cutBrackets(strings.Clone(row.Get("account")))
+	p := Posting{Line: row.Line, Commodity: strings.Clone(textOf(row, "commodity"))}
+	p.Account, p.Kind = cutBrackets(strings.Clone(textOf(row, "account")))
 	if p.Amount, err = s.parseAmount(row); err != nil {
 		return err
 	}

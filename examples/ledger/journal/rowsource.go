@@ -69,7 +69,7 @@ func (s *rowSource) fetch() {
 }
 
 func (s *rowSource) commodityHash(row table.Row) uint64 {
-	return maphash.String(s.seed, row.Get("commodity"))
+	return maphash.String(s.seed, textOf(row, "commodity"))
 }
 
 // isDecimalMark reports whether the mark in an amount such as 1,250 is known to be a decimal mark.
