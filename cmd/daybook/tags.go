@@ -14,17 +14,23 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-func tagsCommand(s *settings) *cobra.Command {
+func tagsListCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "tags",
-		Short: "List tags and unique keys, and add them to stored events",
+		Use:   "list",
+		Short: "List the tags and unique keys",
 		Long: `List the installed tags and unique keys, with their event types, progress and next
 step. It shows up to 100 values of each unique key that several streams hold.`,
-		Example: examples("tags", "tags -o json"),
+		Example: examples("tags list", "tags list -o json"),
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return s.runTags(cmd.Context(), nil) },
 	}
 	s.addOutputFlag(cmd)
+	return cmd
+}
+
+func tagsCommand(s *settings) *cobra.Command {
+	cmd := listingCommand(s, "tags", "List tags and unique keys, and add them to stored events", tagsListCommand)
+	cmd.Aliases = []string{"tag"}
 	add := func(verb, short, long string, change func(a tagadmin.Admin, ctx context.Context, name string) error) *cobra.Command {
 		sub := &cobra.Command{
 			Use: verb + " NAME", Short: short, Long: long + "\n\nExit codes: 0 done, 1 failed, 2 refused.",

@@ -2,7 +2,10 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+
+	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -38,6 +41,8 @@ func TestTagsFromInstallationToRemoval(t *testing.T) {
 	want(0, "tags", "unique key number", "not enforced, 100%", "invoice-a, invoice-b", "daybook tags enforce number")
 	want(exitProblem, "status --fail-on warning", `"number" is not ready`, "Several streams hold")
 	want(0, "stream show invoice-a", `claim        number "7\x1b"`)
+	want(0, "tags list", "unique key number")
+	want(0, "tag list -o json", `"name": "number"`)
 	want(exitRefused, "tags enforce numbr", `no tag or unique key "numbr"`)
 	want(0, "tags enforce number --json", `"state": "ready"`)
 	want(exitRefused, "tags remove number", "daybook tags relax number")
@@ -45,4 +50,15 @@ func TestTagsFromInstallationToRemoval(t *testing.T) {
 	want(exitRefused, "tags remove number --type invoice.paid", "does not have")
 	want(0, "tags remove number --type invoice.issued", "no tags or unique keys")
 	want(0, "status --fail-on warning")
+}
+
+func TestEveryGroupOfThingsHasList(t *testing.T) {
+	t.Parallel()
+	withoutThings := []string{"epoch", "keys", "plan"}
+	for _, group := range rootCommand(&settings{}).Commands() {
+		hasList := slices.ContainsFunc(group.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == "list" })
+		if group.HasSubCommands() && !hasList && !slices.Contains(withoutThings, group.Name()) {
+			t.Errorf("daybook %s has no subcommand list", group.Name())
+		}
+	}
 }
