@@ -43,6 +43,8 @@ func (a *App) WithTx(tx pgx.Tx) Tx { return Tx{a, callertx.FromPgx(tx)} }
 //		_, err := app.WithSQLTx(tx.Statement.ConnPool).Send(ctx, id, command)
 //		return err
 //	})
+//
+// A wrapper must pass arguments on to the driver. Bun's does not, so pass its field tx.Tx.
 func (a *App) WithSQLTx(tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }) Tx {

@@ -71,6 +71,13 @@ func (c opaqueConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return struct{ driver.Conn }{conn}, err
 }
 
+// formattingTx formats its statements itself and passes no arguments on, as bun.Tx does.
+type formattingTx struct{ *sql.Tx }
+
+func (tx formattingTx) ExecContext(ctx context.Context, query string, _ ...any) (sql.Result, error) {
+	return tx.Tx.ExecContext(ctx, query)
+}
+
 func TestTxRefusesOtherValues(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -87,6 +94,12 @@ func TestTxRefusesOtherValues(t *testing.T) {
 	livetest.Check(t, err)
 	wantRefusal(t, s.WithSQLTx(tx), "opaqueConnector")
 	livetest.Check(t, tx.Commit())
+
+	tx, err = db.Begin()
+	livetest.Check(t, err)
+	wantRefusal(t, s.WithSQLTx(formattingTx{tx}), "pass tx.Tx, ")
+	wantRefusal(t, s.WithSQLTx(&struct{ formattingTx }{formattingTx{tx}}), "pass tx.formattingTx.Tx, ")
+	livetest.Check(t, tx.Rollback())
 
 	tx, err = db.Begin()
 	livetest.Check(t, err)

@@ -94,11 +94,43 @@ func (t *Tx) explainNoLoan(err error) error {
 		return t.ended(err)
 	case errors.Is(err, driver.ErrBadConn):
 		return fmt.Errorf("%w: %w", err, pgconn.ErrConnClosed) // marks it as an outage
-	case err == nil || errors.Is(err, errOtherDriver):
-		return t.invalid("uses "+driverOf(t.source)+", which is not pgx v5 or does not pass arguments on to it",
-			`import _ "github.com/jackc/pgx/v5/stdlib" and call sql.Open("pgx", url)`)
+	case errors.Is(err, context.Canceled):
+		return err
+	}
+	const usePgx = `import _ "github.com/jackc/pgx/v5/stdlib" and call sql.Open("pgx", url)`
+	if path, inner := wrappedTx(reflect.ValueOf(t.source), 0); path != "" {
+		// A wrapper such as bun.Tx formats the statement itself, so its error says nothing to the caller.
+		return t.invalid("does not pass arguments on to pgx v5",
+			"pass tx"+path+", the *sql.Tx in it; that uses "+driverOf(inner)+", and if this is not pgx v5, "+usePgx)
+	}
+	if err == nil || errors.Is(err, errOtherDriver) {
+		return t.invalid("uses "+driverOf(t.source)+", which is not pgx v5 or does not pass arguments on to it", usePgx)
 	}
 	return err
+}
+
+// wrappedTx finds a *sql.Tx in the exported or embedded fields of v, and returns its selector, such as ".Tx". The
+// selector is empty if there is none.
+func wrappedTx(v reflect.Value, depth int) (path string, _ *sql.Tx) {
+	const maxDepth = 4
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.Struct || depth == maxDepth {
+		return "", nil
+	}
+	for f, value := range v.Fields() {
+		if f.IsExported() {
+			if tx, ok := value.Interface().(*sql.Tx); ok {
+				return "." + f.Name, tx
+			}
+		}
+		if !f.Anonymous {
+			continue
+		}
+		if path, tx := wrappedTx(value, depth+1); path != "" {
+			return "." + f.Name + path, tx
+		}
+	}
+	return "", nil
 }
 
 // driverOf names the driver of a *sql.Tx. database/sql does not export it, so the result may be "a driver".
