@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -19,7 +20,8 @@ type Boundary[S any] struct {
 	catalog *eventstore.Catalog
 	types   []string // the current types that evolve receives
 	stored  []string // types, and the types that they replace
-	evolve  func(S, any) S
+	evolve  func(S, any, time.Time) S
+	timed   bool // evolve uses the time
 	cache   *boundaryCache[S]
 }
 
@@ -28,13 +30,29 @@ type Boundary[S any] struct {
 //
 // NewBoundary panics if an argument is nil, if no event has the tag, or if one of the events is not an E.
 func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.Catalog, types ...eventstore.AnyEventType) *Boundary[S] {
+	var untimed func(S, E, time.Time) S
+	if evolve != nil {
+		untimed = func(state S, event E, _ time.Time) S { return evolve(state, event) }
+	}
+	b := NewTimedBoundary(tag, untimed, catalog, types...)
+	b.timed = false
+	return b
+}
+
+// NewTimedBoundary is like [NewBoundary], but evolve also receives the RecordedAt of each event. Times may disagree with
+// the order of the log. An event that the unit of work has decided itself has the store's current time.
+//
+// States are cached, so evolve must not read the clock. Keep times in the state, and compare them in the decision.
+func NewTimedBoundary[S, E any](tag string, evolve func(state S, event E, recordedAt time.Time) S, catalog *eventstore.Catalog,
+	types ...eventstore.AnyEventType) *Boundary[S] {
 	fail := func(format string, args ...any) {
 		panic(fmt.Sprintf("aggregate: boundary %q: ", tag) + fmt.Sprintf(format, args...))
 	}
 	if evolve == nil || catalog == nil || slices.Contains(types, nil) {
 		fail("an argument is nil: pass the function that folds an event into the state, and the catalog of the events")
 	}
-	b := &Boundary[S]{tag: tag, catalog: catalog, evolve: func(state S, event any) S { return evolve(state, event.(E)) }}
+	b := &Boundary[S]{tag: tag, catalog: catalog, timed: true}
+	b.evolve = func(state S, event any, at time.Time) S { return evolve(state, event.(E), at) }
 	tagged := slices.DeleteFunc(catalog.Types(), func(name string) bool {
 		t := tagging.Of(catalog)[name]
 		return t == nil || !slices.ContainsFunc(t.Rules, func(r tagging.Rule) bool { return r.Name == tag && r.Kind == tagging.Plain })
@@ -107,13 +125,17 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 	if w.firstUsed == "" {
 		w.firstUsed = q.Value
 	}
+	var now time.Time
+	if b.timed {
+		q.Now = &now
+	}
 	state, condition, err := b.readStored(w, store, q)
 	w.conditions = append(w.conditions, condition)
 	writes, _, _ := w.writes()
 	for _, write := range writes {
 		for _, pending := range write.Events {
 			if err == nil && q.Matches(pending.Tags) {
-				state, err = b.fold(state, q.Key, eventstore.RecordedEvent{EventData: pending, Stream: write.Stream})
+				state, err = b.fold(state, q.Key, eventstore.RecordedEvent{EventData: pending, Stream: write.Stream, RecordedAt: now})
 			}
 		}
 	}
@@ -150,7 +172,7 @@ func (b *Boundary[S]) fold(state S, key tagging.Key, e eventstore.RecordedEvent)
 				continue
 			}
 		}
-		state = b.evolve(state, part.Payload)
+		state = b.evolve(state, part.Payload, e.RecordedAt)
 	}
 	return state, err
 }

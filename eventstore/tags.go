@@ -27,8 +27,8 @@ var (
 //	eventstore.TypeOf[Subscribed]("student.subscribed",
 //		eventstore.Tagged("course", func(e Subscribed) string { return e.Course }))
 //
-// A name follows the rules for type names. An event has at most 32 tags, claims and releases, with values of up to 512
-// bytes. A value that is computed from a personal field is stored only as a keyed hash, which an erasure removes.
+// A name follows the rules for type names. An event has at most 1,000 tags, claims and releases, with values of up to
+// 512 bytes. A value that is computed from a personal field is stored only as a keyed hash, which an erasure removes.
 func Tagged[E any, V ~string | ~[]string](name string, value func(E) V) TypeOption {
 	return withRule(name, tagging.Plain, value, nil)
 }

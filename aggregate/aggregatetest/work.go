@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -20,6 +21,7 @@ type WorkScenario struct {
 	t     testing.TB
 	store *memory.Store
 	end   eventstore.Position // of the last event in the store
+	at    time.Time           // of the next events; zero for the real time
 
 	unchecked bool // the outcome of the last When has not been checked yet
 	appended  []eventstore.RecordedEvent
@@ -35,7 +37,8 @@ type WorkScenario struct {
 //		ThenError(eventstore.ErrTaken)
 func ForWork(t testing.TB) *WorkScenario {
 	t.Helper()
-	s := &WorkScenario{t: t, store: memory.New(memory.Config{})}
+	s := &WorkScenario{t: t}
+	s.store = memory.New(memory.Config{Clock: s.now})
 	t.Cleanup(func() {
 		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then or ThenError")
@@ -46,6 +49,20 @@ func ForWork(t testing.TB) *WorkScenario {
 
 // Store returns the store for the scenario's repositories.
 func (s *WorkScenario) Store() *memory.Store { return s.store }
+
+// At sets the time at which the events of the following steps are recorded, for [aggregate.NewTimedBoundary]. The
+// default is the real time.
+func (s *WorkScenario) At(t time.Time) *WorkScenario {
+	s.at = t
+	return s
+}
+
+func (s *WorkScenario) now() time.Time {
+	if s.at.IsZero() {
+		return time.Now()
+	}
+	return s.at
+}
 
 // Events holds events of one aggregate. Create it with [In].
 type Events struct {

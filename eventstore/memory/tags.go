@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -87,6 +88,9 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 		return fmt.Errorf("memory: read the events of %q: %w", q.Name, err)
 	}
 	s.mu.Lock()
+	if q.Now != nil {
+		*q.Now = s.clock().UTC().Truncate(time.Microsecond)
+	}
 	log, tagged := s.log, s.tags.events[q.Key] // both only grow
 	s.mu.Unlock()
 	for _, e := range tagged {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
@@ -42,12 +43,20 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 	if err != nil {
 		return err
 	}
+	s.tellTime(q)
 	tags := s.sql.tags.Of(tenant)
 	err = tags.Read(ctx, s.db(ctx), joined.Active(ctx), q, each)
 	if s.canRereadStale(ctx, err) { // such an error precedes the first row
 		err = tags.Read(ctx, s.db(ctx), joined.Active(ctx), q, each)
 	}
 	return s.appends.RecordLoad(err)
+}
+
+// tellTime sets q.Now, if q asks for it. The clock of this process stands in for that of the database.
+func (s *Store) tellTime(q tagging.Query) {
+	if q.Now != nil {
+		*q.Now = *cmp.Or(s.now(), new(time.Now().UTC().Truncate(time.Microsecond)))
+	}
 }
 
 // TaggedHead returns the position up to which the events of a tag can be cached. It exists for aggregate.Boundary;
@@ -67,6 +76,7 @@ func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eve
 	if err = cmp.Or(t.abortCause(), err); err != nil {
 		return err
 	}
+	t.store.tellTime(q)
 	return t.store.appends.RecordLoad(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 )
 
 // Query selects the events that have a tag and one of several stored types.
@@ -13,6 +14,8 @@ type Query struct {
 	// Known, unless it is zero, has the first events, which the reader has folded before. The store then starts at the
 	// last of them, or returns [ErrOutdated]. Only a store that returns a [Head] gets such a query.
 	Known Prefix
+	// Now, unless it is nil, asks for the RecordedAt of every event. The store also sets it to its current time.
+	Now *time.Time
 }
 
 // Head is a position at or below which no more events with a tag appear, as long as the tag keeps its stamp.

@@ -17,11 +17,11 @@ import (
 
 const (
 	// MaxTags is the maximum number of tags, claims and releases of one event.
-	MaxTags = 32
+	MaxTags = 1000
 	// MaxValue is the maximum length of a value in bytes.
 	MaxValue = 512
 	// MaxConditions is the maximum number of boundaries that one decision reads.
-	MaxConditions = 32
+	MaxConditions = 1000
 )
 
 // Kind says how an event relates to a value. It is stored.

@@ -245,7 +245,7 @@ func TestRenamedAndSplitTypes(t *testing.T) {
 
 func TestLimits(t *testing.T) {
 	onBothStores(t, func(t *testing.T, s store) {
-		many := make([]string, 33)
+		many := make([]string, 1001)
 		for i := range many {
 			many[i] = strconv.Itoa(i)
 		}
@@ -260,7 +260,7 @@ func TestLimits(t *testing.T) {
 		}
 		_, err := aggregate.Transact(t.Context(), s, func(w *aggregate.Work) error {
 			for i, room := range many {
-				if _, err := rooms.Read(w, room); (err != nil) != (i == 32) {
+				if _, err := rooms.Read(w, room); (err != nil) != (i == 1000) {
 					t.Errorf("read %d: got %v", i+1, err)
 				}
 			}

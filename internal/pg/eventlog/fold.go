@@ -15,7 +15,12 @@ import (
 // FoldColumns selects the part of an event that a repository needs for a fold. Like [Columns], it starts with the
 // position and version, and ends with the payload. Usual values become NULL, which is cheaper to send. Only
 // the first event has its time, from which a snapshot policy counts.
-const FoldColumns = `e.position, e.version, CASE WHEN e.version = 1 THEN e.recorded_at END, e.id, nullif(e.schema_version, 1), e.type,
+const FoldColumns = `e.position, e.version, CASE WHEN e.version = 1 THEN e.recorded_at END` + foldColumnsAfterTime
+
+// TimedFoldColumns is [FoldColumns] with the time of every event.
+const TimedFoldColumns = `e.position, e.version, e.recorded_at` + foldColumnsAfterTime
+
+const foldColumnsAfterTime = `, e.id, nullif(e.schema_version, 1), e.type,
        nullif(e.content_type, '` + usualContentType + `'), e.data`
 
 const usualContentType = "application/msgpack"

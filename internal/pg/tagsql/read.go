@@ -29,10 +29,14 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, inTx bool, q tagging.Query
 		}
 		chunk = chunk[:0]
 	}
-	sql := t.read
+	statements := t.untimed
+	if q.Now != nil {
+		statements = t.timed
+	}
+	sql := statements.all
 	args := []any{t.Hash(q.Key), q.Types, q.Name}
 	if q.Known.Stamp != 0 {
-		sql = t.resume
+		sql = statements.resume
 		args = append(args, t.tenant, inTx, q.Known.Stamp, q.Known.Through)
 	}
 	rows, err := db.Query(ctx, sql, args...)
@@ -88,6 +92,14 @@ const (
 	colState   // "not ready", "outdated", the position of a missing event, or NULL
 )
 
+// reads holds readSQL and resumeSQL for one list of columns.
+type reads struct{ all, resume string }
+
+func newReads(schema, columns string) reads {
+	expand := func(sql string) string { return pgsql.Expand(strings.Replace(sql, "{columns}", columns, 1), schema) }
+	return reads{all: expand(readSQL), resume: expand(resumeSQL)}
+}
+
 // readSQL returns an extra row if the tag is not ready. Both parts thus use one snapshot, and the events need no sort.
 // The range and its order keep a plan that was made on a small table from using an optional index.
 const readSQL = readFromSQL + ` ORDER BY t.position)`
@@ -105,7 +117,7 @@ const readFromSQL = `
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
 UNION ALL
-(SELECT ` + eventlog.FoldColumns + `, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
+(SELECT {columns}, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
         CASE WHEN e.position IS NULL THEN t.position::text END
    FROM {schema}.event_tags t
    LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true

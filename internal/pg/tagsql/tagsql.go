@@ -22,6 +22,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -32,7 +33,9 @@ type Tags struct {
 	tenant    string
 	storeLock int64
 
-	lock, tryLock, conditions, claims, insert, read, resume, head, holders string
+	lock, tryLock, conditions, claims, insert, head, holders string
+
+	untimed, timed reads
 }
 
 // New returns the tags of the store in schema. secret is the store's key for hashing.
@@ -40,8 +43,8 @@ func New(schema string, secret []byte) *Tags {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return &Tags{
 		secret: secret, storeLock: StoreLock(schema), lock: x(lockSQL), tryLock: x(tryLockSQL),
-		conditions: x(conditionsSQL), claims: x(claimsSQL), insert: x(insertSQL), read: x(readSQL), holders: x(holdersSQL),
-		resume: x(resumeSQL), head: x(headSQL),
+		conditions: x(conditionsSQL), claims: x(claimsSQL), insert: x(insertSQL), holders: x(holdersSQL),
+		head: x(headSQL), untimed: newReads(schema, eventlog.FoldColumns), timed: newReads(schema, eventlog.TimedFoldColumns),
 	}
 }
 
