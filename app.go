@@ -77,8 +77,8 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
 	a.register(a.attachTelemetry)
 
-	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger} // deadlines use real time
-	a.bus = bus.New(busConfig)                                                               // a fallback, in case the middleware is invalid
+	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger, FieldClock: cfg.Clock} // deadlines use real time
+	a.bus = bus.New(busConfig)                                                                                      // a fallback, in case the middleware is invalid
 	a.register(func(*wiring) (err error) {
 		if i := slices.IndexFunc(cfg.Middleware, func(m bus.Middleware) bool { return m == nil }); i >= 0 {
 			return fmt.Errorf("Config.Middleware: middleware %d is nil: remove it", i+1)

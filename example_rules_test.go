@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"strconv"
 	"strings"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -116,7 +118,10 @@ var (
 		eventstore.NewCatalog(eventstore.TypeOf[Billed]("bill.issued")))
 )
 
-// A counter and its invoice commit together, so neither a refusal nor a rollback leaves a gap in the numbers.
+type Bill struct{ Cents int }
+
+// A counter and its invoice commit together, so neither a refusal nor a rollback leaves a gap in the numbers. The number
+// is stored with the command's idempotency key, so a duplicate gets it again.
 func ExampleApp_Store_invoiceNumbers() {
 	ctx := context.Background()
 	pool, drop := newDatabase() // in an application: pgxpool.New
@@ -125,13 +130,11 @@ func ExampleApp_Store_invoiceNumbers() {
 	app := daybook.New(pool, daybook.Config{Strict: true})
 	defer app.Close()
 	counters, bills := daybook.Aggregate(app, CounterType, aggregate.WithCache(1<<20)), daybook.Aggregate(app, BillType)
-	if err := app.Migrate(ctx); err != nil {
-		log.Fatal(err)
-	}
 
 	// region invoice
-	issue := func(ctx context.Context, order string, cents int) (number int, _ error) {
-		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+	daybook.Handle(app, "order.bill", func(ctx context.Context, order string, c Bill) (bus.Reply, error) {
+		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+			var number int
 			err := counters.In(w, "invoices-2026").Decide(func(last int) ([]NumberTaken, error) {
 				number = last + 1
 				return []NumberTaken{{number}}, nil
@@ -139,35 +142,46 @@ func ExampleApp_Store_invoiceNumbers() {
 			if err != nil {
 				return err
 			}
+			w.SetResult([]byte(strconv.Itoa(number)))
 			return bills.In(w, order).Create(func(Billed) ([]Billed, error) {
-				if cents <= 0 {
+				if c.Cents <= 0 {
 					return nil, errors.New("nothing to bill")
 				}
-				return []Billed{{number, cents}}, nil
+				return []Billed{{number, c.Cents}}, nil
 			})
 		})
 		if err != nil {
-			return 0, err
+			return bus.Reply{}, err
 		}
-		return number, nil
-	}
+		number, err := strconv.Atoi(string(receipt.Result)) // for a duplicate, the first number
+		return bus.Reply{Result: number, Token: receipt.Token}, err
+	})
 	// endregion
+	if err := app.Migrate(ctx); err != nil {
+		log.Fatal(err)
+	}
 
-	fmt.Println(issue(ctx, "a", 500))
-	fmt.Println(issue(ctx, "b", 0))
+	bill := func(ctx context.Context, order string, cents int) {
+		reply, err := app.Send(ctx, order, Bill{Cents: cents}, bus.WithKey("bill "+order))
+		fmt.Printf("%s: %v, %v\n", order, reply.Result, err)
+	}
+	bill(ctx, "a", 500)
+	bill(ctx, "b", 0)
 
 	tx, err := pool.Begin(ctx)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(issue(app.WithTx(tx).Context(ctx), "c", 700))
+	bill(app.WithTx(tx).Context(ctx), "c", 700)
 	fmt.Println("rollback:", tx.Rollback(ctx))
 
-	fmt.Println(issue(ctx, "d", 900))
+	bill(ctx, "d", 900)
+	bill(ctx, "a", 500) // a duplicate
 	// Output:
-	// 1 <nil>
-	// 0 nothing to bill
-	// 2 <nil>
+	// a: 1, <nil>
+	// b: <nil>, nothing to bill
+	// c: 2, <nil>
 	// rollback: <nil>
-	// 2 <nil>
+	// d: 2, <nil>
+	// a: 1, <nil>
 }

@@ -120,6 +120,9 @@ func (a *App) Snapshots(policy snapshot.Policy) aggregate.Option {
 
 // Command registers a command that one aggregate decides. Its name is stored, so keep it when the Go type is renamed.
 // If C has a method Validate() error, it runs first. [App.Send], [App.Enqueue] and sagas can then send a C.
+//
+// A field of C that is tagged daybook:"now" gets the time of [Config.Clock] before the decision, and one that is tagged
+// daybook:"id" gets a new UUID; see [bus.TypeOf]. The same holds for the commands of [Handle].
 func Command[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
 	CommandWith(app, name, repository, decide, nil, opts...)

@@ -50,6 +50,9 @@ type command struct {
 // refuse stores it before returning it.
 func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	c.recordStreams()
+	if c.key == nil || c.key.option.derived { // no outcome will carry the code
+		keydetail.Declare(ctx, err, codeOf(err, c.config.refusals, c.work.refusals()))
+	}
 	if c.key == nil {
 		return Receipt{}, err
 	}

@@ -222,13 +222,18 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 		outcome.Code = marked.Code
 		return outcome, true
 	}
-	for _, r := range slices.Concat(k.refusals, typeRefusals, builtinRefusals) {
+	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals)
+	return outcome, true
+}
+
+// codeOf returns the code of the first declaration that matches err, or "".
+func codeOf(err error, declared ...[]Refusal) string {
+	for _, r := range slices.Concat(declared...) {
 		if errors.Is(err, r.err) {
-			outcome.Code = r.code
-			break
+			return r.code
 		}
 	}
-	return outcome, true
+	return ""
 }
 
 // isRefusal reports whether the error of a decision is a final answer to the command, rather than a temporary failure
@@ -275,8 +280,8 @@ type Refusal struct {
 
 // Refuses declares a domain error with which decisions refuse commands, and gives it a stable code. When a command with
 // an idempotency key is refused, the code is stored with the outcome. A duplicate then gets a [*RefusedError] that has
-// the code and matches err with [errors.Is]. Never change the meaning of a code. If several declarations match an
-// error, the first one applies.
+// the code and matches err with [errors.Is]. An HTTP response has the code as its member "rule". Never change the
+// meaning of a code. If several declarations match an error, the first one applies.
 //
 // Transact takes the code from its options or from the types of its members. For a duplicate it uses only its options,
 // so pass the declaration to Transact as well.

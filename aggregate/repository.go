@@ -160,7 +160,7 @@ func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption
 //
 // After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
 // decide may therefore run more than once. It must have no side effects, and must not modify maps or slices of the
-// state. Pass the time, the actor and random values as fields of the command.
+// state. Pass the time, the actor and random values as fields of the command; a bus can set them, see bus.TypeOf.
 //
 // If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
 // Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing

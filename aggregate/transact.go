@@ -82,6 +82,9 @@ type Receipt struct {
 // except through the Work. If run returns an error, Transact returns it unchanged. If run panics, the panic propagates.
 // Nothing is written in either case.
 //
+// Return a value from run with [Work.SetResult], and not through a variable. For a duplicate, run is skipped or sees a
+// later state, and only [Receipt.Result] has the first value.
+//
 // On PostgreSQL, the commands of a process that wait for the same aggregate share a transaction. Each is decided on the
 // state that the previous one leaves, before that is committed. If it is not, run is called again, which does not count
 // as a retry. Only a state that was read from the store can lead to an error, a panic or a result without events.

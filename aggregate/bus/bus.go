@@ -26,6 +26,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Clock returns the time against which deadlines are checked. Default: [time.Now].
 	Clock func() time.Time
+	// FieldClock returns the time for the fields that are tagged daybook:"now"; see [TypeOf]. Default: Clock. An App sets
+	// this field.
+	FieldClock func() time.Time
 	// StrictFields extends the check for renamed fields (see [Upcasters]) to absent omitempty fields and to types that
 	// are encoded as JSON. Types with upcasters always get the strict check. An App sets this field.
 	StrictFields bool
@@ -42,6 +45,7 @@ type Bus struct {
 	chain  Handler
 	strict bool
 
+	fieldClock        func() time.Time
 	retryableTimeouts bool
 	// sharesKeys is set if a middleware might send a command again under its generated key.
 	sharesKeys bool
@@ -63,6 +67,10 @@ func New(config Config, middleware ...Middleware) *Bus {
 	b := &Bus{logger: logger, clock: config.Clock, strict: config.StrictFields, retryableTimeouts: config.RetryableTimeouts}
 	if b.clock == nil {
 		b.clock = time.Now
+	}
+	b.fieldClock = config.FieldClock
+	if b.fieldClock == nil {
+		b.fieldClock = b.clock
 	}
 	b.routes.Store(&routes{byName: map[string]*route{}, byType: map[reflect.Type]*route{}})
 	b.chain = b.execute

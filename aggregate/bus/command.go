@@ -58,7 +58,11 @@ type Command struct {
 	Metadata eventstore.Metadata
 
 	state *dispatchState // nil outside a dispatch
+	mask
 }
+
+// mask lets Command embed a keydetail.Mask without exporting the field.
+type mask = keydetail.Mask
 
 // PastDeadline reports whether the command has a deadline that is not after now.
 func (c *Command) PastDeadline(now time.Time) bool {
@@ -85,8 +89,8 @@ type Reply struct {
 	// set it.
 	Refused bool
 	// Code is the code that [aggregate.Refuses] declares for the refusal, or "" if there is none. The bus sets it if
-	// the refusal is stored under the command's key, on the first call and on repeats. Otherwise the handler may set
-	// it.
+	// Refused is set, on the first call and on repeats. For a refusal that is not stored under the command's key, the
+	// handler may set another.
 	Code string
 	// Stored reports that the refusal is stored under the command's key, so every repeat gets the same refusal and
 	// Code. The bus overwrites any value that a handler sets.
@@ -176,7 +180,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	if !c.state.keyed && (nested || c.state.route.withoutKey) {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
-	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt())
+	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt(), &c.state.declared)
 	return context.WithValue(c.withMetadata(ctx), commandKey{}, c)
 }
 
@@ -190,11 +194,11 @@ func (c *Command) keyDetail(key keydetail.Key) []byte {
 	var detail []byte
 	route := c.state.route
 	if !key.HasRequest {
-		encoded := *c
-		if route.encodePayload(&encoded) != nil { // a local command need not be encodable
+		data, err := route.comparedData(c)
+		if err != nil { // a local command need not be encodable
 			return nil
 		}
-		detail = requestOf(&encoded)
+		detail = requestOf(c.Type, data)
 	}
 	// The target is already covered if it comes from the payload or is the aggregate's stream. A command whose key is
 	// its ID omits the target, as the requests that earlier releases stored do.

@@ -49,6 +49,8 @@ type dispatchState struct {
 	identity string
 	// spent is set if the key already held a refusal or an expiry.
 	spent bool
+	// declared has the code of a refusal that is not stored under the key.
+	declared keydetail.Declared
 }
 
 // Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
@@ -117,6 +119,13 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 	}
 	if err := route.encodePayload(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
+	}
+	if keydetail.MaskOf(&c) != nil {
+		compared, err := route.comparedData(&c)
+		if err != nil {
+			return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
+		}
+		keydetail.SetMaskedData(&c, compared)
 	}
 	c.Payload = nil
 	return c, nil
@@ -243,6 +252,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 			reply.Refused, reply.Code, err = false, "", &sentinel.Failure{Err: err}
 			return
 		}
+		if reply.Refused && reply.Code == "" {
+			reply.Code = state.declared.CodeOf(err)
+		}
 		if err != nil && reply.Code == "" && !isTransient(err) { // without a key, no stored outcome supplies these codes
 			if errors.Is(err, eventstore.ErrTaken) {
 				reply.Refused, reply.Code = true, sentinel.CodeTaken
@@ -269,7 +281,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		}
 	}()
 	defer b.recoverPanic(ctx, c, &err)
-	return state.route.handle(handlerCtx, c)
+	return state.route.handle(handlerCtx, c.withServerFields())
 }
 
 // withRecovery converts a panic in h into an error, so that the outer middleware sees it like any other failure.

@@ -69,7 +69,11 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	if err := state.route.encodePayload(c); err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForRequest(requestOf(c))}
+	compared, err := state.route.comparedData(c)
+	if err != nil {
+		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
+	}
+	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForRequest(requestOf(c.Type, compared))}
 	if i.failIfRunning {
 		options = append(options, aggregate.TellIfRunning())
 	}
@@ -140,7 +144,17 @@ func (i *idempotent) expire(ctx context.Context, c *Command, options []aggregate
 
 // requestOf returns the bytes that are compared when a key is reused. A zero byte separates the type from the data,
 // because a type name cannot contain one.
-func requestOf(c *Command) []byte {
-	request := make([]byte, 0, len(c.Type)+1+len(c.Data))
-	return append(append(append(request, c.Type...), 0), c.Data...)
+func requestOf(commandType string, data []byte) []byte {
+	request := make([]byte, 0, len(commandType)+1+len(data))
+	return append(append(append(request, commandType...), 0), data...)
+}
+
+// comparedData returns the encoding of c's payload that is compared when a key is reused.
+func (r *route) comparedData(c *Command) ([]byte, error) {
+	encoded := Command{Payload: c.Payload, Data: c.Data}
+	if mask := keydetail.MaskOf(c); mask != nil {
+		encoded = Command{Payload: mask(c.Payload)}
+	}
+	err := r.encodePayload(&encoded)
+	return encoded.Data, err
 }

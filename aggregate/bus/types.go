@@ -20,9 +20,10 @@ import (
 // CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
 // usually in a package variable. It is immutable and safe for concurrent use.
 type CommandType[C any] struct {
-	name   string
-	config typeConfig
-	chain  *upcast.Chain
+	name         string
+	config       typeConfig
+	chain        *upcast.Chain
+	serverFields []serverField
 }
 
 // Name returns the wire name.
@@ -72,6 +73,20 @@ func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true 
 // compared when a key is reused. Unexported fields may have the tag, and types that marshal themselves are not
 // inspected. Tags of other codecs are ignored. With the default codec, json:"-" can therefore keep an HTTP body from
 // setting a field.
+//
+// # The server's time and new IDs
+//
+// The bus sets the fields that have one of these tags, just before it calls the handler:
+//
+//	type Place struct {
+//		At     time.Time `daybook:"now" json:"-"` // by Config.FieldClock, in UTC and whole microseconds
+//		LineID uuid.UUID `daybook:"id" json:"-"`  // or a string
+//	}
+//
+// Senders leave them empty, so a repeated request equals the first. Middleware and Validate see them as they were sent.
+// A queued command gets the time of its execution. An ID is derived from the field's name and the command's key and
+// request, so each attempt and each duplicate gets the same one. It is no secret. TypeOf panics if such a tag is on a
+// field of another type, behind a pointer, or in a collection.
 func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	goType := reflect.TypeFor[C]()
 	config := typeConfig{codec: eventstore.Msgpack}
@@ -106,7 +121,11 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	if err != nil {
 		fail("Upcasters: %v", err)
 	}
-	return CommandType[C]{name: name, config: config, chain: chain}
+	serverFields, err := findServerFields(goType)
+	if err != nil {
+		fail("%v", err)
+	}
+	return CommandType[C]{name: name, config: config, chain: chain, serverFields: serverFields}
 }
 
 // route is a registered command type with its handler.
@@ -123,12 +142,15 @@ type route struct {
 	warned     atomic.Bool // an unknown field has been logged
 	validate   func(payload any) error
 	handle     Handler
+
+	serverFields []serverField
 }
 
 func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
 		handle: handle, chain: t.chain, info: stage.Info{Pure: addressing.ofAggregate, Limit: (*stage.Limit)(t.config.limit)},
+		serverFields: t.serverFields,
 		validate: func(payload any) error {
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {

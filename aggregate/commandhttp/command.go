@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -64,6 +66,9 @@ type Endpoint[C any] struct {
 	Decode func(body []byte) (C, error)
 	// Fill sets the fields that do not come from the body, such as r.PathValue("id"). It must not read the body. These
 	// fields are stored with the command, and are compared when an idempotency key is reused.
+	//
+	// For the server's time or a new ID, tag the field instead; see [bus.TypeOf]. A time.Time that Fill computes from
+	// time.Now is not compared. Any other value that differs in a repeated request, such as a random ID, gets 422.
 	//
 	// Tag a field `json:"-"` to stop the body from setting it. [bus.TypeOf] rejects that tag if [bus.EncodedAs] selects
 	// JSON, because the encoding would lose the field.
@@ -146,7 +151,7 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	if _, err := req.awaitToken(headers.consistency, req.api.cfg.Wait, new(appliedPreferences)); err != nil {
 		return err
 	}
-	c, err := e.readCommand(req, w)
+	c, filled, err := e.readCommand(req, w)
 	if err != nil {
 		return err
 	}
@@ -159,12 +164,16 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	}
 	// A queued command holds only one expected version, so a list of versions is executed synchronously.
 	if headers.prefer.respondAsync && req.api.cfg.Operations != nil && len(headers.versions) < 2 {
-		return e.enqueue(req, w, headers, c, opts)
+		return e.enqueue(req, w, headers, c, filled, opts)
 	}
 	ctx, cancel := req.api.workContext(req.r.Context())
 	defer cancel()
 	judge := &clientJudge[C]{api: req.api, endpoint: &e, command: c}
-	reply, err := req.send(instrument.WithJudge(ctx, judge), c, opts, headers.versions)
+	var reply bus.Reply
+	err = filled.send(func(mask bus.SendOption) (err error) {
+		reply, err = req.send(instrument.WithJudge(ctx, judge), c, append(slices.Clip(opts), mask), headers.versions)
+		return err
+	})
 	if err != nil {
 		if reply.Repeated || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, aggregate.ErrExpired) { // a stored outcome
 			w.Header().Set(ReplayedHeader, "true")
@@ -175,7 +184,7 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 }
 
 // readCommand builds the command from the request. Call it after checking the headers, because it reads the body.
-func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, err error) {
+func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, filled filledTimes, err error) {
 	var body []byte
 	if e.NoBody {
 		err = req.checkNoBody(w)
@@ -183,17 +192,17 @@ func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, err 
 		c, err = e.Decode(body)
 	}
 	if err == nil && e.Fill != nil {
-		err = e.Fill(req.r, &c)
+		filled, err = watchFill(&c, func() error { return e.Fill(req.r, &c) })
 	}
 	if err != nil {
-		return c, err
+		return c, filled, err
 	}
 	if e.Fill != nil { // only Fill can copy the query or a header into the command
 		if p := cmp.Or(invalidField(req.r.URL.Query()), invalidField(req.r.Header)); p != nil && hasInvalidText(reflect.ValueOf(c), 0) {
-			return c, p
+			return c, filled, p
 		}
 	}
-	return c, checkEscapes(body)
+	return c, filled, checkEscapes(body)
 }
 
 // send sends a command with the first expected version. On a mismatch, it retries if the stream's actual version is
@@ -221,7 +230,7 @@ func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, vers
 func (e Endpoint[C]) explainError(reply bus.Reply, err error, c C) error {
 	if e.Explain != nil {
 		if p := e.Explain(err, c); p != nil {
-			return p
+			return p.withRule(cmp.Or(reply.Code, refusalCode(err)))
 		}
 	}
 	if reply.Stored || bus.StateOf(reply, err) == bus.OperationRefused && !errors.Is(err, eventstore.ErrInvalid) {
@@ -267,7 +276,7 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 
 // enqueue queues the command and responds with 202 and the URL of its operation. If the client asked to wait and the
 // command finishes in time, it responds with the command's result instead.
-func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, opts []bus.SendOption) error {
+func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption) error {
 	// Reject an invalid command now, as a synchronous request would.
 	if err := validate(&c); err != nil {
 		return &bus.InvalidCommandError{Err: err}
@@ -278,14 +287,18 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	if e.Within > 0 {
 		opts = append(opts, bus.WithDeadline(time.Now().Add(e.Within)))
 	}
-	// The command may wait in the queue, so it must not inherit the request's deadline.
-	prepared, err := req.api.cfg.Bus.Prepare(context.WithoutCancel(req.r.Context()), c, opts...)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := req.api.workContext(req.r.Context())
 	defer cancel()
-	id, err := req.api.cfg.Operations.Enqueue(ctx, prepared)
+	var id uuid.UUID
+	err := filled.send(func(mask bus.SendOption) error {
+		// The command may wait in the queue, so it must not inherit the request's deadline.
+		prepared, err := req.api.cfg.Bus.Prepare(context.WithoutCancel(req.r.Context()), c, append(slices.Clip(opts), mask)...)
+		if err != nil {
+			return err
+		}
+		id, err = req.api.cfg.Operations.Enqueue(ctx, prepared)
+		return err
+	})
 	if err != nil {
 		return err
 	}

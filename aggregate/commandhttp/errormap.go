@@ -31,7 +31,7 @@ func (r refusal) Unwrap() error { return r.error }
 // the client, and the text of an internal error goes only to the log.
 func (a *API) toProblem(err error) *Problem {
 	if p, ok := errors.AsType[*Problem](err); ok {
-		return p
+		return p.withRule(refusalCode(err))
 	}
 	for _, find := range []func(error) *Problem{
 		protocolProblem, a.explainRefusal, a.cfg.Problems.registeredProblem, a.cfg.Explain, resourceProblem, unregisteredRefusalProblem, clientProblem,
@@ -40,10 +40,22 @@ func (a *API) toProblem(err error) *Problem {
 			continue
 		}
 		if p := find(err); p != nil {
-			return p
+			return p.withRule(refusalCode(err))
 		}
 	}
 	return serverProblem(err)
+}
+
+// withRule returns p with the code of a refusal as its Rule, unless it has one. The codes of Daybook's own refusals are
+// left out, because the problem's type identifies them.
+func (p *Problem) withRule(code string) *Problem {
+	builtIn := []string{"", sentinel.CodeExists, sentinel.CodeTaken, "stream_deleted", "stream_closed", "subject_forgotten"}
+	if p.Rule != "" || slices.Contains(builtIn, code) {
+		return p
+	}
+	named := *p
+	named.Rule = code
+	return &named
 }
 
 // protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization, tenants and validation.

@@ -99,7 +99,7 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 		}
 		if a.cfg.ExplainRefusal != nil {
 			if p := a.cfg.ExplainRefusal(op.Code, op.Reason); p != nil {
-				return p
+				return p.withRule(op.Code)
 			}
 		}
 		if t, ok := a.cfg.Problems.find(nil, op.Code); ok {
@@ -111,7 +111,7 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 		case sentinel.CodeTaken:
 			return &Problem{Kind: kindTaken, Detail: op.Reason}
 		}
-		return &Problem{Kind: kindRule, Detail: op.Reason}
+		return (&Problem{Kind: kindRule, Detail: op.Reason}).withRule(op.Code)
 	}
 	switch op.Code {
 	case "reused_key":

@@ -26,8 +26,8 @@ type Problem struct {
 	Status      int
 	// Detail describes this occurrence of the problem, and Instance is a URI that identifies it.
 	Detail, Instance string
-	// Field and Value identify the invalid input. Rule names the rule that it broke. Remedy tells the client how to
-	// proceed.
+	// Field and Value identify the invalid input. Rule names the rule that it broke; for a refusal, the default is the
+	// code given to aggregate.Refuses. Remedy tells the client how to proceed.
 	Field, Value, Rule, Remedy string
 	// Extensions are additional members of the JSON object. Names that collide with the standard members are ignored.
 	Extensions map[string]any
@@ -183,7 +183,7 @@ func builtinTypes() []ProblemType {
 		{Name: kindRule, Status: http.StatusUnprocessableEntity, Title: "The request breaks a rule", Remedy: "see detail"},
 		{
 			Name: kindKeyUsed, Status: http.StatusUnprocessableEntity, Title: "The Idempotency-Key was used for a different request",
-			Remedy: "send this request with a new key",
+			Remedy: "the first request with this key may have taken effect; check its result, and use a new key only for a different request",
 		},
 		{
 			Name: kindPreconditionRequired, Status: http.StatusPreconditionRequired, Title: "The request needs an If-Match header",

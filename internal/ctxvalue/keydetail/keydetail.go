@@ -23,16 +23,17 @@ type Func func(Key) []byte
 type contextKey struct{}
 
 type command struct {
-	detail  Func
-	target  string
-	private Private
-	attempt *Attempt
-	queued  Queued
+	detail   Func
+	target   string
+	private  Private
+	attempt  *Attempt
+	queued   Queued
+	declared *Declared
 }
 
 // With returns the context for the handler of a command that is addressed to target. attempt may be nil.
-func With(ctx context.Context, f Func, target string, private Private, attempt *Attempt) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt})
+func With(ctx context.Context, f Func, target string, private Private, attempt *Attempt, declared *Declared) context.Context {
+	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt, declared: declared})
 }
 
 // From returns the Func that was passed to [With], or nil outside a handler.

@@ -45,7 +45,11 @@ func OperationID(scope, key string) uuid.UUID {
 // RequestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
 // not part of it, so a retry may change that.
 func RequestOf(secret []byte, c bus.Command) personal.Request {
-	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte {
+	compared := keydetail.MaskedData(&c)
+	if compared == nil {
+		compared = c.Data
+	}
+	return personal.Request{Data: compared, Hash: func(data []byte) []byte {
 		h := hmac.New(sha256.New, secret)
 		parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
 		if c.To != "" { // otherwise the address is part of the data

@@ -1,0 +1,122 @@
+package bus
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// serverTag is the key of the struct tag that asks the bus to set a field of a command.
+const serverTag = "daybook"
+
+var (
+	timeType = reflect.TypeFor[time.Time]()
+	uuidType = reflect.TypeFor[uuid.UUID]()
+	// fieldIDSpace is the namespace of the IDs that the bus derives for fields.
+	fieldIDSpace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:command-fields"))
+)
+
+// serverField is a field with the tag daybook:"now" or daybook:"id".
+type serverField struct {
+	path  string // such as "Audit.At"
+	index []int
+	isID  bool
+}
+
+// findServerFields returns the tagged fields of the struct t, including those of the structs in it.
+func findServerFields(t reflect.Type) ([]serverField, error) {
+	finder := serverFieldFinder{indirect: map[reflect.Type]bool{}}
+	err := finder.visit(t, "", nil, true)
+	return finder.found, err
+}
+
+type serverFieldFinder struct {
+	found    []serverField
+	indirect map[reflect.Type]bool // the pointers and collections that were visited, which may be recursive
+}
+
+// visit searches t. settable is false if the way to t leads through a pointer, a collection or an unexported field.
+func (s *serverFieldFinder) visit(t reflect.Type, path string, index []int, settable bool) error {
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		if s.indirect[t] {
+			return nil
+		}
+		s.indirect[t] = true
+		return s.visit(t.Elem(), path, nil, false)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			field := serverField{path: strings.TrimPrefix(path+"."+f.Name, "."), index: slices.Concat(index, f.Index)}
+			var err error
+			if _, tagged := f.Tag.Lookup(serverTag); tagged {
+				err = s.add(field, f, settable && f.IsExported())
+			} else {
+				err = s.visit(f.Type, field.path, field.index, settable && (f.IsExported() || f.Anonymous))
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *serverFieldFinder) add(field serverField, f reflect.StructField, settable bool) error {
+	tag := f.Tag.Get(serverTag)
+	field.isID = tag == "id"
+	var problem string
+	switch {
+	case tag != "now" && tag != "id":
+		problem = `is unknown: use "now" or "id"`
+	case !settable:
+		problem = "is on a field that is unexported, or behind a pointer or in a collection: tag an exported field of the command itself"
+	case !field.isID && f.Type != timeType:
+		problem = fmt.Sprintf("does not fit %s: use time.Time", f.Type)
+	case field.isID && f.Type.Kind() != reflect.String && !uuidType.ConvertibleTo(f.Type):
+		problem = fmt.Sprintf("does not fit %s: use uuid.UUID or a string", f.Type)
+	default:
+		s.found = append(s.found, field)
+		return nil
+	}
+	return fmt.Errorf("field %s: its tag `%s:%q` %s", field.path, serverTag, tag, problem)
+}
+
+// withServerFields returns c for its handler: a copy whose payload has the time and the IDs. The payload of c stays as
+// it was sent, because a reused key is compared with it.
+func (c *Command) withServerFields() *Command {
+	r := c.state.route
+	if len(r.serverFields) == 0 {
+		return c
+	}
+	now := c.state.bus.fieldClock().UTC().Truncate(time.Microsecond) // as a view would store it
+	payload := reflect.New(r.goType).Elem()
+	payload.Set(reflect.ValueOf(c.Payload))
+	for _, f := range r.serverFields {
+		switch field := payload.FieldByIndex(f.index); {
+		case !f.isID:
+			field.Set(reflect.ValueOf(now))
+		case field.Kind() == reflect.String:
+			field.SetString(c.fieldID(f.path).String())
+		default:
+			field.Set(reflect.ValueOf(c.fieldID(f.path)).Convert(field.Type()))
+		}
+	}
+	filled := *c
+	filled.Payload = payload.Interface()
+	return &filled
+}
+
+// fieldID derives the ID for a field from the command's key and request. Every attempt and every duplicate therefore
+// gets the same ID, in any process. The derivation must not change, and must not depend on a personal value.
+func (c *Command) fieldID(path string) uuid.UUID {
+	data, _ := c.state.route.comparedData(c) // a local command need not be encodable
+	name := strings.Join([]string{c.Metadata.Tenant, c.Scope, c.Key, c.Type, c.Target, path, string(personal.Redacted(data))}, "\x00")
+	return uuid.NewHash(sha256.New(), fieldIDSpace, []byte(name), 8)
+}
