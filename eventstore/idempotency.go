@@ -228,8 +228,8 @@ type ReusedKeyError struct{ Scope, Key string }
 
 // Error returns a message that names the key and the remedy.
 func (e *ReusedKeyError) Error() string {
-	return fmt.Sprintf("eventstore: key %s of scope %s was used for another request, which may have taken effect: "+
-		"repeat a request with the same values, and give a different request a key of its own", quoteTruncated(e.Key), quoteTruncated(e.Scope))
+	return fmt.Sprintf("eventstore: key %s of scope %s was used for another request, which may have taken effect: repeat a request with the same values, and give a different request a key of its own",
+		quoteTruncated(e.Key), quoteTruncated(e.Scope))
 }
 
 // Is reports whether target is [ErrReusedKey].
