@@ -120,12 +120,12 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 	if err := route.encodePayload(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	if keydetail.MaskOf(&c) != nil {
+	if keydetail.MaskOf(&c.mask) != nil {
 		compared, err := route.comparedData(&c)
 		if err != nil {
 			return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 		}
-		keydetail.SetMaskedData(&c, compared)
+		keydetail.SetMaskedData(&c.mask, compared)
 	}
 	c.Payload = nil
 	return c, nil
