@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/cmd/internal/procgroup"
 )
 
 // stopTimeout is how long a command may take to exit after Ctrl-C.
@@ -25,10 +27,10 @@ func (d *dev) execute(ctx context.Context, dir string, env []string, argv ...str
 	cmd.Env = slices.Concat(os.Environ(), d.env, env)
 	cmd.Stdout, cmd.Stderr = d.out, d.errOut
 	cmd.WaitDelay = stopTimeout
-	useProcessGroup(cmd)
+	procgroup.Use(cmd)
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		killProcessGroup(cmd)
+		procgroup.Kill(cmd)
 	}
 	return commandError(argv, err)
 }
