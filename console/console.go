@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -192,6 +193,7 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	}
 	ctx, done := context.WithTimeout(ctx, c.timeout())
 	defer done()
+	r.development, _ = development.IsMarked(ctx, r.pool) // the page reports a database that fails
 	return handle(ctx, r)
 }
 

@@ -57,6 +57,7 @@ type frame struct {
 	Sections              []section
 	Search, Flash, Notice string
 	Database, Schema      string
+	Development           bool
 	Shard, Tenant         string
 	HasTenants            bool
 	AllShards, Nested     bool // the page covers all shards, or is below that page
@@ -129,6 +130,7 @@ func (c *Console) frame(r *request, p page) frame {
 		return f
 	}
 	f.Database, f.Shard = c.db.name, c.db.shard
+	f.Development = r.development
 	for _, s := range sections {
 		if s.Route == current.section {
 			f.Section = s

@@ -159,6 +159,9 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 	} else {
 		printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
 	}
+	if r.Development {
+		printf(out, "database    for development: Migrate rebuilds and retires by itself\n")
+	}
 	if r.Epoch != uuid.Nil {
 		printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
 	}

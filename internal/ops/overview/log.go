@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -104,7 +105,7 @@ var hiddenSQL = `SELECT least(` + eventlog.NextTimeSQL("$1", "") + `, ` + eventl
 
 // probeDatabase finds the conditions under which no process can write a report.
 func (r *reader) probeDatabase(ctx context.Context) error {
-	err := r.pool.QueryRow(ctx, probeSQL).Scan(&r.readOnly, nil)
+	err := r.pool.QueryRow(ctx, probeSQL).Scan(&r.readOnly, nil, &r.Development)
 	if r.diskFull = pgsql.Is(err, outage.DiskFull); r.diskFull || pgsql.Is(err, "53400") { // temp_file_limit forbids the probe
 		return nil
 	}
@@ -115,7 +116,8 @@ func (r *reader) probeDatabase(ctx context.Context) error {
 // says nothing about the application.
 const probeSQL = `
 SELECT EXISTS (SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on' AND source IN ('configuration file', 'database')),
-       (SELECT count(*) FROM generate_series(1, CASE WHEN set_config('work_mem', '64kB', true) <> '' THEN 5000 END))`
+       (SELECT count(*) FROM generate_series(1, CASE WHEN set_config('work_mem', '64kB', true) <> '' THEN 5000 END)),
+       ` + development.MarkedSQL
 
 // appendSample is the number of events that are counted in each interval.
 const appendSample = 200

@@ -26,6 +26,8 @@ import (
 type Reading struct {
 	At     time.Time `json:"at"`
 	Schema string    `json:"schema"`
+	// Development is set if `daybook dev` has marked the database.
+	Development bool `json:"development,omitempty"`
 	// Shard is empty unless the store is a shard.
 	Shard string `json:"shard,omitempty"`
 	// Tenants holds the tenants that are suspended, moving or being deleted.
