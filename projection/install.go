@@ -224,6 +224,10 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 			return errors.New("the log has events of its types, which an inline projection would miss: use a Runner")
 		}
 	}
+	return d.setUpHandlers(ctx, tx, others)
+}
+
+func (d *definition) setUpHandlers(ctx context.Context, tx pgx.Tx, others []versions.Build) error {
 	for _, other := range others {
 		if d.mayClear(other) { // fence its workers, because the hold on them could expire during Setup
 			if err := registry.Fence(ctx, tx, other.Ref); err != nil {

@@ -194,6 +194,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 		s = d.subject()
 	}
 	s.Ref, s.Types, s.Personal = registry.Ref(d.ref), d.types, d.erasure == versions.EraseByRebuild
+	s.Replace = d.replace
 	return s, nil
 }
 

@@ -36,6 +36,9 @@ func (b Build) delegate() string {
 	return pgsql.Quote(b.Home, fmt.Sprintf("%s_v%d$ddl", b.Name, b.Number()))
 }
 
+// DelegateSignature returns the name and argument types of the function that [Delegate] creates for b.
+func (b Build) DelegateSignature() string { return b.delegate() + "(text, int)" }
+
 // ddlFunction returns the name of the SQL function that runs the DDL statements of b.
 func (b Build) ddlFunction() string {
 	if b.IsWindow() {
@@ -87,7 +90,7 @@ func (b Build) ddl(ctx context.Context, tx pgx.Tx, other int, ops ...string) err
 		return nil
 	}
 	var delegated bool
-	if err := tx.QueryRow(ctx, "SELECT to_regprocedure($1) IS NOT NULL", b.delegate()+"(text, int)").Scan(&delegated); err != nil {
+	if err := tx.QueryRow(ctx, "SELECT to_regprocedure($1) IS NOT NULL", b.DelegateSignature()).Scan(&delegated); err != nil {
 		return err
 	}
 	batch := &pgx.Batch{}
@@ -117,7 +120,7 @@ func (b Build) dropStorage(ctx context.Context, tx pgx.Tx) (err error) {
 		_, err = tx.Exec(ctx, pgsql.Expand("SELECT {schema}.drop_version_schema($1)", b.Store), b.Storage())
 	}
 	if err == nil {
-		_, err = tx.Exec(ctx, "DROP FUNCTION IF EXISTS "+b.delegate()+"(text, int)")
+		_, err = tx.Exec(ctx, "DROP FUNCTION IF EXISTS "+b.DelegateSignature())
 	}
 	return err
 }

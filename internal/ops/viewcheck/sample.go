@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/finding"
@@ -28,6 +29,9 @@ type Subject struct {
 	NewWorker func(versions.Build) Worker
 	// Lossy is the reason why the view's table cannot be created, or nil.
 	Lossy error
+	// Replace rebuilds the projection in place, as a development database does after an edit. If the projection
+	// cannot be rebuilt, it returns the reason with its remedy.
+	Replace func(ctx context.Context, pool *pgxpool.Pool, safeHead int64) (kept string, err error)
 }
 
 // SampleRows is the number of rows that a [Sample] takes from each end of the table, and from the start of the log.

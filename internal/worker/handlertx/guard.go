@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -22,7 +23,8 @@ import (
 // Guard stops a projection version before it commits to a table that holds the results of another version.
 type Guard struct {
 	Build versions.Build
-	// Pool must not be the pool of the guarded transactions.
+	// Pool must not be the pool of the guarded transactions. It is nil if they also install Build, and so write to the
+	// store's own tables.
 	Pool *pgxpool.Pool
 
 	claimed sync.Map // tables claimed since Build was read
@@ -61,6 +63,9 @@ func collision(conn *pgconn.PgConn) []Table {
 func (g *Guard) allow(ctx context.Context, table Table, replaying bool) error {
 	b := g.Build
 	if len(b.Tables) > 0 && table.Schema == b.Storage() {
+		return nil
+	}
+	if g.Pool == nil && table.Schema == b.Store && slices.ContainsFunc(inventory.Tables(), func(t inventory.Table) bool { return t.Name == table.Name }) {
 		return nil
 	}
 	if len(b.Tables) > 0 && replaying {

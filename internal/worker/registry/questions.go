@@ -132,5 +132,8 @@ func AwaitsMessageSQL(c, o string) string {
 		SubscriptionsSQL(c+".consumer", c+".version") + ") b WHERE b.topic = " + o + ".topic AND b.state = 'following' AND b.start_position < " + o + ".last_position))"
 }
 
+// AnyWorkerSQL is true if a process holds the lease of any segment.
+var AnyWorkerSQL = "EXISTS (SELECT FROM {schema}.segments own WHERE " + HasWorkerSQL("own") + ")"
+
 // SagasSQL selects the name of each installed saga and reactor, as saga.
 var SagasSQL = "SELECT " + SagaOfSQL("own.consumer") + " AS saga FROM {schema}.consumers own WHERE " + IsSagaEventsSQL("own")

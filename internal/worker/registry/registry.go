@@ -135,6 +135,11 @@ UPDATE {schema}.consumers SET source = CASE WHEN source = $3 THEN $4 ELSE source
 	return stored, err
 }
 
+// AllowAnySource lets the consumer continue from its checkpoints with whichever source its next worker has.
+func AllowAnySource(ctx context.Context, db pgsql.DB, ref Ref) error {
+	return ref.exec(ctx, db, `UPDATE {schema}.consumers SET source = $3 WHERE consumer = $1 AND version = $2`, AnySource)
+}
+
 // Fed is a consumer that depends on the appending process, which runs an inline projection and writes the relay's
 // outbox.
 type Fed struct {
