@@ -54,6 +54,7 @@ type App struct {
 	checkWiring func() error
 	opening     chan struct{} // held while opening; a channel, so that a context can cancel the wait
 	opened      atomic.Pointer[runtime]
+	replaying   atomic.Bool // Migrate is running the handlers of projections on a development database
 
 	deletedTenants sync.Map // of all shards, as far as purgeInboxes has read them
 }

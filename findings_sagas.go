@@ -32,14 +32,18 @@ func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 				Cause: fmt.Sprintf("the registered saga %q is retired and processes nothing", s.Name), Remedy: "remove it from App.Sagas",
 			})
 		case !registered && s.Unfinished:
-			found = append(found, Finding{
-				Code: "saga-unregistered", Subject: s.Name, AfterRollback: true,
-				Cause:  fmt.Sprintf("a saga with unfinished work is not registered: %q cannot advance", s.Name),
-				Remedy: "pass it to App.Sagas until its instances have finished",
-			})
+			found = append(found, unregisteredFinding(s.Name))
 		}
 	}
 	return found, err
+}
+
+func unregisteredFinding(name string) Finding {
+	return Finding{
+		Code: "saga-unregistered", Subject: name, AfterRollback: true,
+		Cause:  fmt.Sprintf("a saga with unfinished work is not registered: %q cannot advance", name),
+		Remedy: "pass it to App.Sagas until its instances have finished",
+	}
 }
 
 // versionFindings reports the sagas that have unfinished instances of a version that this App lacks, or whose newest
@@ -71,11 +75,7 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 		if len(missing) == 0 {
 			continue
 		}
-		f := Finding{
-			Code: "saga-version-missing", Subject: name,
-			Cause:  fmt.Sprintf("saga %q has unfinished instances of version %d, which is not registered, so they cannot advance", name, missing[0]),
-			Remedy: fmt.Sprintf("pass the definition of version %d to App.Sagas too, until its instances have finished", missing[0]),
-		}
+		f := missingVersionFinding(name, missing[0])
 		if missing[0] > own {
 			f.AfterRollback = true
 			f.Guess = true
@@ -85,6 +85,14 @@ func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []
 		found = append(found, f)
 	}
 	return found, nil
+}
+
+func missingVersionFinding(name string, version int) Finding {
+	return Finding{
+		Code: "saga-version-missing", Subject: name,
+		Cause:  fmt.Sprintf("saga %q has unfinished instances of version %d, which is not registered, so they cannot advance", name, version),
+		Remedy: fmt.Sprintf("pass the definition of version %d to App.Sagas too, until its instances have finished", version),
+	}
 }
 
 // outdatedFinding reports a saga whose events this App leaves to a newer version. missing lists the newer versions that

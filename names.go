@@ -19,8 +19,8 @@ import (
 )
 
 // checkStored compares the code's names and types with the stored ones. The returned function records them.
-func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
-	recordShapes, shapesErr := a.storedShapes().check(ctx, pool, budget)
+func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, check shapeCheck) (record func() error, err error) {
+	recordShapes, shapesErr := a.storedShapes().check(ctx, pool, check)
 	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
 		return nil, shapesErr
 	}
@@ -77,7 +77,11 @@ func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding
 	if err != nil {
 		return nil, err
 	}
-	return checker.Renames(ctx)
+	found, err := checker.Renames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return outsideDevelopment(ctx, pool, found, func(f Finding) bool { return f.Guess })
 }
 
 // auditNames reports stored names that no code registers. It is an audit, not a start-up check, because every removal
@@ -87,7 +91,13 @@ func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	if err != nil {
 		return nil, err
 	}
-	return checker.Unclaimed(ctx)
+	found, err := checker.Unclaimed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return outsideDevelopment(ctx, pool, found, func(f Finding) bool {
+		return f.Code == "unclaimed-"+string(names.Topic) || f.Code == "unclaimed-"+string(names.Group)
+	})
 }
 
 func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {

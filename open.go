@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -44,6 +45,8 @@ type runtime struct {
 	// started is when Run started the workers. It is set before the phase becomes running.
 	started time.Time
 	status  statusCache
+	// provisional is set if the App was opened without the start-up checks; see [App.allowHandlers].
+	provisional bool
 }
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
@@ -55,6 +58,11 @@ type runtime struct {
 // waits until ctx ends. A migration of the schema waits for at most a minute if ctx has no deadline.
 //
 // It installs no projection or saga if the code would lose stored data; see [CheckShapes].
+//
+// On a development database, which only `daybook dev` can make, Migrate follows the edits of the program. It rebuilds the
+// projections for each new build without a new version, enforces new unique keys, starts new sagas from now, and retires
+// what the program no longer registers. If stored events or unfinished sagas no longer fit the code, it changes nothing,
+// and its error matches [ErrIncompatibleChange]. It never deletes events.
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
 
 func (a *App) migrate(ctx context.Context) error {
@@ -79,13 +87,25 @@ func (a *App) migrate(ctx context.Context) error {
 
 // install installs what the App has registered in a store that is up to date.
 func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
-	if err := a.checkTenancy(ctx, pool, true); err != nil {
+	inDevelopment, err := development.IsMarked(ctx, pool)
+	if err != nil {
 		return err
 	}
-	if keys, err := a.openExistingKeys(ctx, pool); err != nil {
+	err = a.checkTenancy(ctx, pool, true)
+	if _, misfit := errors.AsType[tenancyMisfit](err); misfit && inDevelopment {
+		return a.offerReset(ctx, pool, err)
+	} else if err != nil {
+		return err
+	}
+	if keys, err := a.openExistingKeys(ctx, pool, inDevelopment); err != nil {
 		return err
 	} else if keys != nil {
 		defer keys.Close()
+	}
+	if inDevelopment {
+		if err := a.followEdits(ctx, pool); err != nil {
+			return err
+		}
 	}
 	// Check everything before installing anything: a new saga version stops the old one from taking events.
 	recordShapes, refusals := a.checkInstall(ctx, pool)
@@ -116,7 +136,7 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 // checkInstall returns the reasons not to install the App. It works on read-only connections. If there are none, the
 // returned function records the App's names and shapes.
 func (a *App) checkInstall(ctx context.Context, pool *pgxpool.Pool) (record func() error, refusals []error) {
-	record, shapesErr := a.checkStored(ctx, pool, shapecheck.Budget{})
+	record, shapesErr := a.checkStored(ctx, pool, shapeCheck{})
 	refusals = []error{shapesErr, a.installSagas(ctx, pool, true)}
 	for _, p := range a.wiring.projections() {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
@@ -213,18 +233,11 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if r.keys, err = a.openKeys(ctx, pool); err != nil {
 		return err
 	}
-	if err := a.checkInstalled(ctx, pool, r.store); err != nil {
-		return err
-	}
-	recordShapes, err := a.checkStored(ctx, pool, shapecheck.StartBudget())
-	if err != nil {
-		return listMistakes(err)
-	}
-	if err := a.checkFindings(ctx, pool); err != nil {
-		return err
-	}
-	if err := listMistakes(recordShapes()); err != nil {
-		return err
+	r.provisional = a.replaying.Load()
+	if !r.provisional {
+		if err := a.checkStart(ctx, pool, r.store); err != nil {
+			return err
+		}
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
 		return err
@@ -243,6 +256,21 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	r.pool.Watchdog = &a.watchdog
 	r.letters, err = deadletter.New(r.pool.Background, a.cfg.DeadLetters)
 	return err
+}
+
+// checkStart checks that the store has what the App needs, and records the App's names and shapes.
+func (a *App) checkStart(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+	if err := a.checkInstalled(ctx, pool, store); err != nil {
+		return err
+	}
+	recordShapes, err := a.checkStored(ctx, pool, shapeCheck{budget: shapecheck.StartBudget()})
+	if err != nil {
+		return listMistakes(err)
+	}
+	if err := a.checkFindings(ctx, pool); err != nil {
+		return err
+	}
+	return listMistakes(recordShapes())
 }
 
 func (r *runtime) close() {

@@ -94,10 +94,10 @@ func (a *App) checkPersonal() error {
 	return errors.Join(errs...)
 }
 
-// openExistingKeys opens the privacy keys, so that Migrate can build inline views and compute tags. It returns nil
-// if no keys exist or none are configured, because most migrations decrypt nothing.
-func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
-	if len(a.wiring.inline) == 0 && !a.tags(pool).Declares() {
+// openExistingKeys opens the privacy keys, so that Migrate can build inline views and compute tags, or rebuild
+// all projections. It returns nil if no keys exist or none are configured, because most migrations decrypt nothing.
+func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool, rebuilds bool) (*privacy.Keys, error) {
+	if !rebuilds && len(a.wiring.inline) == 0 && !a.tags(pool).Declares() {
 		return nil, nil
 	}
 	if _, root, err := (keyring.Table{DB: pool, Schema: a.cfg.Schema}).Root(ctx); root == nil {

@@ -74,7 +74,7 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
 	}
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
-	record, err := shapes.check(ctx, pool, shapecheck.Budget{})
+	record, err := shapes.check(ctx, pool, shapeCheck{})
 	if err == nil {
 		// Without an App, only the aggregates' names are known, so no names are recorded.
 		_, err = names.Checker{Shapes: shapes.checker(pool, nil), Claims: shapes.aggregateClaims(), Accept: shapes.Accept}.Check(ctx)
@@ -134,16 +134,22 @@ func (a *App) checkImports(ctx context.Context) error {
 }
 
 func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
-	record, err := s.check(ctx, pool, shapecheck.StartBudget())
+	record, err := s.check(ctx, pool, shapeCheck{budget: shapecheck.StartBudget()})
 	if err != nil {
 		return listMistakes(err)
 	}
 	return listMistakes(record())
 }
 
+// shapeCheck holds the options of a check of shapes; see [shapecheck.Checker].
+type shapeCheck struct {
+	budget      shapecheck.Budget
+	development bool
+}
+
 // check compares the shapes with the stored data. It writes nothing but the progress of a long scan. The returned
 // function records the shapes.
-func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
+func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, options shapeCheck) (record func() error, err error) {
 	scopes, err := s.scopes()
 	if err != nil {
 		return nil, err
@@ -161,11 +167,17 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck
 		return head.Ordinal(), err
 	})
 	checker := s.checker(pool, safeHead)
-	checker.Budget = budget
-	if err := checker.CheckTags(ctx, scopes...); err != nil {
+	checker.Budget = options.budget
+	checker.Development = options.development
+	tagsErr := checker.CheckTags(ctx, scopes...)
+	if tagsErr != nil && !errors.Is(tagsErr, ErrIncompatibleChange) {
+		return nil, tagsErr
+	}
+	record, err = checker.Check(ctx, scopes...)
+	if err != nil && !errors.Is(err, ErrIncompatibleChange) {
 		return nil, err
 	}
-	return checker.Check(ctx, scopes...)
+	return record, errors.Join(tagsErr, err)
 }
 
 func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shapecheck.Checker {

@@ -74,6 +74,11 @@ func (l lazyStore) Tenant(ctx context.Context) (string, error) {
 	return s.Tenant(ctx)
 }
 
+// tenancyMisfit is the error of a store whose data contradicts Config.Tenants.
+type tenancyMisfit string
+
+func (m tenancyMisfit) Error() string { return string(m) }
+
 // checkTenancy returns an error unless the store agrees with Config.Tenants. With enable, it gives an empty store tenants.
 func (a *App) checkTenancy(ctx context.Context, pool *pgxpool.Pool, enable bool) error {
 	table := tenantsql.Table{DB: pool, Schema: a.cfg.Schema}
@@ -82,7 +87,7 @@ func (a *App) checkTenancy(ctx context.Context, pool *pgxpool.Pool, enable bool)
 	case err != nil:
 		return fmt.Errorf("daybook: %w", err)
 	case enabled && !a.cfg.Tenants:
-		return errors.New("daybook: Config.Tenants is false, but the store has tenants: set it")
+		return tenancyMisfit("daybook: Config.Tenants is false, but the store has tenants: set it")
 	case !a.cfg.Tenants || enabled && guarded:
 		return nil
 	case !enable:
@@ -91,7 +96,7 @@ func (a *App) checkTenancy(ctx context.Context, pool *pgxpool.Pool, enable bool)
 	if enabled, err := tenantsql.Enable(ctx, pool, a.cfg.Schema); err != nil {
 		return fmt.Errorf("daybook: turn tenants on: %w", err)
 	} else if !enabled {
-		return errors.New("daybook: Config.Tenants is set, but the store has events or messages without tenants: " +
+		return tenancyMisfit("daybook: Config.Tenants is set, but the store has events or messages without tenants: " +
 			"migrate an empty store, and copy this one into a tenant of it with Tenants.Adopt")
 	}
 	return nil

@@ -22,7 +22,7 @@ var features = []feature{
 	deadLetters, heldTimers, failedCommands, sagas, retriedWrites, queuedCommands, audits,
 }
 
-var operations = []operation{rebuild, newVersion, forget, deleteStream, deleteTenant, exportAndImport, dumpAndRestore, adopt, move}
+var operations = []operation{rebuild, newVersion, forget, deleteStream, deleteTenant, exportAndImport, dumpAndRestore, adopt, move, edit}
 
 // The twin skips every operation. Each of its tenants, and a store without tenants, must show the recorded facts.
 func TestTwin(t *testing.T) {

@@ -33,6 +33,9 @@ type Checker struct {
 	// SafeHead returns a position at or below which no event can appear any more.
 	SafeHead func() (int64, error)
 	Budget   Budget
+	// Development says that no other release runs or will return. Code that has passed before must then still read the
+	// stored data, apart from the fields of events.
+	Development bool
 }
 
 // Check returns all problems of the scopes, joined in one error. It writes nothing, except that a long scan for sample
@@ -231,7 +234,7 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 // zero. Saga state and commands need no such rule, because decoding them fails in that case.
 func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspected []shape.Problem) ([]shape.Problem, error) {
 	for _, p := range suspected {
-		if s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
+		if c.Development || s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
 			continue
 		}
 		if running, err := registry.AnyLeased(ctx, c.DB, c.Schema); err != nil || !running {
@@ -251,13 +254,18 @@ func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape
 	if s.Partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
 		return nil, nil
 	}
-	survey, _, err := c.survey(ctx, s, r.Position, nil, false)
+	survey, _, err := c.survey(ctx, s, r.Position, nil, c.Development && len(s.changesTo(r.Declared...)) > 0)
 	if err != nil {
 		return nil, err
 	}
 	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
 	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues reports these
-	return c.selectRefusals(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
+	return c.selectRefusals(problems, func(p shape.Problem) bool {
+		if p.Change == shape.Dropped {
+			return p.Renamed || c.Development && s.Kind != shape.Event
+		}
+		return c.Development && !p.Unsure
+	}), nil
 }
 
 // selectRefusals returns the fatal problems that are not ignored, and logs the others.

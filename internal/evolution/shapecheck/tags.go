@@ -39,12 +39,23 @@ func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 func (c Checker) CheckTags(ctx context.Context, scopes ...Scope) error {
 	var refusals []error
 	err := c.eachLostTag(ctx, scopes, func(f finding.Finding, startedBefore bool) {
-		if !startedBefore {
+		switch {
+		case startedBefore:
+		case c.Development:
+			refusals = append(refusals, misfit(f.Cause+": "+f.Remedy))
+		default:
 			refusals = append(refusals, errors.New(f.Cause+": "+f.Remedy))
 		}
 	})
 	return cmp.Or(err, errors.Join(refusals...))
 }
+
+// misfit is a refusal that a development database lists among its incompatible changes.
+type misfit string
+
+func (m misfit) Error() string { return string(m) }
+
+func (misfit) Is(target error) bool { return target == shape.ErrIncompatible }
 
 // LostTags reports the fields that another release encrypts and this one does not.
 func (c Checker) LostTags(ctx context.Context, scopes ...Scope) (found []finding.Finding, err error) {
