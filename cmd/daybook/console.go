@@ -35,6 +35,11 @@ const (
 type consoleFlags struct {
 	listen, user, passwordFile string
 	readOnly, hidePayloads     bool
+
+	// anyPort picks a free port if that of listen is taken.
+	anyPort bool
+	// beside, if set, runs while the console is served, and ends it.
+	beside func(context.Context) error
 }
 
 func consoleCommand(s *settings) *cobra.Command {
@@ -171,6 +176,9 @@ func (f consoleFlags) open(ctx context.Context, s *settings, password string) er
 func (f consoleFlags) serve(ctx context.Context, out io.Writer, logs slog.Handler, ui *console.Console, database, access string) error {
 	defer ui.Close()
 	listener, err := net.Listen("tcp", f.listen)
+	if err != nil && f.anyPort {
+		listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
 	if err != nil {
 		return fmt.Errorf("%w: choose another address with --listen", err)
 	}
@@ -182,13 +190,17 @@ func (f consoleFlags) serve(ctx context.Context, out io.Writer, logs slog.Handle
 	defer server.Close()
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
-	select {
-	case err := <-failed:
-		return err
-	case <-ctx.Done():
+	if f.beside != nil {
+		err = f.beside(ctx)
+	} else {
+		select {
+		case err := <-failed:
+			return err
+		case <-ctx.Done():
+		}
 	}
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), consoleDrainTime)
 	defer cancel()
 	_ = server.Shutdown(drain) // after a timeout, Close drops the remaining clients
-	return nil
+	return err
 }

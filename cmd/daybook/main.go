@@ -2,8 +2,8 @@
 // list of commands.
 //
 // The flag --database or the variable DAYBOOK_DATABASE_URL selects the database. Without either, migrate and most read
-// commands use the local development server that "go run ./cmd/dev run" starts. The other commands that change data
-// require an explicit database.
+// commands use the local development server that "daybook dev" starts. So does reset, which asks for the database's name.
+// The other commands that change data require an explicit database.
 package main
 
 import (
@@ -38,7 +38,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, interactive: stdinIsTerminal, findDevServer: pgserver.ForRun}
+	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, interactive: stdinIsTerminal, findDevServer: findLocalDatabase}
 	if err := rootCommand(s).ExecuteContext(ctx); err != nil {
 		printError(os.Stderr, err)
 		os.Exit(exitCode(err))
@@ -95,6 +95,7 @@ func rootCommand(s *settings) *cobra.Command {
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
 		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand, workerResultsCommand(s)), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s), scheduleCommand(s))
+	root.AddCommand(devCommand(s), resetCommand(s))
 	s.addShardToErrors(root)
 	watchRepeats(root)
 	setUpHelp(root)

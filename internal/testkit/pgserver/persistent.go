@@ -277,12 +277,13 @@ func ensureDatabase(ctx context.Context, admin, name string) error {
 		return err
 	}
 	defer conn.Close(ctx)
-	var exists bool
-	const find = `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)`
-	if err := conn.QueryRow(ctx, find, name).Scan(&exists); err != nil || exists {
+	if exists, err := hasDatabase(ctx, conn, name); err != nil || exists {
 		return err
 	}
 	_, err = conn.Exec(ctx, "CREATE DATABASE "+pgx.Identifier{name}.Sanitize())
+	if exists, _ := hasDatabase(ctx, conn, name); exists { // another process may have created it
+		return nil
+	}
 	return err
 }
 

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/daybook-go/daybook/cmd/internal/procgroup"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+)
+
+// programStopTime is how long the program may take to exit after an interrupt. It exceeds the shutdown of an App.
+const programStopTime = 30 * time.Second
+
+// childProgram is the program that `daybook dev` runs.
+type childProgram struct {
+	argv        []string
+	url         string
+	in          io.Reader
+	out, errOut io.Writer
+	hasTerminal bool
+}
+
+// run returns an error with the program's exit code, unless it succeeds or ctx has ended.
+func (p childProgram) run(ctx context.Context) error {
+	cmd := exec.CommandContext(ctx, p.argv[0], p.argv[1:]...)
+	cmd.Env = append(os.Environ(), pgserver.RunVariable+"="+p.url, pgserver.AnnouncedVariable+"=1")
+	cmd.Stdin = p.in
+	cmd.Stdout = p.out
+	cmd.Stderr = p.errOut
+	cmd.WaitDelay = programStopTime
+	if p.hasTerminal {
+		defer shareTerminal(cmd)()
+	} else {
+		procgroup.Use(cmd)
+		defer procgroup.Kill(cmd)
+	}
+	err := cmd.Run()
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return nil
+	case exited:
+		return &exitError{max(exit.ExitCode(), 1), fmt.Errorf("the program has failed: %w", err)}
+	}
+	return fmt.Errorf("run the program: %w", err)
+}
+
+// shareTerminal leaves cmd in this process group, because only the foreground group may read the terminal. Ctrl-C then
+// reaches it directly, and a second interrupt could cut its shutdown short. Only SIGTERM is passed on.
+func shareTerminal(cmd *exec.Cmd) (release func()) {
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, syscall.SIGTERM)
+	cmd.Cancel = func() error {
+		select {
+		case <-terminated:
+			return cmd.Process.Signal(syscall.SIGTERM)
+		case <-time.After(100 * time.Millisecond): // the signal may end the context before it arrives here
+			return nil
+		}
+	}
+	return func() { signal.Stop(terminated) }
+}

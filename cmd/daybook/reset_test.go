@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/window"
+)
+
+// catalogOf lists the objects of a database, other than those of PostgreSQL.
+func catalogOf(t *testing.T, pool *pgxpool.Pool) []string {
+	t.Helper()
+	return livetest.QueryColumn[string](t, pool, `
+SELECT pg_describe_object(tableoid, oid, 0) FROM (
+  SELECT tableoid, oid FROM pg_class UNION ALL SELECT tableoid, oid FROM pg_proc UNION ALL SELECT tableoid, oid FROM pg_type
+  UNION ALL SELECT tableoid, oid FROM pg_trigger UNION ALL SELECT tableoid, oid FROM pg_policy UNION ALL SELECT tableoid, oid FROM pg_default_acl
+  UNION ALL SELECT tableoid, oid FROM pg_namespace WHERE nspname !~ '^pg_') o
+ WHERE oid >= 16384 AND pg_describe_object(tableoid, oid, 0) !~ 'pg_toast' ORDER BY 1`)
+}
+
+// newFullApp returns a migrated App with every kind of projection.
+func newFullApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config) *daybook.App {
+	t.Helper()
+	cfg.MaxConns = apptest.FewConns
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	app := daybook.New(pool, cfg)
+	t.Cleanup(app.Close)
+	apptest.RegisterOrders(app)
+	view := func(name string, version int, inline bool) projection.Definition {
+		v := apptest.StatusView(name)
+		v.Version = version
+		v.Inline = inline
+		v.StoreSchema = cfg.Schema
+		v.Indexes = [][]string{{"status"}}
+		return v
+	}
+	app.Project(view("status", 1, false), view("status", 2, false), view("at_once", 1, true), projection.Projection{
+		Name: "lines", Version: 1, Events: apptest.Events, StoreSchema: cfg.Schema, Tables: []string{"lines"},
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, `
+CREATE TABLE lines (n serial PRIMARY KEY, tenant text, id text UNIQUE, cents bigint CHECK (cents > 0));
+CREATE INDEX ON lines (cents);
+CREATE VIEW large AS SELECT * FROM lines WHERE cents > 100;
+CREATE FUNCTION same() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE TRIGGER same BEFORE INSERT ON lines FOR EACH ROW EXECUTE FUNCTION same()`)
+			return err
+		},
+		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return nil })},
+	}, window.New(window.Config[int]{
+		Name: "hourly", Version: 1, Events: apptest.Events, StoreSchema: cfg.Schema, Windows: window.Tumbling(time.Hour),
+		Folds: []window.Fold[int]{window.On(
+			func(e projection.Event[apptest.Placed]) (string, time.Time) { return "all", e.RecordedAt },
+			func(n int, _ projection.Event[apptest.Placed]) (int, error) { return n + 1, nil })},
+	}))
+	app.EventTable("all_events", 1)
+	app.Sagas(apptest.Checkout)
+	livetest.Check(t, app.Migrate(t.Context()))
+	return app
+}
+
+func TestResetDropsOnlyWhatDaybookMade(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for name, c := range map[string]struct {
+		cfg daybook.Config
+		own string
+	}{
+		"own schemas": {daybook.Config{Schema: "daybook"}, "CREATE TABLE orders (id int PRIMARY KEY)"},
+		"prepared schemas": {
+			daybook.Config{Schema: "Day-Book"},
+			`CREATE SCHEMA "Day-Book"; COMMENT ON SCHEMA "Day-Book" IS 'ours'; CREATE SCHEMA readmodels; ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT ON TABLES TO PUBLIC`,
+		},
+		"shared schemas with tenants": {
+			daybook.Config{Schema: "public", Tenants: true, ConfineReads: true},
+			"CREATE TABLE orders (id serial); CREATE FUNCTION one() RETURNS int RETURN 1; CREATE SCHEMA readmodels; CREATE TABLE readmodels.status_v9 (id int)",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pool := pgtest.Empty(t)
+			livetest.Exec(t, pool, c.own)
+			before := catalogOf(t, pool)
+			app := newFullApp(t, pool, c.cfg)
+			ctx := t.Context()
+			if c.cfg.Tenants {
+				ctx = apptest.AddTenant(t, app, "acme")
+			}
+			_, err := app.Send(ctx, "1", apptest.Place{Cents: 5})
+			livetest.Check(t, err)
+			app.Close()
+			database := pool.Config().ConnConfig.Database
+			cli := func(args ...string) (string, error) {
+				return run(t, append(args, "--database", pgtest.URL(pool), "--schema", c.cfg.Schema)...)
+			}
+			_, err = cli("migrate", "--index-events", "--index-correlations", "--index-erasures")
+			livetest.Check(t, err)
+			full := catalogOf(t, pool)
+
+			for _, args := range [][]string{{"reset"}, {"reset", "--confirm", "production"}} {
+				out, err := cli(args...)
+				wantContains(t, out, "not a development database", "A reset drops:", "with 1 event\n", "table readmodels.status_v2\n", "view readmodels.lines\n", "schema hourly_v1,")
+				apptest.WantError(t, err, "nothing was dropped, because --confirm", "--confirm "+database)
+				if exitCode(err) != exitRefused || !slices.Equal(catalogOf(t, pool), full) {
+					t.Errorf("%q: exit code %d, or the database has changed", args, exitCode(err))
+				}
+			}
+			_, err = cli("reset", "--confirm", database)
+			livetest.Check(t, err)
+			if diff := cmp.Diff(before, catalogOf(t, pool)); diff != "" {
+				t.Errorf("the objects differ from those before the installation:\n%s", diff)
+			}
+			out, err := cli("reset", "--confirm", database)
+			livetest.Check(t, err)
+			wantContains(t, out, "nothing to drop")
+			newFullApp(t, pool, c.cfg)
+		})
+	}
+}
+
+func TestResetRefusesWorkersAndDependents(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.New(t)
+	app := apptest.Start(t, newFullApp(t, pool, daybook.Config{}))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	reset := func() error {
+		_, err := run(t, "reset", "--database", pgtest.URL(pool), "--confirm", pool.Config().ConnConfig.Database)
+		return err
+	}
+	apptest.WantError(t, reset(), "is running: stop it first")
+	app.Close()
+
+	dependents := []struct{ make, undo, name string }{
+		{"CREATE VIEW report AS TABLE readmodels.status", "DROP VIEW report", "view report"},
+		{"CREATE MATERIALIZED VIEW counts AS SELECT count(*) FROM daybook.events", "DROP MATERIALIZED VIEW counts", "materialized view counts"},
+		{"CREATE TABLE notes (id text REFERENCES daybook.streams)", "DROP TABLE notes", "constraint notes_id_fkey on table notes"},
+		{"CREATE TABLE copies (line lines_v1.lines)", "DROP TABLE copies", "column line of table copies"},
+		{"CREATE FUNCTION owner(s text) RETURNS text RETURN daybook.tenant_of(s)", "DROP FUNCTION owner", "function owner(text)"},
+		{"CREATE INDEX by_actor ON daybook.events (actor)", "DROP INDEX daybook.by_actor", "index daybook.by_actor"},
+		{"CREATE INDEX by_cents ON readmodels.status_v2 (cents)", "DROP INDEX readmodels.by_cents", "index readmodels.by_cents"},
+		{
+			"CREATE TRIGGER audit BEFORE UPDATE ON daybook.streams FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+			"DROP TRIGGER audit ON daybook.streams", "trigger audit on table daybook.streams",
+		},
+		{"CREATE POLICY mine ON lines_v1.lines USING (true)", "DROP POLICY mine ON lines_v1.lines", "policy mine on table lines_v1.lines"},
+		{"CREATE TABLE lines_v1.extra (id int)", "DROP TABLE lines_v1.extra", "table lines_v1.extra"},
+		{"CREATE VIEW lines_v1.one AS SELECT 1", "DROP VIEW lines_v1.one", "view lines_v1.one"},
+		{"CREATE PUBLICATION feed FOR TABLE readmodels.status_v2", "DROP PUBLICATION feed", "publication of table readmodels.status_v2 in publication feed"},
+	}
+	for _, d := range dependents {
+		livetest.Exec(t, pool, d.make)
+	}
+	before := catalogOf(t, pool)
+	err := reset()
+	if exitCode(err) != exitRefused || !slices.Equal(catalogOf(t, pool), before) {
+		t.Fatalf("got %v, want a refusal that changes nothing", err)
+	}
+	for _, d := range dependents {
+		apptest.WantError(t, err, d.name+" is yours")
+		livetest.Exec(t, pool, d.undo)
+	}
+	livetest.Check(t, reset())
+}

@@ -1,0 +1,184 @@
+package reset
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// object is a table, view, sequence, routine or schema that Daybook has made.
+type object struct {
+	Catalog, OID uint32
+	// Kind is the word for it in a DROP statement. Name is quoted and qualified.
+	Kind, Name string
+	// InStore is set for an object of the migrations.
+	InStore bool
+}
+
+// ownObjects is everything that a reset drops. Indexes, triggers and table partitions go with their table.
+type ownObjects struct {
+	store   string
+	objects []object
+	// emptied lists the quoted schemas that have nothing else.
+	emptied []string
+}
+
+// checkVersion refuses a store whose objects this release may not know.
+func checkVersion(version int) error {
+	const recorded = `INSERT INTO "daybook".migrations (version, name, serves)`
+	switch own := strings.Count(migrations(), recorded); {
+	case version < own:
+		return fmt.Errorf("the store has schema version %d, and this program knows the objects of version %d: run `daybook migrate` first", version, own)
+	case version > own:
+		return fmt.Errorf("the store has schema version %d, and this program knows the objects of version %d: use a newer release", version, own)
+	}
+	return nil
+}
+
+func migrations() string {
+	script, _ := postgres.MigrationScript(postgres.MigrateConfig{}) // the defaults are valid
+	return script
+}
+
+// createdNames returns the names of the objects of some kinds that the migrations create. kinds is a regular expression.
+func createdNames(kinds string) (names []string) {
+	created := regexp.MustCompile(`CREATE (?:OR REPLACE |UNIQUE )?(?:` + kinds + `) (?:IF NOT EXISTS )?(?:"daybook"\.)?([a-z_0-9]+)`)
+	for _, match := range created.FindAllStringSubmatch(migrations(), -1) {
+		names = append(names, match[1])
+	}
+	return names
+}
+
+func findOwn(ctx context.Context, tx pgx.Tx, store string, builds []versions.Build) (own ownObjects, err error) {
+	relations := createdNames("VIEW|SEQUENCE")
+	for _, table := range inventory.Tables() {
+		relations = append(relations, table.Name)
+	}
+	homes := []string{store}
+	var tables, schemas, functions []string
+	for _, b := range builds {
+		if !versions.Replaceable(b) {
+			continue
+		}
+		homes = append(homes, b.Home)
+		functions = append(functions, b.DelegateSignature())
+		if b.IsView() {
+			tables = append(tables, pgsql.Quote(b.Home, b.Storage()))
+		} else {
+			schemas = append(schemas, b.Storage())
+		}
+	}
+	own.store = store
+	rows, _ := tx.Query(ctx, pgsql.Expand(ownSQL, store), store, relations, createdNames("FUNCTION|PROCEDURE"), tables, schemas, functions) // CollectRows returns the error
+	own.objects, err = pgx.CollectRows(rows, pgx.RowToStructByPos[object])
+	if err != nil {
+		return own, err
+	}
+	catalogs, oids := own.addresses()
+	err = tx.QueryRow(ctx, reachedSQL+emptiedSQL, catalogs, oids, homes).Scan(&own.emptied)
+	return own, err
+}
+
+const ownSQL = `
+SELECT c.tableoid, c.oid, CASE c.relkind WHEN 'v' THEN 'VIEW' WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, format('%I.%I', n.nspname, c.relname), in_store
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, coalesce(n.nspname = $1 AND c.relname = ANY ($2::name[])) in_store
+ WHERE c.relkind IN ('r', 'p', 'v', 'S')
+   AND (in_store OR c.oid = ANY (ARRAY(SELECT to_regclass(t)::oid FROM unnest($4::text[]) t UNION SELECT reader::oid FROM {schema}.sql_views())))
+UNION ALL
+SELECT p.tableoid, p.oid, 'ROUTINE', format('%I.%I(%s)', n.nspname, p.proname, pg_get_function_identity_arguments(p.oid)), true
+  FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+ WHERE n.nspname = $1 AND p.proname = ANY ($3::name[]) OR p.oid = ANY (ARRAY(SELECT to_regprocedure(f)::oid FROM unnest($6::text[]) f))
+UNION ALL
+SELECT n.tableoid, n.oid, 'SCHEMA', quote_ident(n.nspname), false FROM pg_namespace n WHERE n.nspname = ANY ($5::name[])
+ ORDER BY 4`
+
+// reachedSQL lists the objects ($1, $2) with their parts, and with the contents of those that are schemas.
+const reachedSQL = `
+WITH RECURSIVE reached(classid, objid) AS (
+  SELECT * FROM unnest($1::oid[], $2::oid[])
+  UNION
+  SELECT d.classid, d.objid FROM reached r JOIN pg_depend d ON d.refclassid = r.classid AND d.refobjid = r.objid
+   WHERE d.deptype <> 'n' OR r.classid = 'pg_namespace'::regclass)`
+
+// emptiedSQL selects those of the schemas $3 that a reset leaves empty, and that a migration would create again as they
+// are. The team has prepared the others.
+const emptiedSQL = `
+SELECT ARRAY(
+  SELECT quote_ident(n.nspname) FROM pg_namespace n
+   WHERE n.nspname = ANY ($3::name[]) AND n.nspname <> 'public' AND obj_description(n.oid, 'pg_namespace') IS NULL
+     AND has_database_privilege(n.nspowner, current_database(), 'CREATE')
+     AND NOT EXISTS (SELECT FROM aclexplode(n.nspacl) x WHERE x.privilege_type = 'CREATE' AND x.grantee <> n.nspowner)
+     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = n.tableoid AND d.refobjid = n.oid AND (d.classid, d.objid) NOT IN (TABLE reached))
+   ORDER BY 1)`
+
+func (o ownObjects) addresses() (catalogs, oids []uint32) {
+	for _, object := range o.objects {
+		catalogs = append(catalogs, object.Catalog)
+		oids = append(oids, object.OID)
+	}
+	return catalogs, oids
+}
+
+// describe lists the objects other than those of the store itself.
+func (o ownObjects) describe() (lines []string) {
+	for _, object := range o.objects {
+		if object.InStore {
+			continue
+		}
+		line := strings.ToLower(object.Kind) + " " + object.Name
+		if object.Kind == "SCHEMA" {
+			line += ", with the tables of a projection"
+		}
+		lines = append(lines, line)
+	}
+	for _, schema := range o.emptied {
+		lines = append(lines, "schema "+schema+", which has nothing else")
+	}
+	return lines
+}
+
+func (o ownObjects) names(kind string) (names []string) {
+	for _, object := range o.objects {
+		if object.Kind == kind {
+			names = append(names, object.Name)
+		}
+	}
+	return names
+}
+
+// lock keeps workers from starting, and other objects from being attached.
+func (o ownObjects) lock(ctx context.Context, tx pgx.Tx) error {
+	var relations []string
+	catalogs, oids := o.addresses()
+	err := tx.QueryRow(ctx, reachedSQL+`
+SELECT ARRAY(SELECT c.oid::regclass::text FROM reached r JOIN pg_class c ON c.tableoid = r.classid AND c.oid = r.objid WHERE c.relkind IN ('r', 'p', 'v') ORDER BY c.oid)`,
+		catalogs, oids).Scan(&relations)
+	if err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, "LOCK TABLE "+strings.Join(relations, ", "))
+	return err
+}
+
+// drop cascades, because Daybook's objects depend on each other. The caller has checked that nothing else does.
+func (o ownObjects) drop(ctx context.Context, tx pgx.Tx) error {
+	var script strings.Builder
+	for _, kind := range []string{"SCHEMA", "VIEW", "TABLE", "SEQUENCE", "ROUTINE"} {
+		if names := o.names(kind); len(names) > 0 {
+			fmt.Fprintf(&script, "DROP %s IF EXISTS %s CASCADE;\n", kind, strings.Join(names, ", "))
+		}
+	}
+	for _, schema := range o.emptied {
+		fmt.Fprintf(&script, "DROP SCHEMA %s;\n", schema)
+	}
+	_, err := tx.Exec(ctx, script.String())
+	return err
+}
