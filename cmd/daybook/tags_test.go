@@ -54,7 +54,7 @@ func TestTagsFromInstallationToRemoval(t *testing.T) {
 
 func TestEveryGroupOfThingsHasList(t *testing.T) {
 	t.Parallel()
-	withoutThings := []string{"epoch", "keys", "plan"}
+	withoutThings := []string{"dev", "epoch", "keys", "plan"}
 	for _, group := range rootCommand(&settings{}).Commands() {
 		hasList := slices.ContainsFunc(group.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == "list" })
 		if group.HasSubCommands() && !hasList && !slices.Contains(withoutThings, group.Name()) {
