@@ -63,6 +63,9 @@ func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed stri
 	if confirmed != "" {
 		cause = fmt.Sprintf("--confirm %q is not the name of the database", confirmed)
 	}
+	if confirmed != "" && !s.hasExplicitDatabase() {
+		return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: to reset another one, give --database URL", cause)}
+	}
 	return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: run `%s`", cause, s.resetCommandLine(plan.Database))}
 }
 
