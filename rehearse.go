@@ -118,6 +118,7 @@ func (a *App) rehearse(ctx context.Context) (Rehearsal, error) {
 	if err != nil {
 		return Rehearsal{}, err
 	}
+	plan.HasKeys = root != nil
 	return plan.Run(ctx)
 }
 

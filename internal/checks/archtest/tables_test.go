@@ -67,7 +67,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
-	"internal/ops/rehearsal":        {reads: "saga_commands sagas stream_snapshots"},
+	"internal/ops/rehearsal":        {reads: "sagas stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
 	"outbox":                        {reads: "store"},

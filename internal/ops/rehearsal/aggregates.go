@@ -181,7 +181,7 @@ func (f *folder) parts(accept []string) []Part {
 		snapshots.flag(aggregateChanges, "raise Policy.Revision if the change is intended", accept)
 	}
 	if unused := f.withSnapshot - snapshots.Checked; unused > 0 {
-		snapshots.omit("%d snapshots of another revision, state type or upcaster, or that no load would use", unused)
+		snapshots.omit("%d snapshots of another revision, state type or upcaster, or that are unusable or newer than the replay", unused)
 	}
 	return []Part{*streams, *snapshots}
 }

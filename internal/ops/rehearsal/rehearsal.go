@@ -35,6 +35,8 @@ type Plan struct {
 	// HasTenants is set if the store has tenants. Tenant, unless empty, selects one.
 	HasTenants bool
 	Tenant     string
+	// HasKeys is set if the store has keys for personal fields.
+	HasKeys bool
 
 	// Start runs the checks of a start.
 	Start       func(context.Context) (Start, error)

@@ -115,8 +115,7 @@ func causeOf(err error, personal bool) string {
 	if personal {
 		return "the error is not shown, because it may have personal values"
 	}
-	first, _, _ := strings.Cut(err.Error(), "\n") // a stack may follow
-	return safetext.Shorten(first, maxCauseLength)
+	return safetext.Shorten(err.Error(), maxCauseLength)
 }
 
 func (p Part) title() string {

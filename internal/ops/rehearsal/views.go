@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
@@ -34,6 +35,8 @@ func (r *run) projection(ctx context.Context, p Projection) ([]Part, error) {
 	part := Part{Kind: "view", Name: p.Ref.Name, Version: p.Ref.Version}
 	if !installed {
 		part.Summary = "will be built"
+	} else if own.Role == versions.Building {
+		part.Summary = "is installed, but not active yet"
 	}
 	switch {
 	case p.NewWorker == nil && p.Table != "":
@@ -48,7 +51,10 @@ func (r *run) projection(ctx context.Context, p Projection) ([]Part, error) {
 		part.omit("it reads a topic that lacks or changes events")
 		return []Part{part}, nil
 	case !installed && p.Lossy != nil:
-		return Start{Refusals: []error{fmt.Errorf("projection %s: %w", p.Ref, p.Lossy)}}.Parts(), nil
+		part.Summary = "its installation is refused: " + p.Lossy.Error()
+		part.Problem = startRefused
+		part.refusal = p.Lossy
+		return []Part{part}, nil
 	}
 	var stored []*versions.Build
 	if active, ok := versions.ActiveOf(builds); ok && active.IsView() {
@@ -75,6 +81,9 @@ func (r *run) projection(ctx context.Context, p Projection) ([]Part, error) {
 func (r *run) compareView(ctx context.Context, p Projection, stored *versions.Build, part Part) (Part, error) {
 	progress := func(done float64) { r.view.Store(new(fmt.Sprintf("%s: %.0f%%", part.Name, 100*done))) }
 	progress(0)
+	if stored != nil && r.HasKeys && slices.ContainsFunc(stored.Types, func(t string) bool { return !slices.Contains(p.Types, t) }) {
+		p.Personal = true // the stored keys may come from personal events that this code does not fold
+	}
 	o, err := viewcheck.Rehearsal{
 		Pool: r.Pool, Subject: p.Subject, Stored: stored, HasTenants: r.HasTenants, Tenant: r.Tenant, Progress: progress,
 	}.Run(ctx)

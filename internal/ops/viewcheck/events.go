@@ -106,15 +106,17 @@ func (a applied) continues(earlier applied) bool {
 }
 
 // eachPage calls f with the applied events after one position and up to another. If streams is not nil, it reads only
-// their events.
+// their events. Without a Source, f must not use db.
 func (w Worker) eachPage(ctx context.Context, db pgsql.DB, streams *eventlog.Selection, a applied, after, end int64, f func(eventstore.Page) error) error {
 	for page, err := range w.pages(ctx, db, streams, max(after, a.start), end) {
 		if err != nil {
 			return err
 		}
 		if !w.Build.IsInline() && !a.everything {
-			// A source may share its pages between readers.
-			page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e eventstore.RecordedEvent) bool {
+			if w.Source != nil {
+				page.Events = slices.Clone(page.Events) // a source may share its pages between readers
+			}
+			page.Events = slices.DeleteFunc(page.Events, func(e eventstore.RecordedEvent) bool {
 				return e.Position.Ordinal() > end || !a.contains(&e)
 			})
 		}
@@ -142,11 +144,14 @@ func (w Worker) pages(ctx context.Context, db pgsql.DB, streams *eventlog.Select
 	if streams != nil {
 		return log.ScanSelected(ctx, *streams, q)
 	}
+	if w.Source == nil {
+		return log.Stream(ctx, q)
+	}
 	return func(yield func(eventstore.Page, error) bool) {
 		for q.After < end {
 			var page eventstore.Page
 			var err error
-			if w.Build.IsInline() || w.Source == nil {
+			if w.Build.IsInline() {
 				page, err = log.Scan(ctx, q)
 			} else {
 				page, err = w.readSource(ctx, q.After)

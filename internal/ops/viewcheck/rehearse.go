@@ -136,7 +136,7 @@ func (r Rehearsal) compare(ctx context.Context, tx pgx.Tx, b versions.Build, o *
 		c.Table.tenant = r.Tenant
 		c.streams = new(eventlog.OfTenants([]string{r.Tenant}))
 	}
-	if _, err := tx.Exec(ctx, settingsSQL); err != nil {
+	if _, err := tx.Exec(ctx, settingsSQL+", "+pgsql.CustomPlansSQL); err != nil {
 		return err
 	}
 	if r.Stored == nil {

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// statementEvents limits one statement of [ScanByStream], and so the age of its snapshot.
+	// statementEvents limits one statement of [ScanByStream] and [Reader.Stream], and so the rows that an early end must skip.
 	statementEvents = 50_000
-	// bufferEvents limits the events that it holds in memory, together with [pagesize.Bytes].
+	// bufferEvents limits the events that ScanByStream holds in memory, together with [pagesize.Bytes].
 	bufferEvents = 500
 )
 
