@@ -62,6 +62,20 @@ func (m mode) roles() []daybook.Role {
 
 // withLedger connects to the database, migrates it, and runs the App until do returns.
 func (p *program) withLedger(ctx context.Context, m mode, do func(context.Context, *ledger) error) error {
+	return p.withApp(ctx, m, func(l *ledger) (err error) {
+		if err := l.app.Migrate(ctx); err != nil { // a production system would migrate in a separate deployment step
+			return err
+		}
+		l.store, err = l.app.Open(ctx)
+		if err != nil {
+			return err
+		}
+		return l.app.Run(ctx, func(ctx context.Context) error { return do(ctx, l) })
+	})
+}
+
+// withApp connects to the database, and calls do with an App that is neither migrated nor running.
+func (p *program) withApp(ctx context.Context, m mode, do func(*ledger) error) error {
 	url := p.databaseURL
 	if url == "" {
 		found, release, err := pgserver.ForRun(ctx, p.stderr)
@@ -81,14 +95,7 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 	if p.wrapBroker != nil {
 		channel = p.wrapBroker(channel)
 	}
-	l := p.newLedger(pool, m, channel)
-	if err := l.app.Migrate(ctx); err != nil { // a production system would migrate in a separate deployment step
-		return err
-	}
-	if l.store, err = l.app.Open(ctx); err != nil {
-		return err
-	}
-	return l.app.Run(ctx, func(ctx context.Context) error { return do(ctx, l) })
+	return do(p.newLedger(pool, m, channel))
 }
 
 func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger {

@@ -90,7 +90,7 @@ unset, a local development server is started, which keeps its data between runs.
 		SilenceUsage:  true,
 	}
 	root.AddCommand(p.importCommand(), p.balancesCommand(), p.reverseCommand(), p.historyCommand(), p.openCommand(),
-		p.closeCommand(), p.serveCommand(), p.workCommand())
+		p.closeCommand(), p.rehearseCommand(), p.serveCommand(), p.workCommand())
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetArgs(args)
 	root.SetOut(p.stdout)
