@@ -164,6 +164,7 @@ var groups = []group{
 	{"views", viewFigures},
 	{"rebuild/view", withRebuildLog(viewRebuildFigures)},
 	{"rebuild/handler", withRebuildLog(handlerReplayFigures)},
+	{"rebuild/rehearse", withRebuildLog(rehearsalFigures)},
 	{"rebuild/types", typeRebuildFigures},
 	{"window", windowFigures},
 	{"fanout", fanoutFigures},
