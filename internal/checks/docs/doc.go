@@ -16,6 +16,9 @@
 //
 //	go test ./internal/checks/docs -run TestSnippets -update
 //
+// The pages of docs/tutorial are their own source. TestTutorial saves each Go block and applies each diff block to the
+// last file that the paragraph above it names. It runs each sh block, and compares the output with the next text block.
+//
 // The tests also check that all other Go blocks parse, and that the files, headings and tests to which a page refers
 // exist.
 package docs
