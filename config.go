@@ -98,7 +98,7 @@ type Config struct {
 	// applications.
 	Strict bool
 	// Accept lists the findings whose risk you accept, each as "code" or "code:subject". They are not logged, and do not
-	// stop a Strict start.
+	// stop a Strict start. It also accepts the problems of [App.Rehearse].
 	Accept []string
 	// AllowDataLoss lists the events, commands and saga states whose incompatible changes are only logged, and do not
 	// prevent the start. Spell each name as the error of [CheckShapes] quotes it. Use it for stored data that no

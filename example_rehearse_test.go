@@ -67,7 +67,7 @@ func ExampleApp_Rehearse() {
 	// view totals v1   2 of 3 rows change (value): 1, 3
 	//                  raise Version, or add "rows-change:totals" to Config.Accept
 	// aggregate order  3 streams load
-	//                  not compared: the states of 3 streams without a snapshot
+	//                  not compared: the state of 3 streams without a snapshot
 	// other            not compared: decisions, command handlers, saga steps and calls, jobs, inboxes, published messages and Setup
 	// daybook: the rehearsal found problems: rows-change:totals
 }

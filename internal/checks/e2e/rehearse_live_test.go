@@ -270,3 +270,20 @@ func TestRehearseShowsProgressAndNoticesARebuild(t *testing.T) {
 		t.Errorf("the view is not inconclusive:\n%s", report)
 	}
 }
+
+// An inline view follows no order between streams. That must not hide a changed fold.
+func TestRehearseAnInlineViewAcrossStreams(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	release := func(fold func(tillRow, projection.Event[tillRung]) tillRow) tillRelease {
+		r := deployedTills()
+		r.views = []projection.Definition{projection.View[string, tillRow]{
+			Name: "halves", Version: 1, Inline: true, Events: saleEvents,
+			Folds: []projection.Fold[string, tillRow]{projection.On(func(e projection.Event[tillRung]) string { return e.Stream.ID[:1] }, fold)},
+		}}
+		return r
+	}
+	pool := release(addSale).fill(t)
+	wantPart(t, wantProblems(t.Context(), t, release(addSale).app(t, pool)), "view halves", 2)
+	wantPart(t, wantProblems(t.Context(), t, release(capSale).app(t, pool), "rows-unordered:halves"), "view halves", 2, "0", "1")
+}

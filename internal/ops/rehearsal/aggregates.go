@@ -165,12 +165,15 @@ func (f *folder) compare() error {
 func (f *folder) parts(accept []string) []Part {
 	streams, snapshots := &f.streams, &f.snapshots
 	streams.Summary = fmt.Sprintf("%d streams load", streams.Checked)
+	if streams.Checked == 1 {
+		streams.Summary = "1 stream loads"
+	}
 	if streams.Affected > 0 {
 		streams.Summary = fmt.Sprintf("%d of %d streams do not load%s; %s", streams.Affected, streams.Checked, streams.examples(), f.firstFailure)
 		streams.flag(aggregateUnreadable, "correct Evolve, the catalog or the upcaster", accept)
 	}
 	if without := streams.Checked - f.withSnapshot; without > 0 {
-		streams.omit("the states of %d streams without a snapshot", without)
+		streams.omit("the state of %s without a snapshot", count(without, "stream"))
 	}
 	if f.withSnapshot == 0 {
 		return []Part{*streams}
@@ -181,7 +184,7 @@ func (f *folder) parts(accept []string) []Part {
 		snapshots.flag(aggregateChanges, "raise Policy.Revision if the change is intended", accept)
 	}
 	if unused := f.withSnapshot - snapshots.Checked; unused > 0 {
-		snapshots.omit("%d snapshots of another revision, state type or upcaster, or that are unusable or newer than the replay", unused)
+		snapshots.omit("%s of another revision, state type or upcaster, or unusable, or newer than the replay", count(unused, "snapshot"))
 	}
 	return []Part{*streams, *snapshots}
 }

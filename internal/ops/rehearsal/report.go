@@ -18,6 +18,7 @@ var ErrFailed = errors.New("daybook: the rehearsal found problems")
 const (
 	startRefused        = "start-refused" // the only one that cannot be accepted
 	rowsChange          = "rows-change"
+	rowsUnordered       = "rows-unordered" // has its own code, so that accepting it hides no certain change
 	viewFails           = "view-fails"
 	aggregateUnreadable = "aggregate-unreadable"
 	aggregateChanges    = "aggregate-changes"
@@ -108,6 +109,14 @@ func (p *Part) examples() (text string) {
 		keys = append(keys, "…")
 	}
 	return text + ": " + strings.Join(keys, ", ")
+}
+
+// count returns a number with a noun that takes an s in the plural.
+func count(n int64, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // causeOf returns the text of an error of the user's code, unless that may quote a personal value.

@@ -150,7 +150,7 @@ func (s *sagaResult) describe(v sagaVersion, accept []string) Part {
 	s.Kind = "saga"
 	s.Name = v.name
 	s.Version = v.version
-	s.Summary = fmt.Sprintf("%d unfinished instances can continue", s.Checked)
+	s.Summary = count(s.Checked, "unfinished instance") + " can continue"
 	if s.Affected > 0 {
 		slices.Sort(s.Keys)
 		s.Summary = fmt.Sprintf("%d of %d unfinished instances are stranded%s; %s", s.Affected, s.Checked, s.examples(), s.cause)

@@ -103,7 +103,7 @@ func (r *run) compareView(ctx context.Context, p Projection, stored *versions.Bu
 		part.flag(viewFails, "correct the fold or the upcaster", r.Accept)
 		part.omit("its rows")
 	case !o.Compared:
-		result = fmt.Sprintf("the events fold into %d rows", o.Rows)
+		result = "the events fold into " + count(o.Rows, "row")
 		part.Checked = o.Rows
 		if stored != nil {
 			part.omit("its rows, because v%d has another key", stored.Version)
@@ -127,8 +127,10 @@ func (r *run) describeRows(part *Part, o viewcheck.Outcome, stored versions.Buil
 	result = fmt.Sprintf("%d of %d rows change", part.Affected, part.Checked)
 	if stored.Version != part.Version {
 		result += fmt.Sprintf(" from v%d", stored.Version)
-	} else if part.Affected > 0 {
+	} else if part.Affected > o.Unordered {
 		part.flag(rowsChange, "raise Version", r.Accept)
+	} else if part.Affected > 0 {
+		part.flag(rowsUnordered, "a fold has changed, or depends on the order of events from different streams: raise Version", r.Accept)
 	}
 	if o.Missing+o.Extra > 0 {
 		result += fmt.Sprintf(", of which %d appear and %d disappear", o.Missing, o.Extra)
@@ -143,9 +145,9 @@ func (r *run) describeRows(part *Part, o viewcheck.Outcome, stored versions.Buil
 	if stored.Parked > 0 {
 		part.omit("the events that wait behind dead letters")
 	}
-	if o.Unordered > 0 {
+	if o.Late > 0 {
 		part.Inconclusive = true
-		part.omit("%d rows that differ, but have events of several streams that may have been applied in another order", o.Unordered)
+		part.omit("a difference in %s, whose events a dead letter may have put into another order", count(o.Late, "row"))
 	}
 	return result
 }

@@ -42,13 +42,15 @@ type Outcome struct {
 	Columns, Omitted []string
 	// Missing and Extra count the differences that are rows only of the replay, and only of the table.
 	Missing, Extra int64
-	// Unordered counts further rows that differ. They have events of several partition keys, which the view may have
-	// applied in another order than the log's.
-	Unordered int64
+	// Unordered counts the differences in rows with events of several partition keys, if the view never follows the
+	// log's order between keys. Late counts further such rows that differ, where a dead letter has changed that order.
+	Unordered, Late int64
 	// Personal is set if the events have personal fields, which keys and the text of Failure may then contain.
 	Personal bool
 	// Failure is the error of the first event or row that the code cannot process. It ends the replay.
 	Failure error
+
+	anyOrder bool // the view may have applied the events of any key late
 }
 
 // The reasons why a [Rehearsal] has no outcome.
@@ -179,7 +181,7 @@ func (r Rehearsal) useStored(ctx context.Context, tx pgx.Tx, c *comparison, o *O
 		o.Omitted, o.Compared, err = c.Table.restrictToStored(ctx, tx)
 	}
 	if err == nil && o.Compared {
-		c.mayBeLate, err = r.readLateKeys(ctx, tx, c.Worker)
+		c.mayBeLate, err = r.readLateKeys(ctx, tx, c.Worker, o)
 	}
 	return err
 }
@@ -189,7 +191,7 @@ const maxLateKeys = 10_000
 
 // readLateKeys returns a test for the partition keys whose events the view may have applied after later events of other
 // keys. It returns nil if there are none.
-func (r Rehearsal) readLateKeys(ctx context.Context, tx pgx.Tx, w Worker) (func(partitionKey string) bool, error) {
+func (r Rehearsal) readLateKeys(ctx context.Context, tx pgx.Tx, w Worker, o *Outcome) (func(partitionKey string) bool, error) {
 	var unordered bool
 	var failed []string
 	sql := `SELECT ` + unorderedSQL + `, ARRAY(` + parking.FailedKeysSQL("$1", "$2") + ` LIMIT $3)`
@@ -198,18 +200,21 @@ func (r Rehearsal) readLateKeys(ctx context.Context, tx pgx.Tx, w Worker) (func(
 		return nil, err
 	}
 	// A dead letter can block its whole tenant, whose events a global view then applies late.
-	all := unordered || len(failed) == maxLateKeys || r.HasTenants && !w.Table.PerTenant
+	o.anyOrder = unordered || len(failed) == maxLateKeys || r.HasTenants && !w.Table.PerTenant
 	slices.Sort(failed)
 	return func(key string) bool {
 		_, found := slices.BinarySearch(failed, key)
-		return all || found
+		return o.anyOrder || found
 	}, nil
 }
 
 func (o *Outcome) note(d Difference, unordered bool) {
-	if unordered {
-		o.Unordered++
+	if unordered && !o.anyOrder {
+		o.Late++
 		return
+	}
+	if unordered { // leaving these out would hide a changed fold in the whole view
+		o.Unordered++
 	}
 	o.add(d)
 	switch d.Kind {
