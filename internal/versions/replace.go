@@ -78,9 +78,15 @@ func (b Build) renameStorage(ctx context.Context, tx pgx.Tx, name string) error 
 	return err
 }
 
+// moveErasuresSQL keeps what erasures know of a build. The new rows may be copies from a projection that is not clean yet.
+const moveErasuresSQL = `
+WITH marks AS (UPDATE {schema}.projection_erasures SET version = $2 WHERE consumer = $1 AND version = $3)
+UPDATE {schema}.projection_versions v SET sources = f.sources, writes_outside = f.writes_outside FROM {schema}.projection_versions f
+ WHERE v.consumer = $1 AND v.version = $2 AND f.consumer = $1 AND f.version = $3 AND v.tables IS NOT NULL`
+
 func moveProgress(ctx context.Context, tx pgx.Tx, from, to Build) error {
-	if from.IsInline() || to.IsInline() {
-		return nil
+	if err := exec(ctx, tx, to.Ref, moveErasuresSQL, from.Version); err != nil || from.IsInline() || to.IsInline() {
+		return err
 	}
 	if err := registry.CopyProgress(ctx, tx, from.Ref, to.Ref); err != nil {
 		return err
@@ -177,7 +183,8 @@ func Remove(ctx context.Context, pool Beginner, store, name string) (kept string
 }
 
 func dropAll(ctx context.Context, tx pgx.Tx, builds []Build) error {
-	if !Replaceable(builds...) {
+	// Unknown tables stay. A projection that returns must then find its checkpoints, unless it is inline and has none.
+	if slices.ContainsFunc(builds, func(b Build) bool { return !b.hasStorage() && !b.IsInline() }) {
 		return refuse("it declares no Tables")
 	}
 	if err := refuseForeignObjects(ctx, tx, builds); err != nil {

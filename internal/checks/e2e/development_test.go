@@ -31,6 +31,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/projection/window"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -47,7 +48,7 @@ type workbench struct {
 }
 
 func newWorkbench(t *testing.T) *workbench {
-	w := &workbench{t: t, pool: pgtest.New(t)}
+	w := &workbench{t: t, pool: pgtest.New(t, pgtest.WithShortCaches())}
 	w.cfg = daybook.Config{Strict: true, MaxConns: 8, Logger: w.log.Logger()}
 	livetest.Check(t, development.Mark(t.Context(), w.pool))
 	return w
@@ -207,7 +208,7 @@ func noticeHandlers(name, column, failing string) func(*daybook.App) {
 				if order, err := aggregate.NewRepository(app.Store(), apptest.OrderType).Load(ctx, e.Stream.ID); err != nil || order.State.Cents != 500 {
 					return fmt.Errorf("loaded %v: %w", order, err)
 				}
-				_, err := app.Send(ctx, e.Stream.ID, apptest.Pay{})
+				_, err := app.WithTx(tx).Send(ctx, e.Stream.ID, apptest.Pay{}) // outside tx, a retried batch would repeat it
 				return err
 			})},
 		})
@@ -344,6 +345,23 @@ func TestDevelopmentRebuildsTenantsAndPersonalData(t *testing.T) {
 	}
 	w.want("SELECT relforcerowsecurity FROM pg_class WHERE oid = 'readmodels.people_v1'::regclass", "true")
 
+	t.Log("an erasure that waits for the view outlasts an edit")
+	livetest.Check(t, admin.New(w.pool, "").Pause(t.Context(), "people", 1))
+	interrupted, interrupt := context.WithCancel(acme)
+	forgotten := make(chan error, 1)
+	go func() {
+		_, err := app.Forget(interrupted, "1", "support", "request")
+		forgotten <- err
+	}()
+	livetest.Until(t, w.pool, "the view is marked", "SELECT EXISTS (SELECT FROM daybook.projection_erasures)")
+	interrupt()
+	<-forgotten
+	livetest.Check(t, w.build(edit(strings.ToLower)).Migrate(t.Context()))
+	w.want("SELECT version FROM daybook.projection_erasures", "1")
+	apptest.Start(t, w.app)
+	livetest.Until(t, w.pool, "the erasure completes", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
+	w.want("SELECT tenant || ':' || words FROM readmodels.people", "acme:[erased] globex:ada@example.com")
+
 	w.cfg.Tenants = false
 	w.cfg.ConfineReads = false
 	apptest.WantError(t, w.build(edit(strings.ToLower)).Migrate(t.Context()), "the store has tenants", "daybook reset --confirm")
@@ -363,7 +381,14 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 		app.Inbox(channel, inbox.Config{Name: "stock", Topic: "stock"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 		app.Schedule(schedule.Job{Name: "nightly", Cron: "0 3 1 1 *", Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
-	w.restart(withOrders, everything)
+	unknownTables := projection.Projection{
+		Name: "undeclared", Version: 1, Events: apptest.Events,
+		Handlers: []projection.Handler{projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return nil })},
+	}
+	inline := unknownTables
+	inline.Name = "undeclared_inline"
+	inline.Inline = true
+	w.restart(withOrders, everything, projecting(unknownTables, inline))
 	w.place("1")
 	livetest.Until(t, w.pool, "the job is stored", "SELECT EXISTS (SELECT FROM daybook.schedules)")
 
@@ -381,11 +406,12 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 	w.restart(withOrders)
 	w.place("2")
 	w.want("SELECT job FROM daybook.schedules", "")
+	w.want("SELECT consumer || ' ' || state FROM daybook.consumers WHERE consumer LIKE 'undeclared%'", "undeclared paused")
 	w.want("SELECT relname FROM pg_class WHERE relnamespace = 'readmodels'::regnamespace", "")
 	w.wantNoProblem()
 
 	t.Log("everything returns, and the saga skips what it has missed")
-	w.restart(withOrders, everything)
+	w.restart(withOrders, everything, projecting(unknownTables))
 	w.place("3")
 	w.want("SELECT key FROM readmodels.amounts", "1 2 3")
 	w.want(paidOrders, "order-1 order-3")
