@@ -134,13 +134,15 @@ func createModuleDatabase(ctx context.Context, out io.Writer) (string, error) {
 // findLocalDatabase returns the development database of the working directory's module, if `daybook dev` has created it.
 // Otherwise it returns the local server's default database.
 func findLocalDatabase(ctx context.Context, out io.Writer) (url string, release func(), err error) {
-	url, release, err = pgserver.ForRun(ctx, out)
+	var server strings.Builder
+	url, release, err = pgserver.ForRun(ctx, &server)
 	if err != nil {
 		return "", nil, err
 	}
 	name := pgserver.ModuleDatabase(ctx)
 	own, err := pgserver.FindDatabase(ctx, url, name)
 	if own == "" {
+		printVerbatim(out, server.String())
 		return url, release, err
 	}
 	printf(out, "Database: %s, the development database of this module\n", name)
