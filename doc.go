@@ -86,6 +86,12 @@
 //	_, err := app.Send(t.Context(), "ada", Deposit{Cents: 100})
 //	app.Settle(t) // waits until projections and sagas are idle
 //
+// # Developing and deploying
+//
+// `daybook dev -- go run .` runs a program on a local development database, where [App.Migrate] follows its edits without
+// new versions. Before a deployment, [App.Rehearse] runs the new code against the stored history, and reports what would
+// change.
+//
 // # Tenants
 //
 // [Config.Tenants] keeps the data of many tenants apart in one store, and [WithTenant] selects one. [NewShards] spreads
@@ -129,5 +135,5 @@
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
-// The manual starts at docs/README.md in the repository. It lists the tests behind each guarantee, and the limits.
+// The manual starts at docs/README.md in the repository, with a tutorial. It lists the tests behind each guarantee, and the limits.
 package daybook
