@@ -35,6 +35,7 @@ type Rehearsal = rehearsal.Report
 
 // RehearsalPart is the result for one view, aggregate, saga version or other part of a [Rehearsal]. It has a Kind and
 // a Name, the counts Checked and Affected, the affected Keys and Fields, and a Problem if it should stop a deployment.
+// Inconclusive is set for a view that could not be compared now. Summary and NotCompared are texts for people.
 type RehearsalPart = rehearsal.Part
 
 // ErrRehearsal matches the error of a [Rehearsal] that has found a problem.
@@ -51,9 +52,10 @@ var ErrRehearsal = rehearsal.ErrFailed
 // and restores every unfinished saga instance. It uses read-only connections, takes no lease, and calls no handler or
 // provider. It logs its progress every two seconds. With [Config.Tenants], it covers the tenant of ctx, or else all.
 //
-// The report's Err is set for a refused start, unreadable data, a stranded saga, a changed snapshot, and rows that change
-// under the same Version. Config.Accept accepts all but the first. Rehearse itself fails if it cannot read everything,
-// as with an older schema, missing keys or row-level security. The report then has the parts that were finished.
+// The report's Err is set for a refused start, unreadable data, a stranded saga, a changed snapshot, rows that change
+// under the same Version, and a finding with which work would fail or be left out. Config.Accept accepts all but the first.
+// Rehearse itself fails if it cannot read everything, as with an older schema, missing keys or row-level security. The
+// report then has the parts that were finished, and its Err is set too.
 func (a *App) Rehearse(ctx context.Context) (Rehearsal, error) {
 	report, err := a.rehearse(joined.With(ctx, nil))
 	if err != nil {
@@ -95,7 +97,8 @@ func (a *App) rehearse(ctx context.Context) (Rehearsal, error) {
 		return Rehearsal{}, err
 	}
 	defer pool.Close()
-	if err := a.checkSchemaVersion(ctx, pool); err != nil {
+	isCopy, err := a.checkSchemaVersion(ctx, pool)
+	if err != nil {
 		return Rehearsal{}, err
 	}
 	if err := tenantsql.RequireAllRows(ctx, pool, a.cfg.Schema, ""); err != nil {
@@ -119,6 +122,11 @@ func (a *App) rehearse(ctx context.Context) (Rehearsal, error) {
 		return Rehearsal{}, err
 	}
 	plan.HasKeys = root != nil
+	plan.Start = func(ctx context.Context) (rehearsal.Start, error) {
+		start, err := a.rehearseStart(ctx, pool, plan.HasTenants)
+		start.IsCopy = isCopy
+		return start, err
+	}
 	return plan.Run(ctx)
 }
 
@@ -135,17 +143,17 @@ func (a *App) connectReadOnly(ctx context.Context) (*pgxpool.Pool, error) {
 }
 
 // checkSchemaVersion fails unless this release can open the store without migrating it.
-func (a *App) checkSchemaVersion(ctx context.Context, pool *pgxpool.Pool) error {
+func (a *App) checkSchemaVersion(ctx context.Context, pool *pgxpool.Pool) (isCopy bool, _ error) {
 	store, err := postgres.New(ctx, pool, postgres.Config{Schema: a.cfg.Schema, Logger: a.cfg.Logger, TransactionPooler: true})
 	if old, ok := errors.AsType[*postgres.SchemaError](err); ok && 0 < old.Have && old.Have < old.Want {
-		return fmt.Errorf("a rehearsal changes no schema, so rehearse on a copy of the database that you have migrated: %w", err)
+		return false, fmt.Errorf("a rehearsal changes no schema, so rehearse on a copy of the database that you have migrated: %w", err)
 	} else if errors.Is(err, eventstore.ErrHistory) { // a restored copy can be read before it has an epoch
-		return nil
+		return true, nil
 	} else if err != nil {
-		return err
+		return false, err
 	}
 	store.Close()
-	return nil
+	return false, nil
 }
 
 func (a *App) planRehearsal(ctx context.Context, pool *pgxpool.Pool) (plan rehearsal.Plan, err error) {
@@ -160,7 +168,6 @@ func (a *App) planRehearsal(ctx context.Context, pool *pgxpool.Pool) (plan rehea
 			return plan, err
 		}
 	}
-	plan.Start = func(ctx context.Context) (rehearsal.Start, error) { return a.rehearseStart(ctx, pool, plan.HasTenants) }
 	projections := a.wiring.projections()
 	subjects, err := inspectAll(projections)
 	if err != nil {

@@ -287,3 +287,40 @@ func TestRehearseAnInlineViewAcrossStreams(t *testing.T) {
 	wantPart(t, wantProblems(t.Context(), t, release(addSale).app(t, pool)), "view halves", 2)
 	wantPart(t, wantProblems(t.Context(), t, release(capSale).app(t, pool), "rows-unordered:halves"), "view halves", 2, "0", "1")
 }
+
+func TestRehearseWhatAStartTolerates(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	withTag := func(name string, value func(tillRung) string) *eventstore.Catalog {
+		return eventstore.NewCatalog(eventstore.TypeOf[tillRung]("till.rung", eventstore.Tagged(name, value)))
+	}
+	deployed := deployedTills()
+	deployed.events = withTag("amount", func(tillRung) string { return "any" })
+	pool := deployed.fill(t)
+
+	t.Log("an enforced tag is removed")
+	next := deployed
+	next.events = saleEvents
+	wantProblems(t.Context(), t, next.app(t, pool), "tag-undeclared:amount:till.rung")
+
+	t.Log("the function of a new tag fails on a stored event")
+	next.cfg.Accept = []string{"tag-undeclared"}
+	next.events = withTag("share", func(e tillRung) string { return fmt.Sprint(1 / (e.Cents - tillLarge)) })
+	wantInReport(t, wantProblems(t.Context(), t, next.app(t, pool), "start-refused"), `stream "till-03", version 1, cannot be tagged`)
+
+	t.Log("a view is removed")
+	next = deployed
+	next.views = nil
+	wantInReport(t, wantProblems(t.Context(), t, next.app(t, pool)), "view takings v1", "will not keep it up to date")
+
+	t.Log("the rehearsal is interrupted")
+	interrupted, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	if report, err := deployed.app(t, pool).Rehearse(interrupted); err == nil || report.Err() == nil {
+		t.Errorf("got the error %v and the report's %v, want both", err, report.Err())
+	}
+
+	t.Log("the database is a copy")
+	livetest.Exec(t, pool, "UPDATE daybook.store SET database_oid = 1")
+	wantInReport(t, wantProblems(t.Context(), t, deployed.app(t, pool)), "only after `daybook epoch`")
+}

@@ -204,7 +204,7 @@ func TestRehearseChanges(t *testing.T) {
 		}{
 			{nil, nil, "this version is not registered"},
 			{[]saga.Definition{reviewSaga[tillReview](2, "approve")}, nil, "this version is not registered"},
-			{[]saga.Definition{reviewSaga[tillReview](1, "decide")}, nil, `no longer has step "approve"`},
+			{[]saga.Definition{reviewSaga[tillReview](1, "decide")}, []string{"saga-steps-changed:review"}, `no longer has step "approve"`},
 			{[]saga.Definition{reviewSaga[struct{ Till int }](1, "approve")}, []string{"start-refused"}, "a state cannot be read"},
 		} {
 			report := next(t, func(r *tillRelease) { r.sagas = c.sagas }, append(c.problems, "saga-stranded:review")...)

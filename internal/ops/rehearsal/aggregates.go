@@ -2,6 +2,7 @@ package rehearsal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -135,9 +136,11 @@ func (f *folder) noteSealed(e *eventstore.RecordedEvent) {
 func (f *folder) fail(e *eventstore.RecordedEvent, err error) {
 	f.failed = true
 	f.streams.affect(f.id)
-	if f.firstFailure == "" {
-		f.firstFailure = fmt.Sprintf("the first fails at version %d, %q: %s", e.Version, e.Type, causeOf(err, f.personal))
+	if f.firstFailure != "" {
+		return
 	}
+	unknown := errors.Is(err, eventstore.ErrUnknownType) || errors.Is(err, eventstore.ErrNewerVersion) // these quote no value
+	f.firstFailure = fmt.Sprintf("the first fails at version %d, %q: %s", e.Version, e.Type, causeOf(err, f.personal && !unknown))
 }
 
 // compare compares the snapshot with the state, which has reached its version.

@@ -56,7 +56,13 @@ type Start struct {
 	Findings []finding.Finding
 	// NewKeys are the tags and unique keys that would be installed.
 	NewKeys []string
+	// IsCopy is set if the database has yet to get its epoch.
+	IsCopy bool
 }
+
+// harmfulFindings are the codes of findings with which appends fail, or events or steps are left out. A start may tolerate
+// them, because it must allow a rollback. Before a deployment, there is time to correct them.
+var harmfulFindings = []string{"tag-undeclared", "events-not-published", "saga-steps-changed"}
 
 // Projection is a registered projection of any kind.
 type Projection struct {
@@ -100,7 +106,7 @@ func (p Plan) Run(ctx context.Context) (Report, error) {
 		pass(&sagas, r.sagas)
 	})
 	passes.Wait()
-	return Report{slices.Concat(start.Parts(), views, aggregates, sagas, []Part{r.remainder()})}, context.Cause(ctx)
+	return Report{slices.Concat(start.parts(), views, aggregates, sagas, []Part{r.remainder()})}, context.Cause(ctx)
 }
 
 func (r *run) logProgress(ctx context.Context) {
@@ -120,8 +126,7 @@ func (r *run) logProgress(ctx context.Context) {
 	}
 }
 
-// Parts describes the start.
-func (s Start) Parts() (parts []Part) {
+func (s Start) parts() (parts []Part) {
 	for _, err := range s.Refusals {
 		parts = append(parts, Part{Kind: "start", Summary: "refused: " + err.Error(), Problem: startRefused, refusal: err})
 	}
@@ -129,7 +134,15 @@ func (s Start) Parts() (parts []Part) {
 		parts = []Part{{Kind: "start", Summary: "the checks pass"}}
 	}
 	for _, f := range s.Findings {
-		parts = append(parts, Part{Kind: "finding", Name: f.ID(), Summary: f.Cause + ": " + f.Remedy})
+		part := Part{Kind: "finding", Name: f.ID(), Summary: f.Cause + ": " + f.Remedy}
+		if slices.Contains(harmfulFindings, f.Code) {
+			part.Problem = f.ID()
+			part.remedy = "correct that"
+		}
+		parts = append(parts, part)
+	}
+	if s.IsCopy {
+		parts = append(parts, Part{Kind: "start", Summary: "the database was restored or copied, so an App starts on it only after `daybook epoch`"})
 	}
 	for _, name := range s.NewKeys {
 		parts = append(parts, Part{Kind: "key", Name: name, Summary: "will be added to the stored events", NotCompared: "its values, which may be duplicates"})
@@ -148,7 +161,7 @@ func (r *run) remainder() Part {
 
 // Unfinished returns r with a part that says that the rehearsal has ended with an error.
 func Unfinished(r Report) Report {
-	return Report{append(r.Parts, Part{Kind: "other", NotCompared: "everything else, because the rehearsal ended with an error"})}
+	return Report{append(r.Parts, Part{Kind: "other", NotCompared: "everything else, because the rehearsal ended with an error", Problem: unfinished})}
 }
 
 func wrap(kind, name string, err error) error {

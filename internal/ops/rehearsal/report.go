@@ -16,7 +16,8 @@ var ErrFailed = errors.New("daybook: the rehearsal found problems")
 
 // The codes of problems. They do not change between releases, because Config.Accept lists them.
 const (
-	startRefused        = "start-refused" // the only one that cannot be accepted
+	startRefused        = "start-refused" // cannot be accepted
+	unfinished          = "unfinished"    // likewise
 	rowsChange          = "rows-change"
 	rowsUnordered       = "rows-unordered" // has its own code, so that accepting it hides no certain change
 	viewFails           = "view-fails"

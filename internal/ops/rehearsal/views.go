@@ -22,7 +22,23 @@ func (r *run) projections(ctx context.Context) (parts []Part, _ error) {
 		}
 		parts = append(parts, found...)
 	}
-	return parts, nil
+	unregistered, err := r.unregistered(ctx)
+	return append(parts, unregistered...), err
+}
+
+// unregistered names the stored projections that the code lacks. They may belong to another application.
+func (r *run) unregistered(ctx context.Context) (parts []Part, _ error) {
+	builds, err := versions.List(ctx, pgsql.Maintenance(r.Pool), r.Schema)
+	for _, b := range builds {
+		if b.Role == versions.Active && !slices.ContainsFunc(r.Projections, func(p Projection) bool { return p.Ref.Name == b.Name }) {
+			part := Part{Kind: "projection", Name: b.Name, Version: b.Version, Summary: "is stored, but this code does not register it, and will not keep it up to date"}
+			if b.IsView() {
+				part.Kind = "view"
+			}
+			parts = append(parts, part)
+		}
+	}
+	return parts, err
 }
 
 // projection compares a view with the active version, and with its own if that is being built.
@@ -137,7 +153,7 @@ func (r *run) describeRows(part *Part, o viewcheck.Outcome, stored versions.Buil
 	}
 	result += part.examples()
 	if o.Personal && part.Affected > 0 {
-		result += "; the keys are hidden, because its events have personal fields"
+		result += "; the keys are hidden, because they may come from personal fields"
 	}
 	if len(o.Omitted) > 0 {
 		part.omit("the new, removed or retyped columns %s", strings.Join(o.Omitted, ", "))

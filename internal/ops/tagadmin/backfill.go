@@ -124,7 +124,7 @@ func (a Admin) batch(ctx context.Context, tx pgx.Tx, name string, head int64) (m
 		one, err := a.compute(e)
 		if err != nil {
 			failedAt, through = e.Position.Ordinal(), e.Position.Ordinal()-1
-			stopped = fmt.Errorf("the event at position %d cannot be tagged: %s", failedAt, personal.Loggable(e.Data, err.Error()))
+			stopped = fmt.Errorf("the event at position %d cannot be tagged: %s", failedAt, describeFailure(e, err))
 			break
 		}
 		tagged = append(tagged, one)
@@ -135,6 +135,14 @@ func (a Admin) batch(ctx context.Context, tx pgx.Tx, name string, head int64) (m
 	_, err = tx.Exec(ctx, a.sql(`
 UPDATE {schema}.tagged_types SET tagged_through = greatest(tagged_through, $3), failed_at = $4 WHERE name = $1 AND type = ANY ($2)`), name, types, through, failedAt)
 	return true, stopped, err
+}
+
+// describeFailure returns the text of an error of compute, unless that may quote a personal value.
+func describeFailure(e eventstore.RecordedEvent, err error) string {
+	if personal.IsEnvelope(e.Data) {
+		return "(not logged, because the payload has personal fields: call the functions of its tags and keys with that event)"
+	}
+	return err.Error()
 }
 
 // read returns the first events that are stored under one of types in (after, through].

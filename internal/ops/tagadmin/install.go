@@ -114,22 +114,6 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 	return a.checkSample(ctx)
 }
 
-// CheckInstall runs the checks of [Admin.Install] and writes nothing. It returns the names that Install would add to
-// some event type.
-func (a Admin) CheckInstall(ctx context.Context) (added []string, _ error) {
-	if !a.Declares() {
-		return nil, nil
-	}
-	missing, err := a.missing(ctx, a.DB)
-	if err != nil {
-		return nil, err
-	}
-	for _, p := range missing {
-		added = append(added, p.Name)
-	}
-	return slices.Compact(slices.Sorted(slices.Values(added))), a.checkSample(ctx)
-}
-
 const guardName = `'require_tags'`
 
 // guardLost reports enforced names without a guard, as after logical replication, which does not copy triggers. guarded

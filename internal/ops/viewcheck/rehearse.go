@@ -55,7 +55,7 @@ type Outcome struct {
 
 // The reasons why a [Rehearsal] has no outcome.
 var (
-	ErrInconclusive = errors.New("it is being built, rebuilt or erased, or has events that are queued or need newer code")
+	ErrInconclusive = errors.New("it is being built, rebuilt or erased, or has queued events")
 	ErrGlobal       = errors.New("all tenants share its rows")
 )
 
@@ -118,9 +118,7 @@ func (r Rehearsal) readStamp(ctx context.Context, db pgsql.DB) (versions.Build, 
 		return b, viewStamp{ready: true}, nil
 	}
 	s := r.Subject
-	if s.Ref != r.Stored.Ref {
-		s.Types = r.Stored.Types // another version need not have the same folds
-	}
+	s.Types = r.Stored.Types // a missing fold is a change like any other
 	s.Ref = r.Stored.Ref
 	s.Table = tableOf(*r.Stored)
 	return readStampAs(ctx, db, s, r.Stored.Role)
@@ -164,9 +162,7 @@ func (r Rehearsal) compare(ctx context.Context, tx pgx.Tx, b versions.Build, o *
 // useStored prepares c for a comparison with the table of its build.
 func (r Rehearsal) useStored(ctx context.Context, tx pgx.Tx, c *comparison, o *Outcome) (err error) {
 	c.Table.Name = tableOf(c.Build)
-	if c.Build.Ref != r.Subject.Ref {
-		c.Build.Types = nil
-	}
+	c.Build.Types = nil
 	if err := tenantsql.RequireAllRows(ctx, tx, c.Build.Store, c.Table.Name); err != nil {
 		return err
 	}
