@@ -49,14 +49,15 @@ func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed stri
 		kind = "a development database"
 	}
 	printf(s.out, "%s is %s.\n", databaseAddress(pool.Config()), kind)
-	if !plan.HasStore {
-		return printf(s.out, "Schema %q has no store, so there is nothing to drop.\n", s.schema)
+	if plan.HasStore {
+		printReset(s.out, plan)
+	} else {
+		printf(s.out, "Schema %q has no store, so there is nothing to drop.\n", s.schema)
 	}
-	printReset(s.out, plan)
 	switch {
 	case len(plan.Obstacles) > 0:
 		return &exitError{exitRefused, errors.New("nothing was dropped:\n" + strings.Join(plan.Obstacles, "\n"))}
-	case plan.Done:
+	case plan.Done, !plan.HasStore && (confirmed == "" || confirmed == plan.Database):
 		return nil
 	}
 	cause := "--confirm is missing"
@@ -64,7 +65,7 @@ func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed stri
 		cause = fmt.Sprintf("--confirm %q is not the name of the database", confirmed)
 	}
 	if confirmed != "" && !s.hasExplicitDatabase() {
-		return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: to reset another one, give --database URL", cause)}
+		return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: to reset another one, run this in its module, or give --database URL", cause)}
 	}
 	return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: run `%s`", cause, s.resetCommandLine(plan.Database))}
 }

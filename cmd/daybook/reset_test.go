@@ -125,6 +125,8 @@ func TestResetDropsOnlyWhatDaybookMade(t *testing.T) {
 			out, err := cli("reset", "--confirm", database)
 			livetest.Check(t, err)
 			wantContains(t, out, "nothing to drop")
+			_, err = cli("reset", "--confirm", "production")
+			apptest.WantError(t, err, "is not the name of the database")
 			newFullApp(t, pool, c.cfg)
 		})
 	}
