@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/edits"
+	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
@@ -60,7 +61,12 @@ func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := edit.Begin(ctx); err != nil {
 		return err
 	}
-	if err := edit.Retire(ctx, pool); err != nil {
+	// A program without a handler for Ctrl-C releases no lease, so the next start would wait for them to expire.
+	err = pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return report.ReleaseExited(ctx, tx, a.cfg.Schema) })
+	if err != nil {
+		return err
+	}
+	if err := edit.Retire(ctx, pool, names.Projection); err != nil { // frees the names of their tables
 		return err
 	}
 	store, err := postgres.New(ctx, pool, postgres.Config{Schema: a.cfg.Schema, Logger: a.cfg.Logger, TransactionPooler: true})
@@ -76,6 +82,10 @@ func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
 		if err := a.recompute(ctx, pool, store, head); err != nil {
 			return err
 		}
+	}
+	// A saga that returns skips events, so it is retired only now that no fold can refuse the start.
+	if err := edit.Retire(ctx, pool, names.Saga, names.Job, names.Inbox, edits.Relay.Kind); err != nil {
+		return err
 	}
 	if err := a.startSagas(ctx, pool, head); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
@@ -30,12 +31,18 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 		return head.Ordinal(), err
 	})
 	problems, err := a.storedShapes().checker(pool, safeHead).Audit(ctx, scopes...)
+	remedy := "deploy a release that reads them, then rebuild the projections that have processed them"
+	if len(problems) > 0 {
+		if marked, _ := development.IsMarked(ctx, pool); marked { // after an error, the other remedy holds too
+			remedy = "another branch has written them: switch back to it, or start afresh with `daybook reset`"
+		}
+	}
 	for _, p := range problems {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.Subject == p.Name }) {
 			cause, _ := p.Explain() // ignore its remedy, which would discard a later release's data
 			found = append(found, Finding{
 				Code: "unreadable-events", Subject: p.Name, Cause: cause, AfterRollback: true,
-				Remedy: "deploy a release that reads them, then rebuild the projections that have processed them",
+				Remedy: remedy,
 			})
 		}
 	}

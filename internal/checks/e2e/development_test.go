@@ -238,9 +238,15 @@ func TestDevelopmentRepeatsNoEffect(t *testing.T) {
 	w.want("SELECT id FROM readmodels.notices", "1 2 4 5")
 	w.want(paidOrders, "order-1 order-2 order-4 order-5")
 
+	w.restart(withOrders, noticeHandlers("notices", "b", "0"), amounts)
+	apptest.PlaceOrder(t, w.app, "0")
+	livetest.Until(t, w.pool, "the order fails", "SELECT EXISTS (SELECT FROM daybook.parked)")
 	w.restart(withOrders, noticeHandlers("renamed", "b", ""), amounts)
+	if !strings.Contains(w.log.String(), `never send anything for those events" name=notices blocked_keys=1`) {
+		t.Errorf("the log does not name the abandoned event:\n%s", &w.log)
+	}
 	w.place("6")
-	w.want("SELECT id FROM readmodels.notices", "1 2 3 4 5 6")
+	w.want("SELECT id FROM readmodels.notices", "0 1 2 3 4 5 6")
 	w.want(paidOrders, "order-1 order-2 order-4 order-5 order-6")
 	w.wantNoProblem()
 
@@ -260,7 +266,7 @@ func TestDevelopmentRepeatsNoEffect(t *testing.T) {
 	for range 2 {
 		w.restart(withOrders, noticeHandlers("renamed", "b", ""), amounts, sharing)
 		w.place()
-		w.want("TABLE shared", "1 2 3 4 5 6")
+		w.want("TABLE shared", "0 1 2 3 4 5 6")
 	}
 	if !strings.Contains(w.log.String(), `keeps the rows of earlier code" name=sharing`) {
 		t.Errorf("the log does not name the projection that was kept:\n%s", &w.log)
@@ -497,4 +503,26 @@ VALUES ('previous', $1, $2, 'earlier', '', '{}', now(), now(), now() + interval 
 	livetest.Check(t, previous.Process.Kill())
 	_ = previous.Wait() // reports the kill
 	livetest.Check(t, <-migrated)
+}
+
+func TestDevelopmentTakesOverFromAKilledProcess(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := newWorkbench(t)
+	w.cfg.Lease = time.Hour
+	w.restart(apptest.RegisterShop)
+	w.place("1")
+	livetest.Until(t, w.pool, "the process has reported its leases", `
+SELECT bool_and(g.expires_at > now() AND EXISTS (SELECT FROM daybook.processes p WHERE strpos(p.workers::text, to_jsonb(g.owner)::text) > 0)) FROM daybook.segments g`)
+	livetest.Exec(t, w.pool, "CREATE TABLE leases AS TABLE daybook.segments; CREATE TABLE reports AS TABLE daybook.processes")
+	w.app.Close()
+	killed := exec.Command("true")
+	livetest.Check(t, killed.Run())
+	livetest.Exec(t, w.pool, "UPDATE daybook.processes p SET pid = $1, stopped = false, expires_at = now() + interval '1 hour', workers = r.workers FROM reports r WHERE r.id = p.id", killed.Process.Pid)
+	livetest.Exec(t, w.pool, `
+UPDATE daybook.segments g SET owner = l.owner, expires_at = l.expires_at FROM leases l WHERE (l.consumer, l.version, l.segment) = (g.consumer, g.version, g.segment)`)
+
+	w.restart(apptest.RegisterShop)
+	w.place("2")
+	w.want(paidOrders, "order-1 order-2")
 }

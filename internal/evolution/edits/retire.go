@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -65,13 +66,21 @@ func (e *Edit) formerProcess(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// Retire retires the names that are gone. One that is still in use, as by a killed process whose lease has yet to expire,
-// is left to a later start.
-func (e *Edit) Retire(ctx context.Context, pool *pgxpool.Pool) error {
+// Retire retires the names of some kinds that are gone. One that is still in use is left to a later start.
+func (e *Edit) Retire(ctx context.Context, pool *pgxpool.Pool, kinds ...names.Kind) error {
 	var remaining []names.Name
 	for _, n := range e.own.Gone {
 		if n.Kind == names.Aggregate || n.Kind == names.Command || n.Kind == names.Topic || n.Kind == names.Group {
 			continue // these have no worker, and their data stays
+		}
+		if !slices.Contains(kinds, n.Kind) {
+			remaining = append(remaining, n)
+			continue
+		}
+		if n.Kind == names.Projection {
+			if err := e.warnOfBlockedEvents(ctx, n.Name); err != nil {
+				return err
+			}
 		}
 		obstacle, err := retire(ctx, pool, e.shapes.Schema, n)
 		if err != nil {
@@ -86,6 +95,17 @@ func (e *Edit) Retire(ctx context.Context, pool *pgxpool.Pool) error {
 	}
 	e.own.Gone = remaining
 	return nil
+}
+
+// warnOfBlockedEvents reports the events of a handler projection that have yet to have their effects. A successor under
+// another name only replays them.
+func (e *Edit) warnOfBlockedEvents(ctx context.Context, projection string) error {
+	builds, err := versions.List(ctx, e.shapes.DB, e.shapes.Schema, projection)
+	if active, _ := versions.ActiveOf(builds); !active.IsView() && active.Parked > 0 {
+		e.shapes.Logger.Warn("daybook: development: a removed projection had dead letters, so its handlers never send anything for those events",
+			"name", projection, "blocked_keys", active.Parked)
+	}
+	return err
 }
 
 // retire returns the obstacle if n cannot be retired now.

@@ -273,7 +273,7 @@ func (c Checker) selectRefusals(problems []shape.Problem, fatal func(shape.Probl
 	for _, p := range problems {
 		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
 			refused = append(refused, p)
-		} else {
+		} else if !c.Development { // the ordinary check follows, and logs it
 			cause, _ := p.Explain() // omit the remedy: following it would discard a later release's data
 			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected during a deploy, after a rollback or with AllowDataLoss: "+
 				"once a release reads it, rebuild the projections and snapshots that need it", "problem", cause)
