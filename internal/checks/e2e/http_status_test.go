@@ -109,6 +109,7 @@ func errorsByStatus() map[int]map[string]error {
 		500: { // mistakes in the program or its deployment, damaged data, and errors that only workers return
 			"daybook.ErrFinding":                daybook.ErrFinding,
 			"daybook.ErrIncompatibleChange":     daybook.ErrIncompatibleChange,
+			"daybook.ErrRehearsal":              daybook.ErrRehearsal,
 			"aggregate.ErrMisuse":               aggregate.ErrMisuse,
 			"aggregate/bus.ErrKeyUnused":        bus.ErrKeyUnused,
 			"aggregate/bus.ErrUnknownCommand":   bus.ErrUnknownCommand,
