@@ -135,5 +135,6 @@
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
 //
-// The manual starts at docs/README.md in the repository, with a tutorial. It lists the tests behind each guarantee, and the limits.
+// The manual starts at docs/README.md in the repository, with a tutorial. It lists the tests behind each guarantee,
+// and the limits.
 package daybook

@@ -91,7 +91,7 @@ type taggedReader interface {
 // returns what a fold of all events would. The caller owns the state. A state that [WithCache] cannot copy is folded
 // from all events each time.
 //
-// A unit of work may call Read 32 times. While the tag is being added to an existing log, Read returns
+// A unit of work may call Read 1,000 times. While the tag is being added to an existing log, Read returns
 // [eventstore.ErrTagsNotReady]. After an error, w cannot succeed.
 func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
 	var none S
