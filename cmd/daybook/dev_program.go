@@ -49,7 +49,7 @@ func (p childProgram) run(ctx context.Context) error {
 	case exited:
 		return &exitError{max(exit.ExitCode(), 1), fmt.Errorf("the program has failed: %w", err)}
 	}
-	return fmt.Errorf("run the program: %w", err)
+	return fmt.Errorf("run the program: %w: write an executable and its arguments after --, as in `daybook dev -- go run .`", err)
 }
 
 // shareTerminal leaves cmd in this process group, because only the foreground group may read the terminal. Ctrl-C then

@@ -55,7 +55,7 @@ func TestDevRunsAProgramBesideTheConsole(t *testing.T) {
 		t.Errorf("the password of the user's own database was printed:\n%s", errOut)
 	}
 	_, _, err = runDev(t.Context(), url, "no-such-program")
-	apptest.WantError(t, err, "run the program", "no-such-program")
+	apptest.WantError(t, err, "run the program", "no-such-program", "daybook dev -- go run .")
 	_, err = run(t, "dev", "go", "run", ".")
 	apptest.WantError(t, err, `unknown command "go"`, "daybook dev -- go run .")
 
