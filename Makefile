@@ -3,9 +3,12 @@
 # With -trimpath, all checkouts and the extracted releases share the build cache.
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 
+# The go command fetches this version itself. The nightly workflow sets it to the latest release.
+NEWEST_GO ?= go1.27.3
+
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: run demo run-checkout run-orders test upgrades torture race integration postgres18 torture18 fast-torture18 precompile matrix lint fuzz figures stop help
+.PHONY: run demo run-checkout run-orders test long upgrades torture race integration sweeps postgres18 long18 quick-race18 torture18 newest-go precompile matrix lint vulncheck fuzz figures stop help
 
 run: ## import the example ledger and print its balances
 	go run ./cmd/dev run
@@ -22,7 +25,10 @@ run-orders: ## import a small order log, rebuild its read models and print the r
 	go run ./cmd/dev orders
 
 test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
-	GOGC=400 go run ./cmd/dev test -- $(ARGS)
+	GOGC=400 go run ./cmd/dev test $(if $(SKIPPED),--skipped "$(SKIPPED)") -- $(ARGS)
+
+long: ## the long tests too, without the race detector; after `make test SKIPPED=FILE`, the same variable runs only the rest
+	go run ./cmd/dev long $(if $(SKIPPED),"$(SKIPPED)")
 
 upgrades: ## the upgrades from earlier releases; needs the git history
 	go run ./cmd/dev test -- -run=. ./internal/checks/release/...
@@ -36,22 +42,37 @@ race: ## torture at full size (up to an hour)
 integration: ## the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
 
+sweeps: ## every incident and table fault of the drill, ten chains of operations, and the broker tortures at full size
+	FULL=1 go run ./cmd/dev test -- -run=TestChainOfOperations -parallel=2 ./internal/checks/operations
+	FULL=1 go run ./cmd/dev integration -- -p=1 '-run=^(TestDrill|TestTorture.*)$$'
+
 postgres18: ## test on PostgreSQL 18
 	GOGC=400 go run ./cmd/dev test --postgres18 -- $(ARGS)
+
+long18: ## long on PostgreSQL 18
+	go run ./cmd/dev long --postgres18 $(if $(SKIPPED),"$(SKIPPED)")
+
+quick-race18: ## the race detector on the quick tests of concurrent packages and on the linearizability suite, on PostgreSQL 18
+	go run ./cmd/dev quick-race --postgres18
 
 torture18: ## torture on PostgreSQL 18, without the upgrades and the checks of the source
 	go run ./cmd/dev torture --postgres18 -- $(ARGS)
 
-fast-torture18: ## torture18 as CI runs it: the long tests of whole Apps and programs run without the race detector
-	go run ./cmd/dev torture --postgres18 --fast -- $(ARGS)
+newest-go: ## test with the version of Go in NEWEST_GO
+	GOTOOLCHAIN=$(NEWEST_GO) go version
+	GOTOOLCHAIN=$(NEWEST_GO) GOGC=400 go run ./cmd/dev test -- $(ARGS)
 
-precompile: ## fill the build cache for torture
+precompile: ## fill the build cache for quick-race18
 	go run ./cmd/dev precompile
 
-matrix: test upgrades torture postgres18 torture18 integration lint ## before a release: every check, on both versions of PostgreSQL
+matrix: ## nightly, and before a release: every check; it goes on after a failure
+	$(MAKE) --keep-going lint long upgrades torture18 integration sweeps newest-go vulncheck
 
 lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility
 	go run ./cmd/dev lint
+
+vulncheck: ## govulncheck on every module; VULNDB=file:///DIRECTORY names a copy of its database
+	go run ./cmd/dev vulncheck -- $(if $(VULNDB),-db "$(VULNDB)")
 
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)

@@ -4,22 +4,30 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # A push or pull request runs the gate. The nightly run, and one that is started by hand, runs `make matrix`.
   checks:
+    env:
+      MODE: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'matrix' || 'gate' }}
     runs-on: ubuntu-24.04
-    # The tests are written for Debian's packages. --init reaps the processes that crash tests leave behind.
+    # The tests are written for Debian's packages. --init reaps the processes that crash tests leave behind. With
+    # 8 GB of shared memory free, .ci/run keeps the test databases there.
     container:
       image: debian:12
-      options: --init --shm-size=4g
-    timeout-minutes: 70
+      options: --init --shm-size=10g
+    # .ci/run stops itself earlier, and prints what failed.
+    timeout-minutes: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 355 || 100 }}
     steps:
       - name: Install what the following actions need
         run: |
@@ -38,7 +46,12 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
-      - run: .ci/run
+      - name: Find the latest release of Go
+        if: env.MODE == 'matrix'
+        run: |
+          curl -fsS -o "$RUNNER_TEMP/version" 'https://go.dev/VERSION?m=text'
+          echo "NEWEST_GO=$(head -n 1 "$RUNNER_TEMP/version")" >>"$GITHUB_ENV"
+      - run: .ci/run "$MODE"
 
   build:
     strategy:

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"strings"
-
-	"github.com/spf13/cobra"
 )
 
 // compilerFlags apply to everything that the checks compile, so that each package is compiled once with the race
@@ -35,29 +33,4 @@ func (d *dev) shareCompilerFlags(ctx context.Context) error {
 // tests keep the defaults.
 func withFastBuild(env, args []string) (_, _ []string) {
 	return append(env, "GOGC=off", "GOMEMLIMIT=2GiB"), append([]string{"-vet=off", "-exec=env -u GOGC -u GOMEMLIMIT"}, args...)
-}
-
-func (d *dev) precompileCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:   "precompile",
-		Short: "Fill the build cache for torture, without linking or running a test",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return d.precompile(cmd.Context()) },
-	}
-}
-
-func (d *dev) precompile(ctx context.Context) error {
-	if err := d.shareCompilerFlags(ctx); err != nil {
-		return err
-	}
-	packages, err := d.testedPackages(ctx)
-	if err != nil {
-		return err
-	}
-	argv := []string{"go", "list", "-export", "-test", "-f={{/* no output */}}"}
-	if race, _ := canUseRaceDetector(ctx); race {
-		argv = append(argv, "-race")
-	}
-	env, _ := withFastBuild(nil, nil)
-	return d.execute(ctx, ".", env, append(argv, packages...)...)
 }

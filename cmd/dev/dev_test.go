@@ -35,24 +35,6 @@ func TestLongTestsRunWhenSelectedByName(t *testing.T) {
 	}
 }
 
-func TestFastTortureRunsEveryTest(t *testing.T) {
-	t.Parallel()
-	const module = "github.com/daybook-go/daybook"
-	packages := []string{module, module + "/examples/ledger/api", module + "/cmd/daybook", module + "/cmd/daybooks", module + "/saga"}
-	var got []string
-	for _, argv := range fastTortureRuns(packages, []string{"-v"}) {
-		got = append(got, strings.NewReplacer(module, ".", " -shuffle=on -count=1 -timeout=60m", "").Replace(strings.Join(argv, " ")))
-	}
-	want := []string{
-		"go test -race -v . ./cmd/daybooks ./saga",
-		"go test -race -v -short ./examples/ledger/api ./cmd/daybook",
-		"go test -v -p=2 -parallel=3 ./examples/ledger/api ./cmd/daybook",
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got  %q\nwant %q", got, want)
-	}
-}
-
 func TestIntegrationArgs(t *testing.T) {
 	for _, c := range []struct{ full, args, want string }{
 		{"", "", "go test -p=2 -count=1 -timeout=60m ./..."},

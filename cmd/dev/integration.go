@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,7 +25,8 @@ start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 comes fro
 conda-forge; see CONTRIBUTING.md.
 
 The database is chosen as for "dev test". Pass -race to use the race detector.
-Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
+Tests run at 10 % of their full size; FULL=1 runs them at full size. With -short,
+every test runs, but the drill and the broker tortures use a fixed sample.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return d.integration(cmd.Context(), args)
 		},
@@ -33,8 +36,21 @@ Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
 func (d *dev) integration(ctx context.Context, args []string) error {
 	return d.withTestServer(ctx, func(env []string) error {
 		env, args := withFastBuild(env, args)
-		return d.executeTests(ctx, "integration", env, integrationArgs(args))
+		err := d.executeTests(ctx, "integration", env, integrationArgs(args))
+		return errors.Join(err, refuseSkippedFunctions(d.skipped))
 	})
+}
+
+// refuseSkippedFunctions returns an error for each test function that was skipped as a whole. The gate runs the
+// integration tests only with -short, so it would never run such a function.
+func refuseSkippedFunctions(skipped []testName) error {
+	var errs []error
+	for _, name := range skipped {
+		if !strings.Contains(name.test, "/") {
+			errs = append(errs, fmt.Errorf("dev: %s of %s was skipped: an integration test may call testscale.Long only in subtests", name.test, name.pkg))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes

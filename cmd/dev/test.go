@@ -17,7 +17,8 @@ import (
 )
 
 func (d *dev) testCommand() *cobra.Command {
-	return d.withServerFlag(&cobra.Command{
+	var skippedFile string
+	cmd := d.withServerFlag(&cobra.Command{
 		Use:   "test [-- ARGS]",
 		Short: "Run the quick tests of every package; ARGS go to go test",
 		Long: `Run the quick tests of every package. ARGS go to go test, packages included:
@@ -29,11 +30,20 @@ throw-away server, which is removed afterwards, even after Ctrl-C.
 DAYBOOK_DATABASE_URL is ignored.
 
 Tests run at 1 % of their full size, without the race detector. Long tests run
-only when -run selects them or FULL=1 is set; "dev torture" runs them all.`,
+only when -run selects them or FULL=1 is set; "dev long" runs them all.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return d.test(cmd.Context(), args)
+			if skippedFile == "" {
+				return d.test(cmd.Context(), args)
+			}
+			if len(args) > 0 {
+				return fmt.Errorf("dev: --skipped needs a run of all quick tests, but the arguments are %q: leave out one of the two", args)
+			}
+			err := d.test(cmd.Context(), nil)
+			return errors.Join(err, writeSkipped(skippedFile, d.skipped))
 		},
 	})
+	cmd.Flags().StringVar(&skippedFile, "skipped", "", "list the skipped tests in `FILE`, for \"dev long FILE\"")
+	return cmd
 }
 
 func (d *dev) test(ctx context.Context, args []string) error {
@@ -42,10 +52,15 @@ func (d *dev) test(ctx context.Context, args []string) error {
 
 func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 	if os.Getenv("FULL") != "1" {
-		env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
+		env = append(env, quickScale())
 		env, args = withFastBuild(env, quickArgs(args))
 	}
 	return d.runTests(ctx, env, testArgs(false, packageTimeout, args))
+}
+
+// quickScale returns the variable that sets the size of quick tests.
+func quickScale() string {
+	return "DAYBOOK_TEST_SCALE=" + cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01")
 }
 
 // longPackages take far longer to compile than to test, so they count as long tests.

@@ -69,10 +69,13 @@ type torture struct {
 // restarted twice. It then runs the checks that the package documentation lists.
 //
 // It appends 5,000 events by default, and 100,000 with FULL=1. It takes about a second per 1,000 events, plus the time
-// of the broker's restarts.
+// of the broker's restarts. With -short, the seed of its faults is fixed.
 func Torture(t *testing.T, c Clients, s Server) {
 	t.Helper()
 	seed := rand.Uint64()
+	if testing.Short() {
+		seed = 1
+	}
 	t.Logf("seed %d", seed)
 	w := &torture{
 		t: t, clients: c, server: s, dir: t.TempDir(), random: rand.New(rand.NewPCG(seed, 1)), running: map[string]*process{},

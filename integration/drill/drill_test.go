@@ -14,11 +14,14 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // incident is one row of the drill.
 type incident struct {
 	name string
+	// sampled rows run with -short too. They include each kind of site, and a control.
+	sampled bool
 	// separateWorkers runs the workers in a second process, so that the front survives them.
 	separateWorkers bool
 	// subscribe makes the views and the saga consume the broker's topic.
@@ -46,6 +49,9 @@ func TestDrill(t *testing.T) {
 	for i, row := range slices.Concat(incidents, tableIncidents()) {
 		rows.Go(func() {
 			t.Run(row.name, func(t *testing.T) {
+				if !row.sampled {
+					testscale.Long(t)
+				}
 				if s := row.start(t, all, fmt.Sprint("site", i)); row.check != nil {
 					row.check(s)
 				} else {

@@ -31,7 +31,7 @@ const (
 
 var incidents = []incident{
 	{
-		name: "appends are forbidden", traffic: true, alert: critical,
+		name: "appends are forbidden", sampled: true, traffic: true, alert: critical,
 		line:  `Appending events .*permission is denied for table events.* Grant the missing privilege`,
 		cause: bySQL("REVOKE INSERT ON daybook.events FROM shop", "GRANT INSERT ON daybook.events TO shop"),
 	},
@@ -47,7 +47,7 @@ var incidents = []incident{
 		cause: byBrokerUser("inbox", func(u *server.User) { u.Password = "rotated" }),
 	},
 	{
-		name: "the subscription has a wrong ACL", subscribe: true, alert: waiting,
+		name: "the subscription has a wrong ACL", sampled: true, subscribe: true, alert: waiting,
 		line: `subscription to topic orders.*the broker denies access.*rights \(ACL\)`,
 		cause: byBrokerUser("events", func(u *server.User) {
 			u.Permissions = &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.API.CONSUMER.>"}}}
@@ -99,7 +99,7 @@ var incidents = []incident{
 		line: `Projection customers v1 is retired but deployed again.*An erasure empties retired versions`,
 	},
 	{
-		name: "a poison event", alert: "DaybookDeadLettersWaiting",
+		name: "a poison event", sampled: true, alert: "DaybookDeadLettersWaiting",
 		line: `Projection invoices.* has 1 dead letter.*order\.placed.*redrive`,
 		cause: func(s *site) func() {
 			s.begin(foldV1Fails)
@@ -109,7 +109,7 @@ var incidents = []incident{
 		earlier: `Projection invoices.* is retrying 1 failed message`,
 	},
 	{
-		name: "the workers are dead", separateWorkers: true, alert: "DaybookConsumerDown",
+		name: "the workers are dead", sampled: true, separateWorkers: true, alert: "DaybookConsumerDown",
 		line:  `have had no worker.* Start the application's workers`,
 		cause: func(s *site) func() { s.workers.Kill(); return func() { s.workers = s.spawn(daybook.Workers) } },
 		// The leases expire one after another.
@@ -153,7 +153,7 @@ CREATE TRIGGER no_space BEFORE INSERT ON daybook.events EXECUTE FUNCTION no_spac
 	{name: "the App starts", check: checkStart},
 
 	{name: "control under load", check: checkLoad},
-	{name: "control during a rolling deployment", check: checkRollingDeployment},
+	{name: "control during a rolling deployment", sampled: true, check: checkRollingDeployment},
 }
 
 func bySQL(cause, repair string) func(*site) func() {

@@ -61,7 +61,7 @@ func tableIncidents() (rows []incident) {
 		sites = 2
 	}
 	for first := range sites {
-		rows = append(rows, incident{name: fmt.Sprint("tables ", first+1), check: func(s *site) {
+		rows = append(rows, incident{name: fmt.Sprint("tables ", first+1), sampled: first == sites-1, check: func(s *site) {
 			load := s.startLoad()
 			for i := first; i < len(faults); i += sites {
 				s.checkTableFault(faults[i], load)
