@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -108,4 +109,17 @@ func QueryColumn[T any](t testing.TB, db pgsql.DB, sql string, args ...any) []T 
 func Until(t testing.TB, db pgsql.DB, description, sql string, args ...any) {
 	t.Helper()
 	Eventually(t, description, func() bool { return QueryValue[pgtype.Bool](t, db, sql, args...).Bool })
+}
+
+// WantLeasesEndWithin checks that no stored lease or membership of a consumer lasts longer than d from now. Their expiry
+// decides when another process may take over.
+func WantLeasesEndWithin(t testing.TB, db pgsql.DB, d time.Duration) {
+	t.Helper()
+	const sql = `
+SELECT consumer || ' until ' || expires_at
+  FROM (SELECT consumer, expires_at FROM daybook.segments UNION ALL SELECT consumer, expires_at FROM daybook.members) leases
+ WHERE expires_at > clock_timestamp() + $1::interval`
+	if longer := QueryColumn[string](t, db, sql, d); len(longer) > 0 {
+		t.Errorf("got the leases %q, want none that lasts more than %v", longer, d)
+	}
 }
