@@ -5,7 +5,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -129,19 +128,13 @@ func TestBlockerOfAnotherRoleIsNotReportedAsPrepared(t *testing.T) {
 	if first.PID == 0 || strings.Contains(first.String(), "prepared transaction") || !strings.Contains(first.State, "pg_read_all_stats") {
 		t.Errorf("got blocker %q, want a PID and a hint about pg_read_all_stats", first)
 	}
-	deadline := time.Now().Add(10 * time.Second)
-	for {
+	await(t, "the blocker's age to increase", func() bool {
 		again, held, err := store.Blocker(ctx)
 		if err != nil || !held {
 			t.Fatalf("the blocker disappeared: %v", err)
 		}
-		if again.Age > first.Age {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the blocker's age is stuck at %s", again.Age)
-		}
-	}
+		return again.Age > first.Age
+	})
 }
 
 // While 64 writers wait for a locked stream, an append to another stream is readable immediately. In the control, the

@@ -171,7 +171,6 @@ func TestCleanDoesNotWaitForReaders(t *testing.T) {
 	reader := beginTx(t, pool)
 	mustExec(t, reader, `SELECT count(*) FROM daybook.outbox`)
 	stop := make(chan struct{})
-	var slowest time.Duration
 	var writers sync.WaitGroup
 	writers.Go(func() {
 		for {
@@ -180,7 +179,6 @@ func TestCleanDoesNotWaitForReaders(t *testing.T) {
 				return
 			default:
 			}
-			start := time.Now()
 			if _, err := store.Append(context.Background(), eventstore.To(newStream("order"), eventstore.NoStream, newEvent("x"))); err != nil {
 				t.Errorf("append: %v", err)
 				return
@@ -189,18 +187,21 @@ func TestCleanDoesNotWaitForReaders(t *testing.T) {
 				t.Errorf("read: %v", err)
 				return
 			}
-			slowest = max(slowest, time.Since(start))
 		}
 	})
 	var report eventstore.CleanReport
 	within(t, testTimeout, "Clean", func() { report = mustClean(t, store) })
 	close(stop)
-	writers.Wait()
+	within(t, testTimeout, "an append and a read", writers.Wait) // the reader stays open, so a blocked call never returns
 	if _, low := countOutboxRows(t, pool, 9000); low != 0 || report.Ranges != 0 || report.Rows == 0 {
 		t.Errorf("got %+v and %d uncleaned rows, want all rows deleted and no table partition emptied", report, low)
 	}
-	if slowest > 5*time.Second { // The reader stays open, so a blocked call would not return at all.
-		t.Errorf("an append and a read took %s, want at most 5s", slowest)
+	// Others queue behind Clean for as long as it waits for the lock.
+	const lockTimeoutSQL = `
+SELECT split_part(setting, '=', 2)::interval FROM pg_proc, unnest(proconfig) setting
+ WHERE oid = 'daybook.drop_cleaned'::regproc AND setting LIKE 'lock_timeout=%'`
+	if limit := queryValue[time.Duration](t, pool, lockTimeoutSQL); limit <= 0 || limit > time.Second {
+		t.Errorf("Clean has a lock timeout of %s, want at most 1s", limit)
 	}
 	if err := reader.Rollback(t.Context()); err != nil {
 		t.Fatal(err)

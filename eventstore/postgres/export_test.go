@@ -92,11 +92,14 @@ func (l *Log) Poll() time.Duration {
 	return l.poll
 }
 
-// Due returns the time of the next poll.
-func (l *Log) Due() time.Time {
+// PostponePoll makes the waits at a position last an hour, unless they are woken.
+func (l *Log) PostponePoll(after eventstore.Position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.due
+	l.after = after
+	l.poll = time.Hour
+	l.due = time.Now().Add(l.poll)
+	l.expired = false
 }
 
 // HealthWithin is Health with a custom limit on how long the safe head may be held.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
@@ -335,8 +334,10 @@ func TestOutboxReadsStandaloneMessages(t *testing.T) {
 	outbox := store.Outbox()
 	after := eventstore.Position{}
 	next := func() []string {
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+		defer cancel()
 		for {
-			page, err := outbox.ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: 10})
+			page, err := outbox.ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: 10})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -344,19 +345,15 @@ func TestOutboxReadsStandaloneMessages(t *testing.T) {
 			if len(page.Messages) > 0 {
 				return withoutPositions(formatMessages(page.Messages))
 			}
-			if err := outbox.Wait(t.Context(), after); err != nil {
+			if err := outbox.Wait(ctx, after); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	for i := range 3 {
 		insertMessage(t, pool, "commands", "k", fmt.Sprint(i))
-		start := time.Now()
 		if got := next(); !slices.Equal(got, []string{fmt.Sprintf(`commands k test.command "%d"`, i)}) {
 			t.Errorf("got %q, want the inserted message", got)
-		}
-		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("the message was read after %s, but readers poll every second", took)
 		}
 	}
 	late := beginTx(t, pool)

@@ -97,6 +97,7 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 	t.Parallel()
 	full := testscale.N(300_000) // events and messages; a tenth of that at the default scale
 	pagesByCall := map[string][2]int{}
+	plansInSmallStore := map[string]int{}
 	for i, n := range []int{full / 10, full} {
 		pool := pgtest.New(t)
 		fillStore(t, pool, n)
@@ -140,8 +141,13 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 			if limit := 3*pair[0] + n/500 + 50; i == 1 && most > limit {
 				t.Errorf("%s: got %d buffers, want about the %d of a store a tenth the size:\n%s", name, most, pair[0], costliest)
 			}
-			if took > 5*time.Second { // The target on an idle machine is half a second.
-				t.Errorf("%s took %s, want at most 5s", name, took)
+			if i == 0 {
+				plansInSmallStore[name] = plans
+			} else if plans > 2*plansInSmallStore[name] {
+				t.Errorf("%s: got %d statements, want about the %d of a store a tenth the size", name, plans, plansInSmallStore[name])
+			}
+			if strings.Contains(costliest, "JIT:") { // compilation can take seconds, and touches no buffer
+				t.Errorf("%s compiles its statement:\n%s", name, costliest)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,5 +36,21 @@ func TestWaitMissesNoWakeUp(t *testing.T) {
 		wait("another reader finds an event", 7, time.Millisecond)
 		time.AfterFunc(time.Millisecond, s.Wake)
 		wait("wake-up during the wait", 8, time.Millisecond)
+	})
+}
+
+// A reader that is never woken polls at least once a second, however long it has been idle.
+func TestIdleReadersPollEverySecond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := new(Store)
+		for name, wait := range map[string]func(context.Context, eventstore.Position) error{"log": s.Log().Wait, "outbox": s.Outbox().Wait} {
+			for i := range 100 {
+				began := time.Now()
+				if err := wait(t.Context(), eventstore.Position{}); err != nil || time.Since(began) > time.Second {
+					t.Fatalf("%s: wait %d took %v, want at most 1s; error %v", name, i, time.Since(began), err)
+				}
+			}
+		}
 	})
 }

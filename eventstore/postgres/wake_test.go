@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -27,7 +28,7 @@ func runStore(t testing.TB, store *postgres.Store) (stop func()) {
 		}
 		stopped = true
 		cancel()
-		within(t, 2*time.Second+testTimeout/2, "the end of Run", func() {
+		within(t, testTimeout, "the end of Run", func() {
 			if err := <-ended; err != nil {
 				t.Errorf("Run: %v", err)
 			}
@@ -42,10 +43,10 @@ func awaitListening(t testing.TB, store *postgres.Store) {
 	await(t, "the store to listen", store.Listening)
 }
 
-// follow reads the log as a consumer does and sends the time at which each event arrived.
-func follow(ctx context.Context, t testing.TB, log *postgres.Log) <-chan time.Time {
+// follow reads the log as a consumer does and signals the arrival of each event.
+func follow(ctx context.Context, t testing.TB, log *postgres.Log) <-chan struct{} {
 	t.Helper()
-	arrived := make(chan time.Time, 1000)
+	arrived := make(chan struct{}, 1000)
 	go func() {
 		defer close(arrived)
 		var after eventstore.Position
@@ -58,7 +59,7 @@ func follow(ctx context.Context, t testing.TB, log *postgres.Log) <-chan time.Ti
 				return
 			}
 			for range page.Events {
-				arrived <- time.Now()
+				arrived <- struct{}{}
 			}
 			if page.Through.After(after) {
 				after = page.Through
@@ -72,46 +73,30 @@ func follow(ctx context.Context, t testing.TB, log *postgres.Log) <-chan time.Ti
 	return arrived
 }
 
-func awaitArrival(t testing.TB, arrived <-chan time.Time) time.Time {
-	t.Helper()
-	timer := time.NewTimer(testTimeout)
-	defer timer.Stop()
-	select {
-	case at := <-arrived:
-		return at
-	case <-timer.C:
-		t.Fatal("the event never arrived")
-		return time.Time{}
-	}
-}
-
 // A notification wakes a reader in another process before its next poll.
 func TestOtherProcessesAreWoken(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
 	writer, pool := freshStore(t, postgres.Config{})
 	reader := openStore(t, pool, postgres.Config{})
 	runStore(t, writer)
 	runStore(t, reader)
 	awaitListening(t, reader)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
 	log := reader.Log()
-	arrived := follow(ctx, t, log)
-	quick := 0
-	const rounds = 5
-	for range rounds {
-		// Wait until the reader has just begun a long poll interval.
-		await(t, "the reader to back off", func() bool { return log.Poll() >= time.Second && time.Until(log.Due()) > 700*time.Millisecond })
-		due := log.Due()
+	var after eventstore.Position
+	for range 5 {
+		log.PostponePoll(after)
+		wakeUps := reader.WakeUps()
+		woken := make(chan error, 1)
+		go func() { woken <- log.Wait(t.Context(), after) }()
 		mustAppend(t, writer, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
-		if awaitArrival(t, arrived).Before(due) {
-			quick++
-		}
-	}
-	// With polling alone, no event would arrive before the poll is due.
-	if quick < rounds-1 {
-		t.Errorf("only %d of %d events arrived before the next poll", quick, rounds)
+		await(t, "the notification to end the wait", func() bool { return reader.WakeUps() > wakeUps && len(woken) > 0 })
+		livetest.Check(t, <-woken)
+		await(t, "the event to be read", func() bool {
+			page, err := log.ReadPage(t.Context(), after, eventstore.Filter{}, 100)
+			livetest.Check(t, err)
+			after = page.Through
+			return len(page.Events) == 1
+		})
 	}
 }
 
@@ -132,10 +117,7 @@ func TestReaderSurvivesKilledListener(t *testing.T) {
 		}
 		// The writer is not running and sends no notification, so only polling finds this event.
 		mustAppend(t, writer, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("1")))
-		committed := time.Now()
-		if late := awaitArrival(t, arrived).Sub(committed); late > 5*time.Second {
-			t.Errorf("the event arrived %v after the commit, but readers poll every second", late)
-		}
+		within(t, testTimeout, "the arrival of the event", func() { <-arrived })
 		await(t, "the store to listen again", func() bool {
 			return queryValue[int](t, pool, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'`) == 1 && reader.Listening()
 		})
@@ -168,22 +150,26 @@ func TestNotificationsAreCoalesced(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	took := time.Since(start)
-	stop()
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	var took time.Duration
 	got := 0
 	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		n, err := listener.Conn().WaitForNotification(ctx)
-		cancel()
-		if err != nil {
+		livetest.Check(t, err)
+		if n.Payload == "end" {
 			break
 		}
-		got++
+		if got++; got == 1 { // notifications arrive in order, so "end" follows all of the store's
+			stop()
+			took = time.Since(start)
+			mustExec(t, pool, postgres.Expand(`NOTIFY "daybook_{tag}", 'end'`, "daybook"))
+		}
 		if len(n.Payload) != 36 {
 			t.Errorf("got notification payload %q, want only the store's ID", n.Payload)
 		}
 	}
-	if most := int(took/(5*time.Millisecond)) + 2; got < 1 || got > most || got >= writers*each {
+	if most := int(took/(5*time.Millisecond)) + 2; got > most || got >= writers*each {
 		t.Errorf("%d notifications for %d appends in %v, want 1 to %d", got, writers*each, took, most)
 	}
 }
@@ -253,7 +239,10 @@ func TestRunStopsPromptlyWithoutLeaks(t *testing.T) { //nolint:paralleltest
 	}()
 	await(t, "some load", func() bool { return queryValue[int](t, pool, `SELECT count(*) FROM daybook.events`) > 10 })
 	cancel()
-	within(t, 2*time.Second, "stopping under load", func() {
+	within(t, testTimeout, "stopping under load", func() {
+		if err := store.WatchHead(ctx, time.Hour, time.Hour); err != nil { // this task of Run must not finish its pause
+			t.Errorf("WatchHead: %v", err)
+		}
 		if err := <-ended; err != nil {
 			t.Errorf("Run: %v", err)
 		}
