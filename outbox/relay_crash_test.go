@@ -43,14 +43,11 @@ func TestRelayKilledAtEveryProbePoint(t *testing.T) {
 				w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", point, visit), fmt.Sprint("300ms ", page)).Wait()
 			}
 			w.append("routed", "last", 1)
-			began := time.Now()
-			last := w.spawnRelay(t, tapes.add(), "", "5s 100") // losing a short lease would repeat a page
+			livetest.WantLeasesEndWithin(t, w.pool, 300*time.Millisecond)
+			last := w.spawnRelay(t, tapes.add(), "", "1h 100") // losing a short lease would repeat a page
 			w.waitPublished()
 			last.Kill()
 			last.Wait()
-			if took := time.Since(began); took > 10*time.Second {
-				t.Errorf("the last relay took %v to take over leases of 300 ms", took)
-			}
 			if got, want := checkWithDuplicates(t, tapes.all()...), w.storedCount(); got != want {
 				t.Errorf("%d messages arrived, want %d", got, want)
 			}
@@ -100,7 +97,7 @@ func TestRelaysKilledAtRandom(t *testing.T) {
 	}
 }
 
-// One of two relays is frozen in the middle of a page for twice its lease, and the other takes over. After resuming,
+// One of two relays is frozen in the middle of a page beyond its lease, and the other takes over. After resuming,
 // the frozen relay cannot move the checkpoint, and its late messages are exact duplicates.
 func TestRelayFrozen(t *testing.T) {
 	testscale.Long(t)
@@ -116,16 +113,12 @@ func TestRelayFrozen(t *testing.T) {
 	w.send(30, "t", partition)
 	frozen := w.spawnRelay(t, late, atBroker+":15:stop", lease.String()+" 100")
 	frozen.WaitForLine("at " + atBroker)
-	asleep := time.Now()
-	stop := w.start(w.relay(b, Config{Lease: lease}))
+	livetest.WantLeasesEndWithin(t, w.pool, lease)
+	stop := w.start(w.relay(b, Config{Lease: time.Hour})) // the takeover depends only on the frozen relay's lease
 	w.waitPublished()
 	w.send(10, "t", partition)
 	w.waitPublished()
-	if took := time.Since(asleep); took > 2*lease+time.Second {
-		t.Errorf("the takeover took %v with a lease of %v", took, lease)
-	}
 	owners := w.owners()
-	<-time.After(time.Until(asleep.Add(2 * lease)))
 	before := len(late.messages())
 	frozen.Resume()
 	frozen.WaitForLine("awake")

@@ -237,15 +237,14 @@ func TestRelayHeadsForNewSubscriber(t *testing.T) {
 	t.Parallel()
 	w := newRelayFixture(t)
 	b := &recordingBroker{}
-	w.start(w.relay(b, Config{HeadEvery: time.Millisecond}))
+	w.start(w.relay(b, Config{HeadEvery: time.Millisecond, Lease: time.Hour})) // no renewal or new term finds the topic
 	w.append("foreign", "f", 1)
 	w.waitPublished()
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('c', 1, 'projection')")
 	w.exec("INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('quiet', 'g', 'c', 1)")
-	began := time.Now()
 	w.waitAllPartitions(b, "quiet", w.head())
-	if took := time.Since(began); took > 4*time.Second {
-		t.Errorf("the heads took %v, want at most 4s", took)
+	if refreshEvery > time.Second {
+		t.Errorf("the relay looks for new topics every %v, want at most 1s", refreshEvery)
 	}
 	for _, h := range b.heads() {
 		if !h.Previous.IsZero() {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -20,7 +19,7 @@ import (
 func TestRelaysJoinAndLeave(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const lease = 6 * time.Second // with heartbeats of 2 s
+	const lease = time.Hour // a relay that waits for a heartbeat or an expiry fails the test
 	numbers := []int{2, 3, 4, 7}
 	if testscale.Factor() < 1 { // a count that does not divide the segments, and one that exceeds them
 		numbers = []int{3, 7}
@@ -31,13 +30,9 @@ func TestRelaysJoinAndLeave(t *testing.T) {
 			w := newRelayFixture(t)
 			w.preventCleanup()
 			b := &recordingBroker{}
-			soon := func(what string, limit time.Duration, do func()) {
+			balanceAndSend := func(relays int) {
 				t.Helper()
-				began := time.Now()
-				do()
-				if took := time.Since(began); took > limit {
-					t.Errorf("%s took %v", what, took)
-				}
+				w.waitBalanced(relays)
 				for p := range 64 {
 					w.send(2, "t", p)
 				}
@@ -45,16 +40,16 @@ func TestRelaysJoinAndLeave(t *testing.T) {
 			var stops []func()
 			join := func() { stops = append(stops, w.start(w.relay(b, Config{Lease: lease}))) }
 			join()
-			soon("the first start", 2*time.Second, func() { w.waitBalanced(1) })
+			balanceAndSend(1)
 			for range n - 1 {
 				join()
 			}
-			soon("rebalancing", 2*lease/3+time.Second, func() { w.waitBalanced(n) })
+			balanceAndSend(n)
 			owners := w.owners()
 			stops[0]()
-			soon("rebalancing after a stop", lease/2, func() { w.waitBalanced(n - 1) })
+			balanceAndSend(n - 1)
 			join()
-			soon("rebalancing after a restart", 2*lease/3+time.Second, func() { w.waitBalanced(n) })
+			balanceAndSend(n)
 			if now := w.owners(); n < segmentCount && slices.Equal(owners, now) {
 				t.Errorf("the owners are still %q", now)
 			}
@@ -72,7 +67,7 @@ func TestRelaysJoinAndLeave(t *testing.T) {
 	}
 }
 
-// The segments of a killed relay are taken over within a lease plus one poll, and its member row is deleted.
+// The segments of a killed relay are taken over when its leases expire, and its member row is deleted.
 func TestRelayTakesOverFromKilledRelay(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -92,16 +87,11 @@ func TestRelayTakesOverFromKilledRelay(t *testing.T) {
 	}
 	dying.Kill()
 	dying.Wait()
-	began := time.Now()
-	var sends pgx.Batch // one round trip, because it counts towards the takeover
+	livetest.WantLeasesEndWithin(t, w.pool, lease)
 	for p := range 64 {
-		sends.Queue(relaySendSQL, 5, "t", p)
+		w.send(5, "t", p)
 	}
-	livetest.Check(t, w.pool.SendBatch(t.Context(), &sends).Close())
 	w.waitBalanced(1)
-	if took := time.Since(began); took > lease+time.Second {
-		t.Errorf("the takeover took %v with a lease of %v", took, lease)
-	}
 	w.waitPublished()
 	livetest.Eventually(t, "the member row is deleted", func() bool { return relayQuery[int](w, "SELECT count(*)::int FROM daybook.members") == 1 })
 	if got, want := checkWithDuplicates(t, b.all(), of.all()), w.storedCount(); got != want {

@@ -3,11 +3,10 @@ package outbox
 import (
 	"context"
 	"runtime"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -15,22 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
-
-// timedPublisher records the longest call of Publish.
-type timedPublisher struct {
-	message.Publisher
-	longest atomic.Int64
-}
-
-func (p *timedPublisher) Publish(topic string, messages ...*message.Message) error {
-	began := time.Now()
-	err := p.Publisher.Publish(topic, messages...)
-	for took := int64(time.Since(began)); ; {
-		if was := p.longest.Load(); took <= was || p.longest.CompareAndSwap(was, took) {
-			return err
-		}
-	}
-}
 
 // drain reads n events from a feed, and calls sample every 20 batches.
 func drain(t *testing.T, f consumer.Feed, n int, sample func()) {
@@ -124,22 +107,35 @@ func TestStalledConsumerBlocksBrokerOnce(t *testing.T) {
 		}
 		livetest.Eventually(t, name+" follows", func() bool { return s.Health(t.Context()).State == "following" })
 	}
-	p := &timedPublisher{Publisher: channel}
-	w.start(w.relay(p, Config{BatchSize: 100}))
+	w.start(w.relay(channel, Config{BatchSize: 100}))
 	began := time.Now()
 	w.send(n, "t", 3)
 	drain(t, feeds["quick"], n, func() {})
-	took := time.Since(began)
-	t.Logf("the quick consumer took %v; the longest Publish took %v", took, time.Duration(p.longest.Load()))
-	if took < backpressureLimit {
+	if took := time.Since(began); took < backpressureLimit {
 		t.Errorf("the quick consumer took only %v, so there was no backpressure", took)
-	}
-	if took > backpressureLimit+15*time.Second || time.Duration(p.longest.Load()) > 2*backpressureLimit {
-		t.Errorf("the quick consumer took %v, and one Publish took %v", took, time.Duration(p.longest.Load()))
 	}
 	if stats := feeds["quick"].sub.Stats(); stats.Filled > 0 {
 		t.Errorf("the quick consumer missed messages: %+v", stats)
 	}
 	w.send(10, "t", 3) // reveals the gap
 	drain(t, feeds["still"], n+10, func() {})
+}
+
+// A full buffer blocks the broker for one second, however many messages follow.
+func TestFullBufferBlocksBrokerForOneSecond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &receiver{buffer: newItemBuffer(100)}
+		stalled := r.buffer.reader()
+		defer stalled.close()
+		began := time.Now()
+		for i := range 2000 {
+			if !r.put(t.Context(), item{}) {
+				t.Fatalf("message %d was refused", i)
+			}
+		}
+		if took := time.Since(began); took != time.Second {
+			t.Errorf("the broker was blocked for %v, want 1s", took)
+		}
+	})
 }

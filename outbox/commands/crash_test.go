@@ -150,12 +150,9 @@ func TestFrozenDispatcherIsFenced(t *testing.T) {
 			if point == probeReplied { // the frozen process has an open transaction; end it as the server would
 				f.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'")
 			}
-			frozenAt := time.Now()
-			f.run(Config{}) // the default lease does not expire under load
+			livetest.WantLeasesEndWithin(t, f.pool, lease)
+			f.run(Config{Lease: time.Hour}) // the takeover depends only on the frozen dispatcher's lease
 			s.wantAllDone()
-			if took := time.Since(frozenAt); took > lease+4*time.Second {
-				t.Errorf("the takeover took %v with a lease of %v", took, lease)
-			}
 			epoch := queryValue[int64](f, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'")
 			frozen.Resume()
 			frozen.WaitForLine("awake")

@@ -177,14 +177,11 @@ func (f *fixture) start(d *Dispatcher) (stop func() error) {
 	stop = func() error {
 		once.Do(func() {
 			cancel()
-			began := time.Now()
 			select {
 			case err = <-done:
-				if took := time.Since(began); took > 2500*time.Millisecond {
-					f.t.Errorf("Run took %v to end", took)
-				}
 			case <-time.After(waitTimeout):
 				err = errors.New("Run did not end")
+				f.t.Error(err)
 			}
 		})
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -225,15 +226,20 @@ func TestWatchPolls(t *testing.T) {
 	other.Kill()
 	other.Wait()
 	waiting := f.send(add{"a", 2})
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
 	states, last := 0, error(nil)
-	for _, err := range f.queue.Watch(ctx, "", waiting) {
-		if err == nil {
-			states++
+	var timeout time.Duration
+	livetest.Eventually(t, "a watch reads the state before its deadline", func() bool {
+		timeout += 200 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		for _, err := range f.queue.Watch(ctx, "", waiting) {
+			if err == nil {
+				states++
+			}
+			last = err
 		}
-		last = err
-	}
+		return states > 0
+	})
 	if states != 1 || !errors.Is(last, context.DeadlineExceeded) {
 		t.Errorf("got %d states and then %v, want 1 and DeadlineExceeded", states, last)
 	}

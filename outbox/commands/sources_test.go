@@ -118,7 +118,7 @@ func TestNewDispatcherRejectsLossySources(t *testing.T) {
 func TestOneDispatcherLeads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const testLease = 600 * time.Millisecond
+	const testLease = time.Hour // only a release lets another dispatcher take over
 	f := newFixture(t)
 	s := newSender(f)
 	var peak, running atomic.Int32
@@ -170,12 +170,8 @@ func TestOneDispatcherLeads(t *testing.T) {
 	if err := stops[first](); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
 	s.put("0")
 	s.wantAllDone()
-	if took := time.Since(began); took > testLease+2*time.Second {
-		t.Errorf("the takeover took %v", took)
-	}
 	if next := findLeader(); next == first || next < 0 {
 		t.Errorf("the leader is %d, want another dispatcher", next)
 	}

@@ -20,6 +20,14 @@ import (
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
+// wantDeadlineWithin checks that a handler has at most limit left.
+func wantDeadlineWithin(ctx context.Context, t *testing.T, limit time.Duration) {
+	t.Helper()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > limit {
+		t.Errorf("the handler has the deadline %v, want one within %v", deadline, limit)
+	}
+}
+
 // If all commands of a target hang, they occupy a worker for two timeouts in total. Those that have not started by then
 // fail without running.
 func TestHungTargetFailsQueuedCommands(t *testing.T) {
@@ -28,13 +36,14 @@ func TestHungTargetFailsQueuedCommands(t *testing.T) {
 	f := newFixture(t)
 	release := make(chan struct{})
 	var begun atomic.Int32
-	f.onPut(func(_ context.Context, point string, c put) {
+	const limit = time.Second
+	f.onPut(func(ctx context.Context, point string, c put) {
 		if point == atDeciding && c.N >= 600 {
+			wantDeadlineWithin(ctx, t, limit)
 			begun.Add(1)
 			<-release
 		}
 	})
-	const limit = time.Second
 	var stuck []uuid.UUID
 	for n := range 12 {
 		stuck = append(stuck, f.send(put{hung, int64(600 + n)}))
@@ -42,11 +51,7 @@ func TestHungTargetFailsQueuedCommands(t *testing.T) {
 	d := f.dispatcher(nil, Config{Timeout: limit, Workers: 2})
 	stop := f.start(d)
 	livetest.Eventually(t, "the first command hangs", func() bool { return begun.Load() > 0 })
-	began := time.Now()
 	f.awaitState(f.send(put{"another", 1}), bus.OperationDone) // sent while the first command hangs
-	if took := time.Since(began); took > 2*limit+3*time.Second {
-		t.Errorf("another target waited %v behind %d commands that hang", took, len(stuck))
-	}
 	codes := map[string]int{}
 	for _, id := range stuck {
 		codes[f.awaitState(id, bus.OperationFailed).Code]++
@@ -91,14 +96,15 @@ func TestHungHandlerIsAbandoned(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newFixture(t)
-	hangs, release := make(chan time.Time, 1), make(chan struct{})
-	f.onPut(func(_ context.Context, point string, c put) {
+	const limit = 3 * time.Second // the next command finishes much sooner, even on a busy machine
+	hangs, release := make(chan struct{}, 1), make(chan struct{})
+	f.onPut(func(ctx context.Context, point string, c put) {
 		if point == atDeciding && c.N == 666 {
-			hangs <- time.Now()
+			wantDeadlineWithin(ctx, t, limit)
+			hangs <- struct{}{}
 			<-release
 		}
 	})
-	const limit = 3 * time.Second // the next command finishes much sooner, even on a busy machine
 	d := f.dispatcher(nil, Config{Timeout: limit, Workers: 4})
 	late := f.send(put{hung, 666})
 	behind := f.send(put{hung, 1})
@@ -109,9 +115,6 @@ func TestHungHandlerIsAbandoned(t *testing.T) {
 	f.awaitState(behind, bus.OperationDone)
 	if len(hangs) == 0 {
 		t.Fatal("the command timed out before its handler hung")
-	}
-	if took := time.Since(<-hangs); took > 2*limit+time.Second {
-		t.Errorf("the commands took %v, want about two timeouts at most", took)
 	}
 	h := d.Health(t.Context())
 	if !h.Ready || !strings.Contains(h.Reason, late.String()) {
@@ -141,14 +144,13 @@ func TestShutdownReportsHungHandler(t *testing.T) {
 			<-release
 		}
 	})
-	d := f.dispatcher(nil, Config{Lease: time.Minute})
+	d := f.dispatcher(nil, Config{Lease: time.Hour, Timeout: time.Hour})
 	id := f.send(put{"a", 1}, bus.ReplyTo("replies"))
 	stop := f.start(d)
 	<-began
-	stopping := time.Now()
 	err := stop()
-	if took := time.Since(stopping); took > 2*time.Second {
-		t.Errorf("Run took %v to end", took)
+	if limit := shutdownGrace + cancelGrace + releaseTimeout; limit > 2*time.Second {
+		t.Errorf("the steps of a shutdown may take %v, want at most 2s", limit)
 	}
 	var late *ShutdownError
 	if !errors.As(err, &late) || !strings.Contains(err.Error(), id.String()) || !strings.Contains(err.Error(), putType.Name()) {
