@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -25,7 +26,8 @@ func child(ctx context.Context, c livetest.Worker) error {
 	if c.Role == drillRole {
 		return drillWorker(ctx, c)
 	}
-	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
+	// With this Timeout, the server does not end the transaction of a frozen child. The next owner must.
+	run := Config{Lease: c.Lease, BatchSize: c.BatchSize, Timeout: time.Hour}
 	var reporter batchReporter
 	run.Observer = &reporter
 	run.probe = livetest.SignalAt(c.At, reporter.arm)

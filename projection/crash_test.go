@@ -108,7 +108,7 @@ func TestKilledAtRandom(t *testing.T) {
 	l.checkLog()
 }
 
-// One of two runners is frozen in the middle of a batch for twice its lease. The other takes over in about one lease,
+// One of two runners is frozen in the middle of a batch beyond its lease. The other takes over when the lease expires,
 // and the frozen runner writes nothing when it resumes.
 func TestFrozenOwnerCannotCommit(t *testing.T) {
 	testscale.Long(t)
@@ -122,7 +122,7 @@ func TestFrozenOwnerCannotCommit(t *testing.T) {
 			l.append(20)
 			frozen := w.spawn(t, role, "applied:2:stop", lease.String()+" 7")
 			frozen.WaitForLine("at applied")
-			frozenAt := time.Now()
+			livetest.WantLeasesEndWithin(t, w.pool, lease)
 			var def Definition = crashView
 			if role == "handlers" {
 				def = crashHandlers
@@ -130,12 +130,7 @@ func TestFrozenOwnerCannotCommit(t *testing.T) {
 			w.start(w.runner(Config{Lease: lease}, def))
 			token := l.append(5)
 			w.wait(token, def)
-			// Allow for the lease, one polling interval and a busy machine, but well under two leases.
-			if took := time.Since(frozenAt); took > lease+time.Second+lease/3 {
-				t.Errorf("the takeover took %v with a lease of %v", took, lease)
-			}
 			epoch := queryValue[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name)
-			<-time.After(time.Until(frozenAt.Add(2 * lease)))
 			frozen.Resume()
 			frozen.WaitForLine("awake")
 			if got := frozen.WaitForLine(batchLine); got == batchLine+"<nil>" {

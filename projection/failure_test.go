@@ -70,10 +70,9 @@ func TestStopsJustBeforeTheFailingEvent(t *testing.T) {
 	}
 	w.wait(tokens[9], v)
 
-	began := time.Now()
-	e := mustBe[*StoppedError](t, NewWaiter(w.pool, WaiterConfig{}).WaitFor(t.Context(), tokens[9], v, p))
-	if e.Projection != "failing" || e.State != "stopped" || !strings.Contains(e.Reason, "five is bad") || time.Since(began) > 5*time.Second {
-		t.Errorf("got %v after %v, want an immediate error with the handler's reason", e, time.Since(began))
+	e := mustBe[*StoppedError](t, w.waitBriefly(tokens[9], v, p))
+	if e.Projection != "failing" || e.State != "stopped" || !strings.Contains(e.Reason, "five is bad") {
+		t.Errorf("got %v, want an error with the handler's reason", e)
 	}
 	w.wait(tokens[3], p) // tokens before the failed event can still be waited for
 	stop()

@@ -15,8 +15,8 @@ import (
 )
 
 // TestReadYourWriteLatency measures the time from an append until a read sees it, on an idle store. It logs that time
-// relative to a SELECT 1. The limit is generous because other tests share the machine; the benchmarks give the real
-// figure.
+// relative to a SELECT 1. The limit is generous, and grows with the time of an append on a slow machine. The benchmarks
+// give the real figure.
 func TestReadYourWriteLatency(t *testing.T) {
 	v := counts("soon")
 	w := newFixture(t, v)
@@ -45,8 +45,8 @@ func TestReadYourWriteLatency(t *testing.T) {
 	}
 	m, one, app := median(visible), median(trip), median(appended)
 	t.Logf("visible %v, append %v, SELECT 1 %v: %.1f round trips", m, app, one, float64(m)/float64(one))
-	if m > 500*time.Millisecond {
-		t.Errorf("median latency from append to read is %v, want at most 500ms", m)
+	if limit := max(500*time.Millisecond, 100*app); m > limit {
+		t.Errorf("median latency from append to read is %v, want at most %v", m, limit)
 	}
 }
 

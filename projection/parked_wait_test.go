@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -129,12 +130,11 @@ func TestWaitOnRetryingAndDrainingKeys(t *testing.T) {
 	w := newFixture(t, v)
 	e, token := w.appendWithKey("a", "")
 	w.exec("UPDATE daybook.segments SET floor = 1000000")
-	due := time.Now().Add(20 * time.Second)
+	due := time.Now().Add(time.Hour)
 	w.blockKey("states", e, "retrying", due)
-	began := time.Now()
-	got := mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), token, v))
-	if got.State != SequenceRetrying || got.DueAt.Sub(due).Abs() > time.Millisecond || time.Since(began) > 5*time.Second {
-		t.Errorf("got %+v after %v, want an immediate error with the due time", got, time.Since(began))
+	got := mustBe[*ParkedError](t, w.waitBriefly(token, v))
+	if got.State != SequenceRetrying || got.DueAt.Sub(due).Abs() > time.Millisecond {
+		t.Errorf("got %+v, want an error with the due time", got)
 	}
 	if after := got.RetryAfter(due.Add(-20 * time.Second)); after.Round(time.Second) != 20*time.Second {
 		t.Errorf("RetryAfter = %v, want 20s", after)
@@ -167,7 +167,7 @@ func TestWaitOnRetryingAndDrainingKeys(t *testing.T) {
 	}
 
 	w.exec("UPDATE daybook.parked SET state = 'draining', due_at = NULL")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	ctx, cancel := backoff.WithSoftTimeout(t.Context(), 100*time.Millisecond) // the first poll may take longer
 	defer cancel()
 	stale := mustBe[*StaleError](t, w.waiter().WaitFor(ctx, token, v))
 	if stale.Have.Ordinal() != e.Position.Ordinal()-1 {

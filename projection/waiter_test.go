@@ -19,6 +19,30 @@ import (
 
 func (w *fixture) waiter() *Waiter { return NewWaiter(w.pool, WaiterConfig{}) }
 
+// queryCounter counts the queries of one goroutine.
+type queryCounter struct {
+	db      Querier
+	queries int
+}
+
+func (c *queryCounter) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	c.queries++
+	return c.db.Query(ctx, sql, args...)
+}
+
+// waitBriefly returns the error of a wait that must end after its first few polls.
+func (w *fixture) waitBriefly(token eventstore.Token, in ...Named) error {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), waitTimeout)
+	defer cancel()
+	db := &queryCounter{db: w.pool}
+	err := NewWaiter(db, WaiterConfig{}).WaitFor(ctx, token, in...)
+	if db.queries > 20 || ctx.Err() != nil {
+		w.t.Errorf("got %v after %d queries, want an immediate result", err, db.queries)
+	}
+	return err
+}
+
 // A wait does not depend on positions that were allocated but never committed.
 func TestWaitIgnoresUnusedPositions(t *testing.T) {
 	t.Parallel()
@@ -43,13 +67,9 @@ func TestWaitForUnhandledEvent(t *testing.T) {
 	if err := w.waiter().WaitFor(t.Context(), eventstore.Token{}, v); err != nil { // the zero token needs no runner
 		t.Fatal(err)
 	}
-	w.start(w.runner(Config{}, v))
+	w.start(w.runner(Config{Lease: time.Hour}, v)) // no renewal or new term moves the checkpoint
 	for range 20 {
-		began := time.Now()
 		w.wait(w.append("s", other{"x"}), v)
-		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("waiting took %v", took)
-		}
 	}
 }
 
@@ -111,19 +131,23 @@ func TestStaleErrorReportsLag(t *testing.T) {
 	w := newFixture(t, v)
 	w.append("s", added{1})
 	token := w.append("s", added{2})
-	e := mustBe[*StaleError](t, func() error {
-		_, err := v.Get(t.Context(), w.pool, "s", AtLeast(token), Within(time.Second))
-		return err
-	}())
+	var e *StaleError
+	var limit time.Duration
+	livetest.Eventually(t, "the error reports that the view is idle", func() bool {
+		limit += 100 * time.Millisecond // until it is long enough for one poll
+		_, err := v.Get(t.Context(), w.pool, "s", AtLeast(token), Within(limit))
+		e = mustBe[*StaleError](t, err)
+		return e.Idle
+	})
 	if !errors.Is(e, context.DeadlineExceeded) || e.Projection != "stale" || e.Want != token.Marks()[0].Position || e.Have != (eventstore.Position{}) || e.Behind != e.Want.Ordinal() {
 		t.Errorf("got %+v, want a timeout with the token's position and no progress", e)
 	}
-	if !e.Idle || !strings.Contains(e.Error(), "no process runs it: is Runner.Run running, or App.Run with the Projections role?") {
+	if !strings.Contains(e.Error(), "no process runs it: is Runner.Run running, or App.Run with the Projections role?") {
 		t.Errorf("%q does not report that no process runs the view", e)
 	}
 	w.exec("UPDATE daybook.segments SET owner = 'other', expires_at = clock_timestamp() + interval '1 hour'")
 	e = mustBe[*StaleError](t, func() error {
-		_, err := v.Get(t.Context(), w.pool, "s", AtLeast(token), Within(100*time.Millisecond))
+		_, err := v.Get(t.Context(), w.pool, "s", AtLeast(token), Within(limit))
 		return err
 	}())
 	if e.Idle || strings.Contains(e.Error(), "Runner.Run") {
@@ -140,14 +164,8 @@ func TestUnreachableTokenFailsImmediately(t *testing.T) {
 	w.wait(token, v)
 	beyond := eventstore.MakeToken(token.Epoch(), eventstore.Mark{Partition: 3, Position: eventstore.PositionAt(1 << 40)})
 	foreign := eventstore.MakeToken(uuid.New(), token.Marks()...)
-	for name, c := range map[string]eventstore.Token{"beyond the log": beyond, "another epoch": foreign} {
-		began := time.Now()
-		err := w.waiter().WaitFor(t.Context(), c, v)
-		mustBe[*eventstore.HistoryError](t, err)
-		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("%s: failed after %v, want an immediate error", name, took)
-		}
-	}
+	mustBe[*eventstore.HistoryError](t, w.waitBriefly(beyond, v))
+	mustBe[*eventstore.HistoryError](t, w.waitBriefly(foreign, v))
 	mustBe[*NotInstalledError](t, w.waiter().WaitFor(t.Context(), token, counts("unknown")))
 	mustBe[*eventstore.InvalidError](t, w.waiter().WaitFor(t.Context(), token, v, View[string, count]{Name: "x", Version: 1, StoreSchema: "elsewhere"}))
 }

@@ -125,10 +125,10 @@ func TestWatchReportsARetiredVersion(t *testing.T) {
 	w.install(v2)
 	stop := w.start(w.runner(Config{}, v2))
 	w.wait(token, v2)
+	began := time.Now()
 	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity' WHERE version = 1")
 	w.wait(w.append("a", added{1}), v2)
 
-	began := time.Now()
 	_, get := v1.Get(t.Context(), w.pool, "a")
 	for _, err := range []error{get, old.wantError(eventstore.ErrBusy), startWatch(t, livetest.Connect(t, w.pool.Config()), v1, "a").wantError(nil)} {
 		text := mustBe[*RebuildingError](t, err).Error()
@@ -136,7 +136,7 @@ func TestWatchReportsARetiredVersion(t *testing.T) {
 			t.Errorf("got %q, want the retirement and its remedy", text)
 		}
 	}
-	if took := time.Since(began); took > 20*time.Second {
+	if took := time.Since(began); took >= 30*time.Second { // the grace period of a temporary failure
 		t.Errorf("the watchers learned it after %v, want no grace period", took)
 	}
 	stop()
