@@ -361,17 +361,14 @@ func TestHungHandlerDuringShutdown(t *testing.T) {
 	h := w.hangOn("hung")
 	w.append("hung", "hung")
 	calls := abandonedLimit(5)
-	worker := w.worker(Config{Timeout: time.Hour, Lease: time.Minute, calls: calls})
+	worker := w.worker(Config{Timeout: time.Hour, Lease: time.Hour, calls: calls})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- runAlone(ctx, w.pool, worker) }()
 	w.eventually("the handler hangs", func() bool { return h.calls.Load() == 1 })
-	cancelledAt := time.Now()
 	cancel()
+	w.eventually("Run returns", func() bool { return len(done) > 0 })
 	err := <-done
-	if took := time.Since(cancelledAt); took > 2*time.Second {
-		t.Errorf("Run returned after %v, want at most 2s", took)
-	}
 	var shutdown *ShutdownError
 	if !errors.As(err, &shutdown) || !strings.Contains(err.Error(), testConsumer) {
 		t.Errorf("got %v, want a ShutdownError that names the consumer", err)

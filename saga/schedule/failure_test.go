@@ -97,11 +97,7 @@ func TestShutdown(t *testing.T) {
 	w.eventually("the progress is saved", func() bool {
 		return queryValue[string](w, `SELECT encode(progress, 'escape') FROM daybook.schedule_firings`) == "half"
 	})
-	since := time.Now()
-	stop()
-	if d := time.Since(since); d > 10*time.Second {
-		t.Errorf("Run took %v to end", d)
-	}
+	stop() // the job's timeout is an hour, so only the shutdown ends it
 	again.Store(true)
 	w.start(r)
 	f := receive(t, "the job resumes", began)

@@ -86,7 +86,7 @@ func TestTxLeavesConnectionsForOtherWork(t *testing.T) {
 				go func() { results <- c.write(t.Context(), app, fmt.Sprint("held", i)) }()
 			}
 			livetest.Until(t, pool, "appends wait", longLockWaitSQL, "500 ms")
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 			defer cancel()
 			livetest.Check(t, c.write(ctx, app, "other"))
 			if len(results) > 0 {

@@ -13,6 +13,9 @@ const (
 	ForceIndexOrderSQL = forceIndexOrderSQL
 )
 
+// ShutdownLimit is the sum of the timeouts of a shutdown.
+const ShutdownLimit = shutdownGrace + cancelWait + releaseTimeout
+
 // Statements returns the package's SQL statements for schema, by name.
 func Statements(schema string) map[string]string {
 	texts := map[string]string{

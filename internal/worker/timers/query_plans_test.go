@@ -152,14 +152,19 @@ func TestIdleTimersCostNothing(t *testing.T) {
 			}
 		}
 	}
-	began := time.Now()
-	list := claim(t, pool, "A", at(1), time.Minute)
-	t.Logf("claimed %d of %d timers in %s", len(list), n, time.Since(began))
-	if len(list) != 10 {
+	tx, err := pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer func() { _ = tx.Rollback(context.Background()) }()
+	const rowsReadSQL = `SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relid = 'daybook.timers'::regclass`
+	before := queryValue[int](t, tx, rowsReadSQL)
+	if list := claim(t, tx, "A", at(1), time.Minute); len(list) != 10 {
 		t.Errorf("claimed %d timers, want 10", len(list))
 	}
-	if took := time.Since(began); took > 500*time.Millisecond { // the target on an idle machine is 20 ms
-		t.Errorf("the claim took %s", took)
+	if read := queryValue[int](t, tx, rowsReadSQL) - before; read < 10 || read > 30 {
+		t.Errorf("the claim read %d of %d rows, want about 10", read, n)
+	}
+	if jit := queryValue[string](t, tx, `SHOW jit`); jit != "off" { // compilation would take longer than the claim
+		t.Errorf("the claim runs with jit = %s, want off", jit)
 	}
 }
 

@@ -68,12 +68,13 @@ func startRunner(t testing.TB, db timers.DB, cfg timers.Config, handle timers.Ha
 	go func() { done <- runner.Run(ctx, db) }()
 	stop := sync.OnceValue(func() error {
 		cancel()
-		began := time.Now()
-		err := <-done
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("Run returned %s after its context ended", took)
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(testTimeout):
+			t.Error("Run did not return after its context ended")
+			return ctx.Err()
 		}
-		return err
 	})
 	t.Cleanup(func() { _ = stop() })
 	return testRunner{runner, stop}
@@ -178,12 +179,12 @@ func TestRunnerHoldsUntilDue(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t)
 	execute(t, pool, createFiredSQL)
-	startRunner(t, pool, timers.Config{Ahead: 10 * time.Second}, recordFirings(pool, ""))
-	set(t, pool, nil, timers.Setting{Name: "soon", After: 1500 * time.Millisecond}, timers.Setting{Name: "now"})
+	set(t, pool, nil, timers.Setting{Name: "soon", After: 500 * time.Millisecond}, timers.Setting{Name: "now"})
+	// There is no second poll or renewal, so only the due time can wake the runner.
+	startRunner(t, pool, timers.Config{Ahead: 10 * time.Second, Poll: time.Hour, Lease: time.Hour}, recordFirings(pool, ""))
 	eventually(t, "both timers have fired", func() bool { return count(t, pool, "fired") == 2 })
-	late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'soon'`)
-	if late < 0 || late > 0.75 {
-		t.Errorf("fired %f s late, want between 0 and 0.75 s", late)
+	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'soon'`); late < 0 {
+		t.Errorf("fired %f s early", -late)
 	}
 }
 
@@ -195,7 +196,9 @@ func TestIdleRunnerPollsWithoutWake(t *testing.T) {
 	execute(t, pool, createFiredSQL)
 	set(t, pool, nil, timers.Setting{Name: "fails"})
 	ok := recordFirings(pool, "")
-	startRunner(t, pool, timers.Config{Poll: 200 * time.Millisecond, Ahead: -1, Retry: retry.Policy{Base: 2 * time.Second}}, func(ctx context.Context, due []timers.Timer) error {
+	// A runner that sleeps until the retry or a renewal misses the new timer.
+	cfg := timers.Config{Poll: 200 * time.Millisecond, Ahead: -1, Lease: time.Hour, Retry: retry.Policy{Base: 24 * time.Hour, Cap: 24 * time.Hour}}
+	startRunner(t, pool, cfg, func(ctx context.Context, due []timers.Timer) error {
 		if due[0].Name == "fails" && due[0].Attempts == 0 {
 			return errors.New("not the first time")
 		}
@@ -204,11 +207,13 @@ func TestIdleRunnerPollsWithoutWake(t *testing.T) {
 	eventually(t, "the first attempt has failed", func() bool {
 		return queryValue[int](t, pool, `SELECT attempts FROM daybook.timers WHERE name = 'fails'`) == 1
 	})
-	set(t, pool, nil, timers.Setting{Name: "idle", After: 2 * time.Second})
-	eventually(t, "both timers have fired", func() bool { return count(t, pool, "fired") == 2 })
-	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'idle'`); late < 0 || late > 1.2 {
-		t.Errorf("fired %f s late, want between 0 and 1.2 s", late)
+	set(t, pool, nil, timers.Setting{Name: "idle", After: 2 * cfg.Poll})
+	livetest.Until(t, pool, "the new timer has fired", `SELECT EXISTS (SELECT FROM fired WHERE name = 'idle')`)
+	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'idle'`); late < 0 {
+		t.Errorf("fired %f s early", -late)
 	}
+	execute(t, pool, `UPDATE daybook.timers SET visible_at = clock_timestamp() WHERE name = 'fails'`)
+	eventually(t, "the retry has fired", func() bool { return count(t, pool, "fired") == 2 })
 }
 
 // Two timers of a group fail repeatedly. They are retried one by one, and the other timers take effect.
@@ -300,6 +305,9 @@ func TestShutdownReleasesTimers(t *testing.T) {
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
+	if timers.ShutdownLimit > 2*time.Second {
+		t.Errorf("the steps of a shutdown may take %v, want at most 2s", timers.ShutdownLimit)
+	}
 	if after := queryValue[time.Time](t, pool, `SELECT visible_at FROM daybook.timers WHERE name = 'held'`); !after.Equal(before) {
 		t.Errorf("visible at %s, want %s as before the claim", after, before)
 	}
@@ -310,7 +318,7 @@ func TestShutdownReleasesTimers(t *testing.T) {
 	eventually(t, "the second runner has fired the timer", func() bool { return count(t, pool, "fired") == 1 })
 }
 
-// Many timers are due at the same moment. Each fires once, and a timer of another queue stays on time.
+// Many timers are due at the same moment. Each fires once, and a timer of another queue does not wait for them.
 func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, pgtest.WithMaxConns(8))
@@ -320,18 +328,26 @@ func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 		n = 100_000
 	}
 	setMany(t, pool, queue, "herd-", n, "'2030-01-01'::timestamptz - interval '10 years'")
-	set(t, pool, nil, timers.Setting{Queue: "other", Name: "other", After: 300 * time.Millisecond})
+	set(t, pool, nil, timers.Setting{Queue: "other", Name: "other"})
+	release := make(chan struct{})
+	record := recordFirings(pool, "herd")
 	for range 2 {
-		startRunner(t, pool, timers.Config{Workers: 2}, recordFirings(pool, "herd"))
+		r := startRunner(t, pool, timers.Config{Workers: 2, Timeout: time.Hour}, func(ctx context.Context, due []timers.Timer) error {
+			select {
+			case <-release:
+			case <-ctx.Done():
+			}
+			return record(ctx, due)
+		})
+		eventually(t, "the herd occupies the runner", func() bool { return r.Status().Handling > 0 })
 	}
-	startRunner(t, pool, timers.Config{Queue: "other"}, recordFirings(pool, "other"))
+	startRunner(t, pool, timers.Config{Queue: "other", Poll: time.Hour}, recordFirings(pool, "other")) // its first claim must succeed
+	livetest.Until(t, pool, "the other queue's timer has fired", `SELECT EXISTS (SELECT FROM fired WHERE name = 'other')`)
+	close(release)
 	began := time.Now()
 	eventually(t, "all timers are finished", func() bool { return !queryValue[bool](t, pool, `SELECT EXISTS (SELECT FROM daybook.timers)`) })
 	t.Logf("fired %d timers in %s", n, time.Since(began))
 	if all, names := count(t, pool, "fired"), queryValue[int](t, pool, `SELECT count(DISTINCT name) FROM fired`); all != n+1 || names != n+1 {
 		t.Errorf("got %d effects of %d timers, want %d of each", all, names, n+1)
-	}
-	if late := queryValue[float64](t, pool, `SELECT late FROM fired WHERE name = 'other'`); late > 1 {
-		t.Errorf("the other queue's timer was %f s late", late)
 	}
 }
