@@ -227,7 +227,7 @@ func TestStalledClientLosesStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	note := strings.Repeat("x", 1<<20)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()

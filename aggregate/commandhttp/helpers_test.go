@@ -184,6 +184,19 @@ func caller(r *http.Request) (commandhttp.Caller, error) {
 // newFixture starts an API. configure, if not nil, can modify its config.
 func newFixture(t testing.TB, configure func(*fixture, *commandhttp.Config), keys ...bus.IdempotentOption) *fixture {
 	t.Helper()
+	f := newUnservedFixture(t, configure, keys...)
+	f.server = httptest.NewServer(f.api)
+	t.Cleanup(func() {
+		f.api.Close()
+		f.server.Client().CloseIdleConnections()
+		f.server.Close()
+	})
+	return f
+}
+
+// newUnservedFixture is newFixture without a server. The caller closes the API.
+func newUnservedFixture(t testing.TB, configure func(*fixture, *commandhttp.Config), keys ...bus.IdempotentOption) *fixture {
+	t.Helper()
 	store := memory.New(memory.Config{})
 	f := &fixture{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
 	logger := slog.New(slog.NewTextHandler(f.log, nil))
@@ -206,12 +219,6 @@ func newFixture(t testing.TB, configure func(*fixture, *commandhttp.Config), key
 		t.Fatal(err)
 	}
 	f.addEndpoints()
-	f.server = httptest.NewServer(f.api)
-	t.Cleanup(func() {
-		f.api.Close()
-		f.server.Client().CloseIdleConnections()
-		f.server.Close()
-	})
 	return f
 }
 

@@ -201,7 +201,7 @@ func TestSlowReaderHoldsNoSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-loaded
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()

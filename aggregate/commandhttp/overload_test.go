@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"runtime"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -19,11 +21,47 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The server gets ten times its capacity over real HTTP, for a minute at full scale. Memory and goroutines stay
+// pipeListener connects clients and a server in memory, so that both can run in fake time.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l pipeListener) Close() error {
+	close(l.closed)
+	return nil
+}
+
+func (pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
+
+func (l pipeListener) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case l.conns <- server:
+		return client, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// The server gets ten times its capacity over HTTP, for a minute of fake time at full scale. Memory and goroutines stay
 // bounded, health checks always succeed, and no rejected request runs. Latency is back to normal two seconds after the
 // overload.
 func TestTenfoldOverload(t *testing.T) {
 	testscale.Long(t)
+	synctest.Test(t, testTenfoldOverload)
+}
+
+func testTenfoldOverload(t *testing.T) {
 	const (
 		serviceTime   = 10 * time.Millisecond
 		capacity      = 100 // requests per second, with one slot
@@ -34,7 +72,8 @@ func TestTenfoldOverload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+	f := newUnservedFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+	defer f.api.Close()
 	var ran atomic.Int64
 	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		ran.Add(1)
@@ -45,7 +84,11 @@ func TestTenfoldOverload(t *testing.T) {
 		return bus.Reply{}, nil
 	}
 	commandhttp.Command(f.api, "POST /work", commandhttp.Endpoint[scripted]{Key: commandhttp.KeyOptional})
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1000}, Timeout: clientTimeout}
+	listener := pipeListener{make(chan net.Conn), make(chan struct{})}
+	server := &http.Server{Handler: f.api}
+	go func() { _ = server.Serve(listener) }()
+	defer server.Close()
+	client := &http.Client{Transport: &http.Transport{DialContext: listener.dial, MaxIdleConnsPerHost: 1000}, Timeout: clientTimeout}
 	defer client.CloseIdleConnections()
 
 	// load sends requests at a fixed rate, regardless of the responses, and returns their outcomes.
@@ -59,7 +102,7 @@ func TestTenfoldOverload(t *testing.T) {
 			<-tick.C
 			group.Go(func() {
 				start := time.Now()
-				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, f.server.URL+"/work", strings.NewReader(`{}`))
+				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://pipe/work", strings.NewReader(`{}`))
 				if err != nil {
 					t.Error(err)
 					return
@@ -118,7 +161,7 @@ func TestTenfoldOverload(t *testing.T) {
 				return
 			case <-tick.C:
 			}
-			response, err := f.server.Client().Get(f.server.URL + "/healthz")
+			response, err := client.Get("http://pipe/healthz")
 			if err != nil {
 				t.Error(err)
 				return

@@ -46,11 +46,11 @@ func TestReads(t *testing.T) {
 func TestStaleReads(t *testing.T) {
 	t.Parallel()
 	lag := commandhttp.Lag{Want: eventstore.PositionAt(9), Have: eventstore.PositionAt(6), Behind: 3}
-	timeouts := make(chan time.Duration, 1)
+	deadlines := make(chan time.Time, 1)
 	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(ctx context.Context, _ eventstore.Token) error {
 			until, _ := ctx.Deadline()
-			timeouts <- time.Until(until)
+			deadlines <- until
 			return &commandhttp.StaleError{Lag: lag}
 		}
 	})
@@ -58,24 +58,26 @@ func TestStaleReads(t *testing.T) {
 	token := "Consistency-Token: " + f.token()
 	for _, c := range []struct {
 		query, prefer string
-		least, most   time.Duration
+		timeout       time.Duration
 		applied       string
 	}{
-		{"", "wait=1", 0, time.Second, "wait=1"},
-		{"", "wait=100", 25 * time.Second, 30 * time.Second, "wait=30"},
-		{"?wait=100ms", "wait=20", 0, 100 * time.Millisecond, ""},
-		{"?wait=0", "", 0, 50 * time.Millisecond, ""},
-		{"", "wait=x", time.Second, 2 * time.Second, ""},
-		{"", "", time.Second, 2 * time.Second, ""},
+		{"", "wait=1", time.Second, "wait=1"},
+		{"", "wait=100", 30 * time.Second, "wait=30"},
+		{"?wait=100ms", "wait=20", 100 * time.Millisecond, ""},
+		{"?wait=0", "", 50 * time.Millisecond, ""},
+		{"", "wait=x", 2 * time.Second, ""},
+		{"", "", 2 * time.Second, ""},
 	} {
+		sent := time.Now()
 		a := f.send(t, http.MethodGet, "/accounts/a"+c.query, "", token, "Prefer: "+c.prefer)
 		a.expect(t, http.StatusServiceUnavailable, map[string]any{"behind": float64(3), "working": false, "want": "9", "detail": "no process is updating the data"})
-		if took := <-timeouts; took < c.least || took > c.most || a.header.Get("Preference-Applied") != c.applied {
-			t.Errorf("%q, %q: unexpected timeout %s or headers %v", c.query, c.prefer, took, a.header)
+		began := (<-deadlines).Add(-c.timeout) // must lie within the request
+		if began.Before(sent) || began.After(time.Now()) || a.header.Get("Preference-Applied") != c.applied {
+			t.Errorf("%q, %q: got a deadline %s after the request and the headers %v, want %s", c.query, c.prefer, began.Sub(sent)+c.timeout, a.header, c.timeout)
 		}
 	}
 	a := f.send(t, http.MethodGet, "/accounts/a", "", token, "Prefer: foo; bar, handling=lenient, wait=1")
-	<-timeouts
+	<-deadlines
 	if a.expect(t, http.StatusOK, map[string]any{"balance": float64(100)}); a.header.Get("Preference-Applied") != "wait=1, handling=lenient" ||
 		a.header.Get(commandhttp.LagHeader) != "3" || a.header.Get("Etag") != "" || !strings.Contains(a.text, `"stale":{"want":`) {
 		t.Errorf("got %v %s, want a stale body with a lag of 3 and no ETag", a.header, a.text)

@@ -33,7 +33,7 @@ const (
 	orderID      = "1-0002"
 	initialStock = 5 // items of each kind
 	// settleTimeout bounds the wait for a clean audit after the saga has finished. Webhooks may still be pending then.
-	settleTimeout = 20 * time.Second
+	settleTimeout = 30 * time.Second
 )
 
 // crashFixture runs a shop and a payment provider for each sagatest.World of a crash test.

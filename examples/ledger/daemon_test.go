@@ -103,16 +103,22 @@ func (d *daemon) waitFor(t *testing.T, in *output, words string) string {
 	}
 }
 
-// stop sends SIGTERM and checks that the program exits cleanly within two seconds.
+// stop sends SIGTERM and checks that the program exits cleanly.
 func (d *daemon) stop(t *testing.T) {
 	t.Helper()
-	began := time.Now()
 	if err := d.process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	<-d.ended
-	if took := time.Since(began); d.code != 0 || took > 2*time.Second {
-		t.Errorf("program exited %s after SIGTERM with code %d, want code 0 within 2 s:\n%s", took, d.code, d.stderr)
+	select {
+	case <-d.ended:
+	case <-time.After(runTimeout / 4):
+		t.Fatalf("program did not exit after SIGTERM:\n%s", d.stderr)
+	}
+	if d.code != 0 {
+		t.Errorf("program exited after SIGTERM with code %d, want 0:\n%s", d.code, d.stderr)
+	}
+	if shutdownTimeout > 2*time.Second {
+		t.Errorf("a shutdown waits %s for requests, want at most 2 s", shutdownTimeout)
 	}
 }
 

@@ -65,7 +65,7 @@ func TestServeAndWork(t *testing.T) {
 
 	worker.stop(t)
 	posted := c.post(t, entryJSON("alone", "expenses:food:0", "assets:cash:0", "0.50"))
-	late := c.read(t, "/balances/expenses:food:0?wait=2s", posted.token())
+	late := c.read(t, "/balances/expenses:food:0?wait=0", posted.token()) // a zero wait finishes its first query, however slow
 	if late.status != http.StatusServiceUnavailable || late.header.Get("Retry-After") == "" || late.body.Behind < 1 || late.body.Working == nil || *late.body.Working {
 		t.Errorf("without a worker: got %d %v %s, want 503 with the lag", late.status, late.header, late.text)
 	}

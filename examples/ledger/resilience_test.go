@@ -41,11 +41,10 @@ func TestOverloadShedsFairly(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("timed out waiting until a request was %s", what)
 			}
-			began := time.Now()
-			c.get(t, "/healthz").wantStatus(t, http.StatusOK, "")
-			if took := time.Since(began); took > 5*time.Second { // generous, because the flood also slows the machine
-				t.Errorf("/healthz took %s, want at most 5 s", took)
-			}
+			// The flood holds every slot until release, so a check that needs one is rejected or never returns.
+			ctx, cancel := context.WithTimeout(t.Context(), runTimeout/4)
+			c.do(t, ctx, http.MethodGet, "/healthz", "").wantStatus(t, http.StatusOK, "")
+			cancel()
 		}
 	}
 	waitUntil("rejected with 503", func() bool { return seen.count("POST /entries 503") > 0 })

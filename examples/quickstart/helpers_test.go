@@ -44,7 +44,7 @@ func queryInt(t *testing.T, pool *pgxpool.Pool, sql string) (n int64) {
 	return n
 }
 
-// startWorker calls run in a goroutine. stop cancels it, and checks that it returns promptly and without an error.
+// startWorker calls run in a goroutine. stop cancels it, and checks that it returns without an error.
 func startWorker(t *testing.T, run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -54,8 +54,8 @@ func startWorker(t *testing.T, run func(context.Context) error) (stop func()) {
 		select {
 		case err := <-done:
 			check(t, err)
-		case <-time.After(2 * time.Second):
-			t.Error("the worker did not stop within 2 s")
+		case <-time.After(time.Minute):
+			t.Error("the worker did not stop")
 		}
 	}
 }

@@ -10,9 +10,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -182,4 +184,21 @@ func (s *safeBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.String()
+}
+
+// getInFakeTime serves a GET request with a clock that stands still during queries, so reply.took is exact.
+func (w *fixture) getInFakeTime(t *testing.T, path string, headers ...string) (a reply) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		conn, err := pgx.ConnectConfig(t.Context(), w.pool.Config().ConnConfig) // a pool cannot be shared with real time
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		faked := &fixture{config: w.config}
+		faked.config.DB = conn
+		faked.buildHandler(t)
+		a = faked.send(t, http.MethodGet, path, "", headers...)
+	})
+	return a
 }

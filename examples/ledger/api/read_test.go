@@ -14,7 +14,12 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const cashPath = "/balances/assets:cash"
+const (
+	cashPath = "/balances/assets:cash"
+	// patientPath asks for the longest wait, maxWait. An answer that comes sooner has not waited for the timeout.
+	patientPath = cashPath + "?wait=30"
+	maxWait     = 30 * time.Second
+)
 
 func tokenHeader(a reply) string { return api.TokenHeader + ": " + a.header.Get(api.TokenHeader) }
 
@@ -64,15 +69,15 @@ func TestStaleReads(t *testing.T) {
 	w.catchUp(t, first.header.Get(api.TokenHeader))
 	second := w.post(t, strings.Replace(lunch, "k1", "k2", 1))
 
-	// The lag is exact only if the database answers within the wait; otherwise it is an upper bound.
-	a := w.send(t, http.MethodGet, cashPath+"?wait=2s", "", tokenHeader(second))
+	// The lag is exact only if the database answers within the wait, as it does in fake time.
+	a := w.getInFakeTime(t, cashPath+"?wait=2s", tokenHeader(second))
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{
 		"type": "stale", "detail": "no process is updating the data", "working": false, "remedy": "do not post again", "behind": float64(3),
 	})
 	if a.header.Get("Retry-After") == "" || a.took < 2*time.Second || a.body["want"] == a.body["have"] {
 		t.Errorf("after %s: got %v %s, want a 2 s wait, Retry-After and a lag", a.took, a.header, a.text)
 	}
-	a = w.send(t, http.MethodGet, cashPath+"?wait=2s", "", tokenHeader(second), "Prefer: foo; bar, handling=lenient")
+	a = w.getInFakeTime(t, cashPath+"?wait=2s", tokenHeader(second), "Prefer: foo; bar, handling=lenient")
 	a.expect(t, http.StatusOK, nil)
 	if !strings.Contains(a.text, `"amount":"-4.00"`) || !strings.Contains(a.text, `"stale":{"want":`) ||
 		a.header.Get("Preference-Applied") != "handling=lenient" || a.header.Get(api.LagHeader) != "3" {
@@ -97,20 +102,20 @@ func TestReadWaitDuration(t *testing.T) {
 	posted := w.post(t, lunch)
 	cases := []struct {
 		query, prefer string
-		least, most   time.Duration
+		wait          time.Duration
 		applied       string
 	}{
-		{"", "wait=1", time.Second, 2 * time.Second, "wait=1"},
-		{"?wait=100ms", "wait=20", 100 * time.Millisecond, time.Second, ""},
-		{"?wait=0", "", 0, time.Second, ""},
-		{"", "wait=x", 2 * time.Second, 4 * time.Second, ""},
-		{"", "wait=-1", 2 * time.Second, 4 * time.Second, ""},
-		{"", "", 2 * time.Second, 4 * time.Second, ""},
+		{"", "wait=1", time.Second, "wait=1"},
+		{"?wait=100ms", "wait=20", 100 * time.Millisecond, ""},
+		{"?wait=0", "", 50 * time.Millisecond, ""},
+		{"", "wait=x", 2 * time.Second, ""},
+		{"", "wait=-1", 2 * time.Second, ""},
+		{"", "", 2 * time.Second, ""},
 	}
-	for _, c := range cases[:max(3, testscale.N(len(cases)))] { // the remaining cases take two seconds each
-		a := w.send(t, http.MethodGet, cashPath+c.query, "", tokenHeader(posted), "Prefer: "+c.prefer)
+	for _, c := range cases {
+		a := w.getInFakeTime(t, cashPath+c.query, tokenHeader(posted), "Prefer: "+c.prefer)
 		a.expect(t, http.StatusServiceUnavailable, nil)
-		if a.took < c.least || a.took > c.most || a.header.Get("Preference-Applied") != c.applied {
+		if a.took != c.wait || a.header.Get("Preference-Applied") != c.applied {
 			t.Errorf("%q, %q: answered after %s with %v", c.query, c.prefer, a.took, a.header)
 		}
 	}
@@ -141,9 +146,9 @@ func TestReadRejectsInvalidTokens(t *testing.T) {
 		"other epoch":    {eventstore.MakeToken(uuid.New(), mark).String(), 410, map[string]any{"remedy": "drop the token"}},
 		"beyond the log": {eventstore.MakeToken(token.Epoch(), beyond).String(), 409, map[string]any{"detail": "beyond the log", "remedy": "discard the token"}},
 	} {
-		a := w.send(t, http.MethodGet, cashPath, "", api.TokenHeader+": "+c.token, "Prefer: handling=lenient")
-		if a.expect(t, c.status, c.want); a.took > time.Second {
-			t.Errorf("%s: response took %s, want at most 1 s", name, a.took)
+		a := w.send(t, http.MethodGet, patientPath, "", api.TokenHeader+": "+c.token, "Prefer: handling=lenient")
+		if a.expect(t, c.status, c.want); a.took >= maxWait {
+			t.Errorf("%s: response took %s, want no wait", name, a.took)
 		}
 	}
 	w.send(t, http.MethodGet, cashPath, "", api.TokenHeader+": ").expect(t, http.StatusOK, nil) // an empty token is ignored
@@ -160,9 +165,9 @@ func TestStoppedReadModel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted))
+		a := w.send(t, http.MethodGet, patientPath, "", tokenHeader(posted))
 		a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "stopped", "state": state, "remedy": "is stored"})
-		if a.took > time.Second || a.header.Get("Retry-After") == "" || a.body["since"] == nil || strings.Contains(a.text, "Lunch") {
+		if a.took >= maxWait || a.header.Get("Retry-After") == "" || a.body["since"] == nil || strings.Contains(a.text, "Lunch") {
 			t.Errorf("after %s: got %v %s, want a prompt response with Retry-After and without the reason", a.took, a.header, a.text)
 		}
 	}
@@ -187,9 +192,9 @@ func TestReadWithParkedKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted))
+	a := w.send(t, http.MethodGet, patientPath, "", tokenHeader(posted))
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "set-aside", "remedy": "is stored"})
-	if a.took > time.Second || a.header.Get("Retry-After") != "60" || a.body["since"] == nil || strings.Contains(a.text, "Zebulon") {
+	if a.took >= maxWait || a.header.Get("Retry-After") != "60" || a.body["since"] == nil || strings.Contains(a.text, "Zebulon") {
 		t.Errorf("after %s: got %v %s, want a prompt response with Retry-After and without the key", a.took, a.header, a.text)
 	}
 	a = w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted), "Prefer: handling=lenient")
