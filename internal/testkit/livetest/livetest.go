@@ -40,17 +40,6 @@ func Start(t testing.TB, run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// StopWithin calls stop and fails the test if that takes longer than limit. Use it only in tests of prompt shutdown,
-// because a slow machine can exceed a short limit.
-func StopWithin(t testing.TB, limit time.Duration, stop func()) {
-	t.Helper()
-	start := time.Now()
-	stop()
-	if d := time.Since(start); d > limit {
-		t.Errorf("stopping took %v, want at most %v", d, limit)
-	}
-}
-
 // Eventually polls condition at growing intervals until it returns true. After [Timeout], it fails the test with the
 // description and the output of each diagnostics function.
 func Eventually(t testing.TB, description string, condition func() bool, diagnostics ...func() string) {
