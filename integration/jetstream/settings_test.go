@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -134,8 +135,8 @@ func TestPublishEndsWhenTheSocketIsFull(t *testing.T) {
 		msg.SetContext(ctx)
 		g.Go(func() error { return b.Publish("full", msg) })
 	}
-	if err := g.Wait(); err == nil || time.Since(start) > 20*time.Second {
-		t.Errorf("Publish returned %v after %v, want a prompt error", err, time.Since(start))
+	if err := g.Wait(); err == nil || time.Since(start) >= broker.Timeout {
+		t.Errorf("Publish returned %v after %v, want an error before the adapter's own timeout", err, time.Since(start))
 	}
 	p.Thaw()
 	livetest.Eventually(t, "publishing works again", func() bool { return b.Publish("full", brokertest.Message(1)) == nil })

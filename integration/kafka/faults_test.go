@@ -119,6 +119,8 @@ func TestCloseLeavesNothingBehindOnAFrozenCluster(t *testing.T) {
 	c, p := startSecured(t), adaptertest.NewProxy(t)
 	b := adaptertest.With(kafka.New, kafka.Config{Configure: func(s *sarama.Config) {
 		s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, p
+		s.Net.ReadTimeout = time.Hour // Close must not wait for the driver to give up
+		s.Net.WriteTimeout = time.Hour
 	}}).Broker(t, c.url("admin"))
 	adaptertest.RoundTrip(t, b, "orders")
 	adaptertest.Next(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"))
@@ -130,11 +132,10 @@ func TestCloseLeavesNothingBehindOnAFrozenCluster(t *testing.T) {
 		brokertest.Refused(t, b, "orders", msg, "deadline", b.Classify, eventstore.Environment)
 		cancel()
 	}
-	began := time.Now()
-	livetest.Check(t, b.Close())
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("Close took %v", took)
-	}
+	closed := make(chan error, 1)
+	go func() { closed <- b.Close() }()
+	livetest.Eventually(t, "Close returns", func() bool { return len(closed) > 0 })
+	livetest.Check(t, <-closed)
 	stacks := func() string {
 		buffer := make([]byte, 8<<20)
 		return string(buffer[:runtime.Stack(buffer, true)])
