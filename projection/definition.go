@@ -144,6 +144,9 @@ func define(all []Definition) ([]*definition, error) {
 	return defined, f.Err()
 }
 
+// refFor is not inlined, because each View type would have several copies of it.
+//
+//go:noinline
 func refFor(store, name string, version int) consumer.Ref {
 	return consumer.Ref{Store: cmp.Or(store, pgsql.DefaultSchema), Name: name, Version: version}
 }

@@ -34,56 +34,62 @@ const maxKeys = 1000
 // Fold applies the events of one Go type to the rows of a [View]. Create one with [On] or [OnEach]. Its functions must
 // be pure, because they run again when a batch is retried or the log is replayed.
 type Fold[K comparable, S any] struct {
+	_       [0]func(K, S) // forbids comparisons, and conversions to a Fold of other types
+	untyped *untypedFold
+}
+
+// untypedFold is a [Fold] without its type parameters.
+type untypedFold struct {
 	event reflect.Type
-	visit func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error
-	key   viewcheck.KeyKind
-	keyOf func(eventstore.StreamID) string // the row key that the fold computes from a stream ID alone; nil for OnEach
+	kind  viewcheck.KeyKind
+	// key stores the key of an event in a *K. keys returns the keys of an event as a []K. One of the two is nil.
+	key  func(d *decoded, into any)
+	keys func(d *decoded) any
+	// apply folds an event into a *S. key is the K that keys has returned, or nil.
+	apply func(d *decoded, key, state any)
+}
+
+// newFold returns the core of [On]. nilEvent is a nil *E, and keyFunc is the application's key function.
+func newFold(nilEvent, keyFunc any, key func(*decoded, any), apply func(*decoded, any, any)) *untypedFold {
+	kind := viewcheck.KindOf(keyFunc, reflect.TypeFor[untypedFold]().PkgPath())
+	return &untypedFold{event: reflect.TypeOf(nilEvent).Elem(), kind: kind, key: key, apply: apply}
+}
+
+// keyOfStream returns a function for the row key that f computes from a stream ID alone. It is nil for [OnEach].
+func (f *untypedFold) keyOfStream(keyType reflect.Type) func(eventstore.StreamID) string {
+	if f.key == nil {
+		return nil
+	}
+	return func(stream eventstore.StreamID) string {
+		key := reflect.New(keyType)
+		f.key(&decoded{event: &eventstore.RecordedEvent{Stream: stream}}, key.Interface())
+		return fmt.Sprint(key.Elem().Interface())
+	}
 }
 
 // On returns a fold that applies each event of type E to one row. The key function selects the row, and fold returns
 // its new state. If the row does not exist, fold receives the zero S.
 func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) Fold[K, S] {
-	return Fold[K, S]{
-		event: reflect.TypeFor[E](), key: viewcheck.KindOf(key, reflect.TypeFor[Fold[K, S]]().PkgPath()),
-		keyOf: func(stream eventstore.StreamID) string { return fmt.Sprint(key(Event[E]{Stream: stream})) },
-		visit: func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error {
-			e, err := typed[E](payload, r)
-			if err == nil {
-				each(key(e), func(s S) S {
-					e, _ := typed[E](payload, r) // converted again, because capturing e would move every event to the heap
-					return fold(s, e)
-				})
-			}
-			return err
-		},
-	}
+	return Fold[K, S]{untyped: newFold((*E)(nil), key,
+		func(d *decoded, into any) { *into.(*K) = key(typed[E](d)) },
+		func(d *decoded, _, state any) {
+			s := state.(*S)
+			*s = fold(*s, typed[E](d))
+		})}
 }
 
 // OnEach returns a fold that applies each event of type E to several rows. The keys function selects up to 1,000 rows.
 // If it returns a key twice, fold still runs once for that key, and must apply everything in the event that concerns
 // the key.
 func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Event[E]) S) Fold[K, S] {
-	return Fold[K, S]{
+	return Fold[K, S]{untyped: &untypedFold{
 		event: reflect.TypeFor[E](),
-		visit: func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error {
-			e, err := typed[E](payload, r)
-			if err != nil {
-				return err
-			}
-			all := keys(e)
-			if len(all) > maxKeys {
-				return fmt.Errorf("projection: the event names %d keys, more than %d: split it into several events", len(all), maxKeys)
-			}
-			seen := make(map[K]struct{}, len(all))
-			for _, k := range all {
-				if _, ok := seen[k]; !ok {
-					seen[k] = struct{}{}
-					each(k, func(s S) S { return fold(k, s, e) })
-				}
-			}
-			return nil
+		keys:  func(d *decoded) any { return keys(typed[E](d)) },
+		apply: func(d *decoded, key, state any) {
+			s := state.(*S)
+			*s = fold(key.(K), *s, typed[E](d))
 		},
-	}
+	}}
 }
 
 // ByStream is a key function for a view with one row per aggregate of a single type. It returns the ID of the event's
@@ -95,15 +101,17 @@ func ByStream[E any](e Event[E]) string { return e.Stream.ID }
 // category and ID, such as "order-1".
 func ByStreamName[E any](e Event[E]) string { return e.Stream.String() }
 
-func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
-	p, ok := payload.(E)
-	if !ok {
-		return Event[E]{}, fmt.Errorf("projection: the catalog decodes %q as %T, not %s", r.Type, payload, reflect.TypeFor[E]())
-	}
+// typed returns d as an Event. Folds and handlers are looked up by the type of the payload, so it is an E unless d has
+// none. It is not inlined, so that each event type has one copy of it.
+//
+//go:noinline
+func typed[E any](d *decoded) Event[E] {
+	payload, _ := d.payload.(E)
+	r := d.event
 	return Event[E]{
-		Payload: p, ID: r.ID, Stream: r.Stream, Version: r.Version, Position: r.Position,
+		Payload: payload, ID: r.ID, Stream: r.Stream, Version: r.Version, Position: r.Position,
 		RecordedAt: r.RecordedAt, Metadata: r.Metadata,
-	}, nil
+	}
 }
 
 type decoder struct {

@@ -81,11 +81,7 @@ func Handle[E any](f func(ctx context.Context, tx pgx.Tx, e Event[E]) error) Han
 	return Handler{
 		event: reflect.TypeFor[E](),
 		run: func(ctx context.Context, tx pgx.Tx, payload any, r *eventstore.RecordedEvent) error {
-			e, err := typed[E](payload, r)
-			if err != nil {
-				return err
-			}
-			return f(ctx, tx, e)
+			return f(ctx, tx, typed[E](&decoded{event: r, payload: payload}))
 		},
 	}
 }

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
@@ -70,30 +71,45 @@ type Page[K comparable, S any] struct {
 // Find returns a [*eventstore.InvalidError] that names the column of an invalid condition or order. During a rebuild it
 // chooses a version as [View.Get] does.
 func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (_ Page[K, S], err error) {
+	var page Page[K, S]
+	page.Next, err = v.untyped().find(ctx, db, q, &page.Rows, opts)
+	return page, err
+}
+
+// find implements [View.Find]. into is a *[]Row[K, S], which it sets only if it succeeds.
+func (v *untypedView) find(ctx context.Context, db Querier, q Query, into any, opts []ReadOption) (next string, err error) {
 	counted := countRead(ctx, db, v.ConsumerRef())
 	defer counted.end(ctx, &err)
 	r, err := v.reader(ctx, db)
 	if err != nil {
-		return Page[K, S]{}, err
+		return "", err
 	}
 	s, err := mapping.NewSearch(r.own, mapping.Query(q))
 	if err != nil {
-		return Page[K, S]{}, r.wrapError(err)
+		return "", r.wrapError(err)
 	}
-	page := Page[K, S]{Rows: []Row[K, S]{}}
-	var next string
-	collect := func(row Row[K, S], cells []wire.Cell) bool {
-		if len(page.Rows) == s.Limit {
-			page.Next = next
-		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.Limit {
-			next = s.Cursor(cells)
+	rows := reflect.New(valueAt(into).Type()).Elem()
+	rows.Set(reflect.MakeSlice(rows.Type(), 0, 0)) // an empty page has no nil slice
+	var cursor string
+	collect := func(row reflect.Value, cells []wire.Cell) bool {
+		n := rows.Len()
+		if n == s.Limit {
+			next = cursor
+			return true
+		}
+		rows.Grow(1)
+		rows.SetLen(n + 1)
+		rows.Index(n).Set(row)
+		if n+1 == s.Limit {
+			cursor = s.Cursor(cells)
 		}
 		return true
 	}
-	if err := r.run(ctx, v, opts, func() (bool, error) { return scanRows(ctx, r, s, collect) }); err != nil {
-		return Page[K, S]{}, err
+	if err := r.run(ctx, v, opts, func() (bool, error) { return v.scanRows(ctx, r, s, collect) }); err != nil {
+		return "", err
 	}
-	return page, nil
+	valueAt(into).Set(rows)
+	return next, nil
 }
 
 // Count returns the number of rows that meet q.Where. It ignores the order, the cursor and the limit, so a list can pass
@@ -101,6 +117,10 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 //
 // Count visits every matching row. It is a separate read, so it may include a write that an earlier page did not.
 func (v View[K, S]) Count(ctx context.Context, db Querier, q Query, opts ...ReadOption) (int64, error) {
+	return v.untyped().count(ctx, db, q, opts)
+}
+
+func (v *untypedView) count(ctx context.Context, db Querier, q Query, opts []ReadOption) (int64, error) {
 	return v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
 		return mapping.NewCount(t, q.Where)
 	})
@@ -117,6 +137,10 @@ func (v View[K, S]) Count(ctx context.Context, db Querier, q Query, opts ...Read
 // [*eventstore.InvalidError] if the column is not numeric, or if the variable cannot hold the sum exactly. After an error
 // the variable is unchanged.
 func (v View[K, S]) Sum(ctx context.Context, db Querier, q Query, column string, total any, opts ...ReadOption) error {
+	return v.untyped().sum(ctx, db, q, column, total, opts)
+}
+
+func (v *untypedView) sum(ctx context.Context, db Querier, q Query, column string, total any, opts []ReadOption) error {
 	_, err := v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
 		return mapping.NewSum(t, q.Where, column, total)
 	})
@@ -124,7 +148,7 @@ func (v View[K, S]) Sum(ctx context.Context, db Querier, q Query, column string,
 }
 
 // total runs the count or sum that define returns, and returns the number of its rows.
-func (v View[K, S]) total(ctx context.Context, db Querier, opts []ReadOption, define func(*mapping.Table) (*mapping.Total, error)) (_ int64, err error) {
+func (v *untypedView) total(ctx context.Context, db Querier, opts []ReadOption, define func(*mapping.Table) (*mapping.Total, error)) (_ int64, err error) {
 	counted := countRead(ctx, db, v.ConsumerRef())
 	defer counted.end(ctx, &err)
 	r, err := v.reader(ctx, db)

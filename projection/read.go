@@ -57,21 +57,27 @@ func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 // version's columns and jsonb fields. Otherwise Get returns a [*RebuildingError]. A version that has been replaced
 // stays readable as long as it is kept up to date.
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (_ S, err error) {
+	var state S
+	err = v.untyped().get(ctx, db, &key, &state, opts)
+	return state, err
+}
+
+// get implements [View.Get]. key is a *K, which it normalizes, and state points to a zero S.
+func (v *untypedView) get(ctx context.Context, db Querier, key, state any, opts []ReadOption) (err error) {
 	counted := countRead(ctx, db, v.ConsumerRef())
 	defer counted.end(ctx, &err)
-	var state S
 	r, err := v.reader(ctx, db)
 	if err != nil {
-		return state, err
+		return err
 	}
 	t := r.own
-	at := reflect.ValueOf(&key).Elem()
+	at := valueAt(key)
 	if err := t.Keys.NormalizeInput(at); err != nil {
-		return state, r.wrapError(err)
+		return r.wrapError(err)
 	}
 	args, _, err := t.Keys.Args(1, func(int) reflect.Value { return at })
 	if err != nil {
-		return state, err
+		return err
 	}
 	for i := range args { // unwrap the one-element arrays
 		args[i] = reflect.ValueOf(args[i]).Index(0).Interface()
@@ -95,15 +101,15 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		return false, err
 	})
 	if err != nil {
-		return state, t.Keys.ExplainNarrowKey(err)
+		return t.Keys.ExplainNarrowKey(err)
 	}
 	if !found {
-		return state, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
+		return fmt.Errorf("%w: %v in %q version %d", ErrNotFound, at.Interface(), v.name, v.version)
 	}
-	if err := t.Values.Restore(cells, reflect.ValueOf(&state).Elem()); err != nil {
-		return state, r.wrapError(r.explainDecodeError(err))
+	if err := t.Values.Restore(cells, valueAt(state)); err != nil {
+		return r.wrapError(r.explainDecodeError(err))
 	}
-	return state, nil
+	return nil
 }
 
 // Row is one row of a view.
@@ -116,45 +122,56 @@ type Row[K comparable, S any] struct {
 // rows form a consistent snapshot and memory use is constant. An error is yielded once and ends the iteration. During a
 // rebuild All chooses a version as [View.Get] does.
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
+	rows := v.untyped().all(ctx, db, opts)
 	return func(yield func(Row[K, S], error) bool) {
+		rows(func(row any, err error) bool { return yield(*row.(*Row[K, S]), err) })
+	}
+}
+
+// all implements [View.All]. It yields a *Row[K, S], also with an error.
+//
+//go:noinline
+func (v *untypedView) all(ctx context.Context, db Querier, opts []ReadOption) iter.Seq2[any, error] {
+	return func(yield func(any, error) bool) {
 		counted := countRead(ctx, db, v.ConsumerRef())
 		r, err := v.reader(ctx, db)
 		more := true
 		if err == nil {
 			err = r.run(ctx, v, opts, func() (bool, error) {
-				return scanRows(ctx, r, r.own.Scan(), func(row Row[K, S], _ []wire.Cell) bool {
+				return v.scanRows(ctx, r, r.own.Scan(), func(row reflect.Value, _ []wire.Cell) bool {
 					counted.end(ctx, new(error)) // from here on, the caller sets the pace
-					more = yield(row, nil)
+					more = yield(row.Addr().Interface(), nil)
 					return more
 				})
 			})
 		}
 		counted.end(ctx, &err)
 		if err != nil && more {
-			yield(Row[K, S]{}, err)
+			yield(reflect.New(v.rowType()).Interface(), err)
 		}
 	}
 }
 
-// scanRows calls each for every row that s selects, until each returns false. It reports whether there
+// scanRows calls each with a new [Row] for every row that s selects, until each returns false. It reports whether there
 // was a row.
-func scanRows[K comparable, S any](ctx context.Context, r *reader, s *mapping.Search, each func(Row[K, S], []wire.Cell) bool) (found bool, err error) {
+func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search, each func(reflect.Value, []wire.Cell) bool) (found bool, err error) {
 	if _, err := r.locate(ctx, nil); err != nil {
 		return false, err
 	}
 	t := r.from
 	sql, args := r.scope.Restrict(t.Quoted, s.SQL(t, r.guard()), s.Args)
 	cells, targets := t.Columns().Cells()
+	rowType := v.rowType()
 	err = query(ctx, r.db, func(rows pgx.Rows) error {
 		for rows.Next() {
 			found = true
 			if err := rows.Scan(targets...); err != nil {
 				return err
 			}
-			var row Row[K, S]
-			err := t.Keys.Restore(cells, reflect.ValueOf(&row.Key).Elem())
+			row := reflect.New(rowType).Elem()
+			err := t.Keys.Restore(cells, row.Field(keyField))
 			if err == nil {
-				err = t.Values.Restore(cells[len(t.Keys):], reflect.ValueOf(&row.State).Elem())
+				err = t.Values.Restore(cells[len(t.Keys):], row.Field(stateField))
 			}
 			if err != nil || !each(row, cells) {
 				return r.explainDecodeError(err)
@@ -165,10 +182,10 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, s *mapping.Se
 	return found, err
 }
 
-func (v View[K, S]) reader(ctx context.Context, db Querier) (*reader, error) {
+func (v *untypedView) reader(ctx context.Context, db Querier) (*reader, error) {
 	t, err := v.table()
 	if err != nil {
-		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
+		return nil, fmt.Errorf("projection: define %q version %d: %w", v.name, v.version, err)
 	}
 	return &reader{db: db, ref: v.ConsumerRef(), own: t, scope: t.Scope(ctx, v.ConsumerRef().Store)}, nil
 }

@@ -10,59 +10,59 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // refoldedRows holds the rows that a repair or a rebuild with a scope recomputes. It implements [viewcheck.Part].
-type refoldedRows[K comparable, S any] struct {
-	c        *compiled[K, S]
+type refoldedRows struct {
+	c        *compiled
 	seed     maphash.Seed
 	from, to uint64 // the range of key hashes
 	limit    int    // in bytes
 
-	sizes   map[mapping.Key[K]]int // estimated bytes; it also has the keys without a row
-	size    int                    // sum of sizes
-	rows    map[mapping.Key[K]]S
+	sizes   map[rowKey]int // estimated bytes; it also has the keys without a row
+	size    int            // sum of sizes
+	rows    map[rowKey]any // each is a *S
 	changed bool
 }
 
-func (c *compiled[K, S]) newPart(seed maphash.Seed, from, to uint64, limit int) *refoldedRows[K, S] {
-	return &refoldedRows[K, S]{c: c, seed: seed, from: from, to: to, limit: limit, sizes: map[mapping.Key[K]]int{}, rows: map[mapping.Key[K]]S{}}
+func (c *compiled) newPart(seed maphash.Seed, from, to uint64, limit int) *refoldedRows {
+	return &refoldedRows{c: c, seed: seed, from: from, to: to, limit: limit, sizes: map[rowKey]int{}, rows: map[rowKey]any{}}
 }
 
-func (r *refoldedRows[K, S]) End() uint64   { return r.to }
-func (r *refoldedRows[K, S]) Len() int      { return len(r.sizes) }
-func (r *refoldedRows[K, S]) Changed() bool { return r.changed }
+func (r *refoldedRows) End() uint64   { return r.to }
+func (r *refoldedRows) Len() int      { return len(r.sizes) }
+func (r *refoldedRows) Changed() bool { return r.changed }
 
-func (r *refoldedRows[K, S]) inRange(k mapping.Key[K]) bool {
+func (r *refoldedRows) inRange(k rowKey) bool {
 	hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
 	return r.from <= hash && hash < r.to
 }
 
-func (r *refoldedRows[K, S]) add(k mapping.Key[K]) {
+func (r *refoldedRows) add(k rowKey) {
 	if _, added := r.sizes[k]; !added && r.inRange(k) {
 		r.measure(k)
 	}
 }
 
-func (r *refoldedRows[K, S]) measure(k mapping.Key[K]) {
-	state := r.rows[k]
+func (r *refoldedRows) measure(k rowKey) {
 	const mapOverhead = 2 // a map has unused slots
-	size := mapOverhead*int(2*reflect.TypeFor[mapping.Key[K]]().Size()+reflect.TypeFor[S]().Size()) +
-		wire.HeapSize(k.For(r.c.table)) + wire.HeapSize(reflect.ValueOf(&state).Elem())
+	size := mapOverhead*int(2*reflect.TypeFor[rowKey]().Size()+reflect.TypeFor[any]().Size()) + k.heapSize()
+	if state, ok := r.rows[k]; ok {
+		size += int(valueAt(state).Type().Size()) + wire.HeapSize(valueAt(state))
+	}
 	r.size += size - r.sizes[k]
 	r.sizes[k] = size
 }
 
-func (r *refoldedRows[K, S]) remove(k mapping.Key[K]) {
+func (r *refoldedRows) remove(k rowKey) {
 	r.size -= r.sizes[k]
 	delete(r.sizes, k)
 	delete(r.rows, k)
 }
 
 // fit halves the range until its rows fit into the limit, or only one is left.
-func (r *refoldedRows[K, S]) fit() {
+func (r *refoldedRows) fit() {
 	for r.size > r.limit && len(r.sizes) > 1 && r.to-r.from > 1 {
 		r.to -= (r.to - r.from) / 2
 		for k := range r.sizes {
@@ -73,7 +73,7 @@ func (r *refoldedRows[K, S]) fit() {
 	}
 }
 
-func (r *refoldedRows[K, S]) AddKeys(rows pgx.Rows) error {
+func (r *refoldedRows) AddKeys(rows pgx.Rows) error {
 	cells, targets := r.c.table.Keys.Cells()
 	_, err := pgx.ForEachRow(rows, targets, func() error {
 		key, err := r.c.restoreKey(cells)
@@ -84,7 +84,7 @@ func (r *refoldedRows[K, S]) AddKeys(rows pgx.Rows) error {
 	return err
 }
 
-func (r *refoldedRows[K, S]) AddKeysOf(events []eventstore.RecordedEvent) error {
+func (r *refoldedRows) AddKeysOf(events []eventstore.RecordedEvent) error {
 	p, err := r.c.plan(events)
 	if err != nil {
 		return atEvent(events, err)
@@ -96,9 +96,9 @@ func (r *refoldedRows[K, S]) AddKeysOf(events []eventstore.RecordedEvent) error 
 	return nil
 }
 
-func (r *refoldedRows[K, S]) Fold(events []eventstore.RecordedEvent, addKeys bool) error {
-	changed := map[mapping.Key[K]]bool{}
-	err := r.c.replay(events, r.rows, func(k mapping.Key[K], _ *eventstore.RecordedEvent) bool {
+func (r *refoldedRows) Fold(events []eventstore.RecordedEvent, addKeys bool) error {
+	changed := map[rowKey]bool{}
+	err := r.c.replay(events, r.rows, func(k rowKey, _ *eventstore.RecordedEvent) bool {
 		if addKeys {
 			r.add(k)
 		}
@@ -116,7 +116,7 @@ func (r *refoldedRows[K, S]) Fold(events []eventstore.RecordedEvent, addKeys boo
 	return err
 }
 
-func (r *refoldedRows[K, S]) Take(n int) viewcheck.Part {
+func (r *refoldedRows) Take(n int) viewcheck.Part {
 	chunk := r.c.newPart(r.seed, 0, 0, 0) // its range is empty, so it never drops a key
 	chunk.changed = r.changed
 	for k, size := range r.sizes {
@@ -133,23 +133,24 @@ func (r *refoldedRows[K, S]) Take(n int) viewcheck.Part {
 	return chunk
 }
 
-// plan returns a plan that has the keys and rows, in which every key may be stored.
-func (r *refoldedRows[K, S]) plan() *viewPlan[K, S] {
-	p := &viewPlan[K, S]{c: r.c, keys: slices.Collect(maps.Keys(r.sizes))}
+// plan returns a plan that has the keys and rows, in which every key may be stored. The plan shares the states, and
+// must not fold.
+func (r *refoldedRows) plan() *viewPlan {
+	p := &viewPlan{c: r.c, keys: slices.Collect(maps.Keys(r.sizes))}
 	for _, k := range p.keys {
 		state, exists := r.rows[k]
-		p.rows = append(p.rows, row[S]{state: state, stored: true, gone: !exists})
+		p.rows = append(p.rows, row{state: state, stored: true, gone: !exists})
 	}
 	return p
 }
 
-func (r *refoldedRows[K, S]) Keys() (columns []any, locks []int64, err error) {
+func (r *refoldedRows) Keys() (columns []any, locks []int64, err error) {
 	p := r.plan()
 	columns, _, err = r.c.table.Keys.Args(len(p.keys), p.keyAt)
 	return columns, p.lockKeys(), err
 }
 
-func (r *refoldedRows[K, S]) Write(b *pgx.Batch) error {
+func (r *refoldedRows) Write(b *pgx.Batch) error {
 	p := r.plan()
 	upserts, gone := p.changes()
 	return p.write(b, upserts, gone)

@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -40,7 +39,7 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 	return serve(worker, ctx)
 }
 
-func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
+func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
 	c.table.SkipEqualRows()
 	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint}
@@ -53,19 +52,19 @@ func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Buil
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
 		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Memory: verifyMemory,
-		NewRows: func() viewcheck.Rows { return &replayedRows[K, S]{c: c, seed: seed, rows: map[mapping.Key[K]]S{}} },
+		NewRows: func() viewcheck.Rows { return &replayedRows{c: c, seed: seed, rows: map[rowKey]any{}} },
 		NewPart: func(from, to uint64, memory int) viewcheck.Part { return c.newPart(seed, from, to, memory) },
 	}
 }
 
 // replayedRows holds the rows that a verification recomputes from the log. It implements [viewcheck.Rows].
-type replayedRows[K comparable, S any] struct {
-	c        *compiled[K, S]
+type replayedRows struct {
+	c        *compiled
 	seed     maphash.Seed
-	selected func(mapping.Key[K]) bool
-	rows     map[mapping.Key[K]]S
+	selected func(rowKey) bool
+	rows     map[rowKey]any // each is a *S
 	// origins and mayBeLate are nil without TrackOrder.
-	origins   map[mapping.Key[K]]rowOrigin
+	origins   map[rowKey]rowOrigin
 	mayBeLate func(partitionKey string) bool
 }
 
@@ -77,12 +76,12 @@ type rowOrigin struct {
 
 func (o rowOrigin) isUnordered() bool { return o.several && o.late }
 
-func (r *replayedRows[K, S]) TrackOrder(mayBeLate func(string) bool) {
-	r.origins = map[mapping.Key[K]]rowOrigin{}
+func (r *replayedRows) TrackOrder(mayBeLate func(string) bool) {
+	r.origins = map[rowKey]rowOrigin{}
 	r.mayBeLate = mayBeLate
 }
 
-func (r *replayedRows[K, S]) noteOrigin(k mapping.Key[K], e *eventstore.RecordedEvent) {
+func (r *replayedRows) noteOrigin(k rowKey, e *eventstore.RecordedEvent) {
 	hash := maphash.String(r.seed, e.PartitionKey)
 	o, known := r.origins[k]
 	if !known {
@@ -93,25 +92,17 @@ func (r *replayedRows[K, S]) noteOrigin(k mapping.Key[K], e *eventstore.Recorded
 	r.origins[k] = o
 }
 
-func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
-	r.selected = func(k mapping.Key[K]) bool {
+func (r *replayedRows) SelectHashes(from, to uint64) {
+	r.selected = func(k rowKey) bool {
 		hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
 		return from <= hash && hash < to
 	}
-	maps.DeleteFunc(r.rows, func(k mapping.Key[K], _ S) bool { return !r.selected(k) })
-	maps.DeleteFunc(r.origins, func(k mapping.Key[K], _ rowOrigin) bool { return !r.selected(k) })
+	maps.DeleteFunc(r.rows, func(k rowKey, _ any) bool { return !r.selected(k) })
+	maps.DeleteFunc(r.origins, func(k rowKey, _ rowOrigin) bool { return !r.selected(k) })
 }
 
-func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err error) {
-	v := key.For(c.table)
-	if err = c.table.Keys.Restore(cells, v); err == nil {
-		err = c.table.Keys.Normalize(v)
-	}
-	return key, err
-}
-
-func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	return r.c.replay(events, r.rows, func(k mapping.Key[K], e *eventstore.RecordedEvent) bool {
+func (r *replayedRows) Fold(events []eventstore.RecordedEvent) error {
+	return r.c.replay(events, r.rows, func(k rowKey, e *eventstore.RecordedEvent) bool {
 		selected := r.selected(k)
 		if selected && r.origins != nil {
 			r.noteOrigin(k, e)
@@ -120,11 +111,11 @@ func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
 	})
 }
 
-func (r *replayedRows[K, S]) Len() int { return max(len(r.rows), len(r.origins)) }
+func (r *replayedRows) Len() int { return max(len(r.rows), len(r.origins)) }
 
-func (r *replayedRows[K, S]) Encode(size int, f func(viewcheck.Chunk) error) error {
+func (r *replayedRows) Encode(size int, f func(viewcheck.Chunk) error) error {
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
-		p := viewPlan[K, S]{c: r.c, keys: keys, rows: make([]row[S], len(keys))}
+		p := viewPlan{c: r.c, keys: keys, rows: make([]row, len(keys))}
 		for i, k := range keys {
 			p.rows[i].state = r.rows[k]
 		}
@@ -150,26 +141,30 @@ func (r *replayedRows[K, S]) Encode(size int, f func(viewcheck.Chunk) error) err
 }
 
 // readDifferently returns the indexes of those keys whose stored row does not decode to the replayed one.
-func (r *replayedRows[K, S]) readDifferently(ctx context.Context, tx pgx.Tx, all []mapping.Key[K], indexes []int) ([]int, error) {
-	keys := make([]mapping.Key[K], len(indexes))
+func (r *replayedRows) readDifferently(ctx context.Context, tx pgx.Tx, all []rowKey, indexes []int) ([]int, error) {
+	keys := make([]rowKey, len(indexes))
 	for n, i := range indexes {
 		keys[n] = all[i]
 	}
-	stored := map[mapping.Key[K]]S{}
+	stored := map[rowKey]any{}
 	err := r.c.readRows(ctx, tx, keys, stored)
 	if err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(indexes, func(i int) bool {
-		got := stored[all[i]]
-		want := r.rows[all[i]]
-		return r.c.table.Values.Same(reflect.ValueOf(&got).Elem(), reflect.ValueOf(&want).Elem())
+		got, ok := stored[all[i]]
+		if !ok {
+			got = reflect.New(r.c.view.stateType()).Interface()
+		}
+		return r.c.sameState(got, r.rows[all[i]])
 	}), nil
 }
 
+func (c *compiled) sameState(a, b any) bool { return c.table.Values.Same(valueAt(a), valueAt(b)) }
+
 // Extra calls report for each selected key that is in the table but was not produced by the replay. It also reports
 // keys that cannot be decoded.
-func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(key string, unordered bool)) error {
+func (r *replayedRows) Extra(keys pgx.Rows, report func(key string, unordered bool)) error {
 	var text string
 	cells, targets := r.c.table.Keys.Cells()
 	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {
@@ -199,13 +194,13 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 }
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
-func (c *compiled[K, S]) subject() viewcheck.Subject {
+func (c *compiled) subject() viewcheck.Subject {
 	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds(), Lossy: c.table.Lossy()}
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
-		sample := &viewcheck.ViewSample[mapping.Key[K], S]{Replay: c.replay, Same: c.table.Values.Same}
-		sample.Text = func(k mapping.Key[K]) string { return s.Keys.Stored(k.Tenant, k.Key) }
-		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]mapping.Key[K], error) {
+		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.replay, Same: c.sameState}
+		sample.Text = func(k rowKey) string { return s.Keys.Stored(k.tenant, k.key) }
+		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {
 			tenants, err := tenantsql.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
 			if sample.Read = c.in(tenants).readRows; err != nil {
 				return nil, err
@@ -217,11 +212,11 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 	return s
 }
 
-func (c *compiled[K, S]) keyKinds() viewcheck.Keys {
+func (c *compiled) keyKinds() viewcheck.Keys {
 	keys := viewcheck.Keys{}
-	for _, f := range c.view.Folds {
-		kind := f.key
-		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOf) {
+	for _, f := range c.view.folds {
+		kind := f.kind
+		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOfStream(c.view.keyType())) {
 			kind = viewcheck.OtherKey
 		}
 		name, _ := c.catalog.TypeName(f.event)
@@ -232,7 +227,7 @@ func (c *compiled[K, S]) keyKinds() viewcheck.Keys {
 
 // sampleKeys selects the rows to compare with a replay: those of the first events, and those with the lowest and
 // highest keys.
-func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]mapping.Key[K], error) {
+func (c *compiled) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {
 	early, err := c.plan(first)
 	if err != nil {
 		return nil, err
@@ -254,8 +249,8 @@ func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []even
 }
 
 // readRows adds the stored rows of keys to into.
-func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []mapping.Key[K], into map[mapping.Key[K]]S) (err error) {
-	p, b := &viewPlan[K, S]{c: c, keys: keys, rows: make([]row[S], len(keys))}, &pgx.Batch{}
+func (c *compiled) readRows(ctx context.Context, tx pgx.Tx, keys []rowKey, into map[rowKey]any) (err error) {
+	p, b := &viewPlan{c: c, keys: keys, rows: c.newRows(len(keys))}, &pgx.Batch{}
 	if p.args, _, err = c.table.Keys.Args(len(keys), p.keyAt); err != nil {
 		return err
 	}

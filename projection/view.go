@@ -1,22 +1,10 @@
 package projection
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"iter"
-	"reflect"
-	"slices"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/ops/viewcheck"
-	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // View defines a read model with one row per key, computed by pure folds. For each batch of events, the rows are
@@ -114,85 +102,24 @@ func (v View[K, S]) IsInline() bool { return v.Inline }
 // Catalog implements [Definition].
 func (v View[K, S]) Catalog() *eventstore.Catalog { return v.Events }
 
-func (v View[K, S]) table() (*mapping.Table, error) {
-	if reflect.TypeFor[S]().Kind() == reflect.Pointer {
-		return nil, fmt.Errorf("state %s: is a pointer: use the value type", reflect.TypeFor[S]())
+func (v View[K, S]) define() (*definition, error) { return v.untyped().define() }
+
+// untyped returns the core that does the work of v. Every package that names a View compiles all of its methods again,
+// so they only convert arguments and results.
+func (v View[K, S]) untyped() *untypedView {
+	u := &untypedView{
+		name: v.Name, version: v.Version, events: v.Events, inline: v.Inline, global: v.Global, indexes: v.Indexes,
+		segments: v.Segments, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
+		nilRow: (*Row[K, S])(nil), folds: make([]*untypedFold, len(v.Folds)),
 	}
-	t, err := mapping.NewTable(cmp.Or(v.Schema, defaultSchema), v.Name, v.Version, reflect.TypeFor[K](), reflect.TypeFor[S]())
-	if err == nil {
-		t.Global = v.Global
-	}
-	return t, err
-}
-
-func (v View[K, S]) define() (*definition, error) {
-	c, err := v.compile()
-	if err != nil {
-		return nil, err
-	}
-	return &definition{
-		ref: v.ConsumerRef(), inline: v.Inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.Segments, manual: v.ManualSwitch, indexes: v.Indexes, subject: c.subject, merges: c.merges,
-		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
-		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
-			return c.bound(b, background).newBulk()
-		},
-	}, nil
-}
-
-// compiled is a validated View with its table and decoder. It implements [consumer.Applier].
-type compiled[K comparable, S any] struct {
-	view  View[K, S]
-	table *mapping.Table
-	// withTenants is the same view in a store with tenants. It is nil if table is known to be the stored one.
-	withTenants *compiled[K, S]
-	decoder
-	folds  map[reflect.Type][]Fold[K, S]
-	merges *viewcheck.MergeWatch
-
-	build      versions.Build // zero unless bound
-	background *pgxpool.Pool
-}
-
-// bound returns a copy of c that writes to the table of b.
-func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *compiled[K, S] {
-	other := *c.in(b.WithTenants())
-	other.table, other.withTenants, other.build, other.background = other.table.At(c.table.Schema, b.Storage()), nil, b, background
-	return &other
-}
-
-// in returns the view for a store with or without tenants.
-func (c *compiled[K, S]) in(tenants bool) *compiled[K, S] {
-	if tenants && c.withTenants != nil {
-		return c.withTenants
-	}
-	return c
-}
-
-func (v View[K, S]) compile() (*compiled[K, S], error) {
-	c := &compiled[K, S]{view: v, folds: map[reflect.Type][]Fold[K, S]{}, merges: &viewcheck.MergeWatch{View: v.Name}}
-	errs := []error{checkName(v.Name, v.Version)}
 	for i, f := range v.Folds {
-		if f.visit == nil {
-			errs = append(errs, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
-			continue
-		}
-		c.folds[f.event] = append(c.folds[f.event], f)
+		u.folds[i] = f.untyped
 	}
-	var err error
-	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
-	errs = append(errs, err)
-	if c.table, err = v.table(); err == nil {
-		_, err = c.table.Indexes(v.Indexes)
-		c.storedIDs = v.Global
-		c.withTenants = new(*c)
-		c.withTenants.table = c.table.WithTenants()
+	if gone := v.Gone; gone != nil {
+		u.gone = func(state any) bool { return gone(*state.(*S)) }
 	}
-	return c, errors.Join(append(errs, err)...)
+	return u
 }
-
-// replayChunk is the number of events that a replay buffers.
-const replayChunk = 500
 
 // Replay folds events in memory and returns the resulting rows, without using a table. Use it to compute the view at an
 // earlier point, or for selected streams. It skips events that the view has no fold for. Memory use grows with the
@@ -200,58 +127,7 @@ const replayChunk = 500
 //
 //	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
 func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (map[K]S, error) {
-	c, err := v.compile()
-	if err != nil {
-		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
-	}
-	rows, tenant := map[mapping.Key[K]]S{}, ""
-	chunk := make([]eventstore.RecordedEvent, 0, replayChunk)
-	for e, err := range events {
-		if err != nil {
-			return nil, fmt.Errorf("projection: replay %q version %d: %w", v.Name, v.Version, err)
-		}
-		if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
-			continue
-		}
-		if tenant = cmp.Or(tenant, tenancy.Of(&e.EventData)); tenant != tenancy.Of(&e.EventData) && !v.Global {
-			return nil, fmt.Errorf("projection: replay %q version %d: the events belong to several tenants: read them with daybook.WithTenant", v.Name, v.Version)
-		}
-		if chunk = append(chunk, e); len(chunk) == replayChunk {
-			if err := c.replay(chunk, rows, nil); err != nil {
-				return nil, err
-			}
-			chunk = chunk[:0]
-		}
-	}
-	err = c.replay(chunk, rows, nil)
-	result := make(map[K]S, len(rows))
-	for k, state := range rows {
-		result[k.Key] = state
-	}
-	return result, err
-}
-
-// replay folds events into rows. If selected is not nil, only the keys that it accepts are folded.
-func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[mapping.Key[K]]S, selected func(mapping.Key[K], *eventstore.RecordedEvent) bool) error {
-	p, err := c.plan(events)
-	if err == nil {
-		for i, k := range p.keys {
-			p.rows[i].state, p.rows[i].stored = rows[k]
-		}
-		if selected != nil {
-			p.steps = slices.DeleteFunc(p.steps, func(s step[S]) bool { return !selected(p.keys[s.key], &events[s.event]) })
-		}
-		err = p.fold()
-	}
-	if err != nil {
-		return fmt.Errorf("projection: replay %q version %d: %w", c.view.Name, c.view.Version, atEvent(events, err))
-	}
-	for i, k := range p.keys {
-		if p.rows[i].gone {
-			delete(rows, k)
-		} else if p.rows[i].lastEvent > 0 {
-			rows[k] = p.rows[i].state
-		}
-	}
-	return nil
+	var rows map[K]S
+	err := v.untyped().replay(events, &rows)
+	return rows, err
 }

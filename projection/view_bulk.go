@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -24,20 +23,20 @@ const (
 
 // bulkFold folds many pages in memory and writes each row once. It implements [consumer.Bulk] for one commit, and is
 // unusable after an error.
-type bulkFold[K comparable, S any] struct {
-	buffer viewPlan[K, S] // only the keys and rows are used
-	sizes  []int          // estimated bytes, by row
-	size   int            // sum of sizes
-	empty  *bool          // whether the table had no rows at the start
-	noCopy bool           // row-level security applies to the role, which rules out COPY
+type bulkFold struct {
+	buffer viewPlan // only the keys and rows are used
+	sizes  []int    // estimated bytes, by row
+	size   int      // sum of sizes
+	empty  *bool    // whether the table had no rows at the start
+	noCopy bool     // row-level security applies to the role, which rules out COPY
 }
 
-func (c *compiled[K, S]) newBulk() *bulkFold[K, S] {
-	return &bulkFold[K, S]{buffer: viewPlan[K, S]{c: c, index: map[mapping.Key[K]]int{}}}
+func (c *compiled) newBulk() *bulkFold {
+	return &bulkFold{buffer: viewPlan{c: c, index: map[rowKey]int{}}}
 }
 
 // Add folds events into the buffered rows and reports whether the buffer is full.
-func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
+func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
 	buffer := &b.buffer
 	p, err := buffer.c.checkedPlan(ctx, events)
 	if err != nil {
@@ -50,36 +49,39 @@ func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventsto
 		if !ok {
 			at = len(buffer.keys)
 			buffer.index[key] = at
-			buffer.keys, buffer.rows, b.sizes = append(buffer.keys, key), append(buffer.rows, row[S]{}), append(b.sizes, 0)
+			buffer.keys = append(buffer.keys, key)
+			b.sizes = append(b.sizes, 0)
 		}
 		indexes[i] = at
 	}
+	buffer.rows = append(buffer.rows, buffer.c.newRows(len(buffer.keys)-first)...)
 	if err := b.load(ctx, db, b.part(first, len(buffer.keys))); err != nil {
 		return false, err
 	}
+	p.rows = make([]row, len(indexes))
 	for i, at := range indexes { // each page sees the rows as if the previous page had been committed
 		r := &buffer.rows[at]
-		p.rows[i] = row[S]{state: r.state, stored: !r.gone && (r.stored || at < first)}
+		p.rows[i] = row{state: r.state, stored: !r.gone && (r.stored || at < first)} // folds the buffered state in place
 	}
 	if err := p.fold(); err != nil {
 		return false, err
 	}
-	rowOverhead := int(3*reflect.TypeFor[mapping.Key[K]]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
+	rowOverhead := int(3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + buffer.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size())
 	for i, at := range indexes {
-		buffer.rows[at].state, buffer.rows[at].gone = p.rows[i].state, p.rows[i].gone
-		size := rowOverhead + wire.HeapSize(p.keyAt(i)) + wire.HeapSize(p.stateAt(i))
+		buffer.rows[at].gone = p.rows[i].gone
+		size := rowOverhead + p.keys[i].heapSize() + wire.HeapSize(p.stateAt(i))
 		b.size, b.sizes[at] = b.size+size-b.sizes[at], size
 	}
 	return b.size >= bulkMemory/max(buffer.c.build.Segments, 1), nil
 }
 
 // part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
-func (b *bulkFold[K, S]) part(from, to int) *viewPlan[K, S] {
-	return &viewPlan[K, S]{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to]}
+func (b *bulkFold) part(from, to int) *viewPlan {
+	return &viewPlan{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to]}
 }
 
 // load reads the stored rows of p, unless the table was empty at the start.
-func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S]) (err error) {
+func (b *bulkFold) load(ctx context.Context, db pgsql.DB, p *viewPlan) (err error) {
 	if b.empty == nil {
 		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.Quoted+"), row_security_active($1::text)", p.c.table.Quoted).Scan(&b.empty, &b.noCopy); err != nil {
 			return err
@@ -99,8 +101,8 @@ func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S
 
 // Flush writes the buffered rows. It inserts new rows with COPY and updates stored rows in place, as the table's
 // foreign keys and triggers expect.
-func (b *bulkFold[K, S]) Flush(ctx context.Context, tx pgx.Tx) (err error) {
-	defer consumer.Recover(&err, "projection: encoding a row of view ", b.buffer.c.view.Name)
+func (b *bulkFold) Flush(ctx context.Context, tx pgx.Tx) (err error) {
+	defer consumer.Recover(&err, "projection: encoding a row of view ", b.buffer.c.view.name)
 	for from, to := 0, 0; from < len(b.sizes); from = to {
 		for size := 0; to < len(b.sizes) && to-from < flushRows && size < flushBytes; to++ {
 			size += b.sizes[to]
@@ -123,7 +125,7 @@ func (b *bulkFold[K, S]) Flush(ctx context.Context, tx pgx.Tx) (err error) {
 	return nil
 }
 
-func (p *viewPlan[K, S]) copyRows(ctx context.Context, tx pgx.Tx, rows []int) error {
+func (p *viewPlan) copyRows(ctx context.Context, tx pgx.Tx, rows []int) error {
 	if len(rows) == 0 {
 		return nil
 	}

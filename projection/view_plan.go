@@ -22,25 +22,29 @@ import (
 
 // viewPlan is the [consumer.Plan] of one attempt to apply a batch of events. It lists the affected keys and the folds
 // to run on their rows.
-type viewPlan[K comparable, S any] struct {
-	c      *compiled[K, S]
+type viewPlan struct {
+	c      *compiled
 	events []eventstore.RecordedEvent
-	steps  []step[S]
-	index  map[mapping.Key[K]]int // into keys and rows
-	keys   []mapping.Key[K]
-	rows   []row[S]
+	steps  []step
+	index  map[rowKey]int // into keys and rows
+	keys   []rowKey
+	rows   []row
 	args   []any // the keys, encoded as SQL arguments
+	// mapped holds the keys as addressable values. keyAt fills it, so keys must be complete by then.
+	mapped reflect.Value
 }
 
-// step is one call of a fold. event and key are indexes into the plan, and part numbers the parts of a split event.
-type step[S any] struct {
-	event, part, key int
-	fold             func(S) S
+// step is one call of a fold. key is an index into the plan, and part numbers the parts of a split event.
+type step struct {
+	decoded
+	part, key int
+	fold      *untypedFold
+	given     any // for OnEach, the key before it was normalized
 }
 
 // row is the state of one key while a batch is folded.
-type row[S any] struct {
-	state     S
+type row struct {
+	state     any            // a *S
 	stored    bool           // the table has the row
 	gone      bool           // the row is deleted as of its latest event
 	lastEvent int            // 1 + the index of its latest event, or 0
@@ -48,10 +52,21 @@ type row[S any] struct {
 	docs      []wire.DocNode // by column
 }
 
+// newRows returns n rows with zero states, which are allocated together.
+func (c *compiled) newRows(n int) []row {
+	rows := make([]row, n)
+	states := reflect.MakeSlice(c.stateSlice, n, n)
+	for i := range rows {
+		rows[i].state = states.Index(i).Addr().Interface()
+	}
+	return rows
+}
+
 // markNormalized records the jsonb documents of a stored row as already normalized.
-func (r *row[S]) markNormalized(columns mapping.Columns) error {
+func (r *row) markNormalized(columns mapping.Columns) error {
+	state := valueAt(r.state)
 	for i := range columns {
-		if v, ok := columns[i].Field(reflect.ValueOf(&r.state).Elem()); ok && columns[i].IsDocument() {
+		if v, ok := columns[i].Field(state); ok && columns[i].IsDocument() {
 			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
 				return columns[i].WrapError(err)
 			}
@@ -61,16 +76,17 @@ func (r *row[S]) markNormalized(columns mapping.Columns) error {
 }
 
 // normalize sets the state to the value that the table would return.
-func (r *row[S]) normalize(columns mapping.Columns) error {
+func (r *row) normalize(columns mapping.Columns) error {
+	state := valueAt(r.state)
 	for i := range columns {
-		if err := columns[i].NormalizeIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
+		if err := columns[i].NormalizeIn(state, r.doc(columns, i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *row[S]) doc(columns mapping.Columns, i int) *wire.DocNode {
+func (r *row) doc(columns mapping.Columns, i int) *wire.DocNode {
 	if !columns[i].IsDocument() {
 		return nil
 	}
@@ -81,14 +97,19 @@ func (r *row[S]) doc(columns mapping.Columns, i int) *wire.DocNode {
 }
 
 // Relaxed returns true: a view's commits need not be durable, because its rows can be recomputed from the log.
-func (c *compiled[K, S]) Relaxed() bool { return true }
+func (c *compiled) Relaxed() bool { return true }
 
-func (c *compiled[K, S]) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	return c.checkedPlan(ctx, events)
+func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	p, err := c.checkedPlan(ctx, events)
+	if err != nil {
+		return nil, err
+	}
+	p.rows = c.newRows(len(p.keys))
+	return p, nil
 }
 
 // checkedPlan calls plan, and then checks that no other segment can write the same rows.
-func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
+func (c *compiled) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan, error) {
 	p, err := c.plan(events)
 	if err == nil && c.build.Segments > 1 {
 		err = p.checkKeys(ctx, c.background, c.build)
@@ -96,19 +117,20 @@ func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.Re
 	return p, err
 }
 
-// plan decodes the events and collects their keys and folds, without using the database.
-func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
+// plan decodes the events and collects their keys and folds, without using the database. The caller adds the rows.
+func (c *compiled) plan(events []eventstore.RecordedEvent) (*viewPlan, error) {
 	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // the inline hook knows the store only by its events
-	p := &viewPlan[K, S]{c: c, events: events, index: make(map[mapping.Key[K]]int, len(events))}
-	p.steps, p.keys = make([]step[S], 0, len(events)), make([]mapping.Key[K], 0, len(events))
+	p := &viewPlan{c: c, events: events, index: make(map[rowKey]int, len(events))}
+	p.steps, p.keys = make([]step, 0, len(events)), make([]rowKey, 0, len(events))
 	firstEvent := make([]int, 0, len(events)) // by key
+	scratch := c.newKeyBuffer()
 	var parts []decoded
 	var err error
 	for i := range events {
 		known := len(p.keys)
 		parts, err = c.decode(parts[:0], events, i)
 		for n := 0; n < len(parts) && err == nil; n++ {
-			err = p.visit(parts[n], n)
+			err = p.visit(&parts[n], n, &scratch)
 		}
 		if err != nil {
 			return nil, &consumer.EventError{Index: i, Err: err}
@@ -117,7 +139,6 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 			firstEvent = append(firstEvent, i)
 		}
 	}
-	p.rows = make([]row[S], len(p.keys))
 	args, bad, err := c.table.Keys.Args(len(p.keys), p.keyAt)
 	if err != nil {
 		return nil, &consumer.EventError{Index: firstEvent[bad], Err: err}
@@ -126,42 +147,79 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 	return p, nil
 }
 
-func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return p.keys[i].For(p.c.table) }
+// keyAt returns the value that the key columns of row i map.
+func (p *viewPlan) keyAt(i int) reflect.Value {
+	if !p.mapped.IsValid() {
+		p.mapped = p.c.mapKeys(p.keys)
+	}
+	return mapping.Key(p.mapped.Index(i)).For(p.c.table)
+}
 
-// visit calls the key functions for one part of an event and adds a step for each key.
-func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
-	defer consumer.Recover(&err, "projection: a key function of view ", p.c.view.Name)
+// visit calls the key functions for one part of an event and adds a step for each key. It overwrites scratch.
+func (p *viewPlan) visit(d *decoded, part int, scratch *keyBuffer) (err error) {
+	defer consumer.Recover(&err, "projection: a key function of view ", p.c.view.name)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
-		if f.key == viewcheck.StreamID {
+		if f.kind == viewcheck.StreamID {
 			p.c.merges.See(d.event.Stream.Category)
 		}
-		tenant, keyErr := p.c.table.TenantOf(&d.event.EventData)
-		err := f.visit(d.payload, d.event, func(key K, fold func(S) S) {
-			k := mapping.Key[K]{Tenant: tenant, Key: key}
-			if err := p.c.table.Keys.Normalize(k.For(p.c.table)); err != nil && keyErr == nil {
-				keyErr = err
-			}
-			n, ok := p.index[k]
-			if !ok {
-				n = len(p.keys)
-				p.index[k] = n
-				p.keys = append(p.keys, k)
-			}
-			p.steps = append(p.steps, step[S]{d.index, part, n, fold})
-		})
-		if err = cmp.Or(err, keyErr); err != nil {
+		tenant, tenantErr := p.c.table.TenantOf(&d.event.EventData)
+		scratch.tenant.SetString(tenant)
+		s := step{decoded: *d, part: part, fold: f}
+		var keyErr error
+		if f.key != nil {
+			f.key(d, scratch.pointer)
+			keyErr = p.addStep(s, scratch)
+		} else if keys := reflect.ValueOf(f.keys(d)); keys.Len() <= maxKeys {
+			keyErr = p.addSteps(s, keys, scratch)
+		} else {
+			return fmt.Errorf("projection: the event names %d keys, more than %d: split it into several events", keys.Len(), maxKeys)
+		}
+		if err := cmp.Or(tenantErr, keyErr); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
+// addSteps adds s once for each distinct element of keys, which is a []K.
+func (p *viewPlan) addSteps(s step, keys reflect.Value, scratch *keyBuffer) error {
+	seen := make(map[any]struct{}, keys.Len())
+	for i := range keys.Len() {
+		s.given = keys.Index(i).Interface() // a copy, because the slice is the application's
+		if _, ok := seen[s.given]; ok {
+			continue
+		}
+		seen[s.given] = struct{}{}
+		scratch.own.Set(keys.Index(i))
+		if err := p.addStep(s, scratch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addStep normalizes key, and adds s for its row.
+func (p *viewPlan) addStep(s step, key *keyBuffer) error {
+	if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
+		return err
+	}
+	k := key.rowKey()
+	var known bool
+	if s.key, known = p.index[k]; !known {
+		s.key = len(p.keys)
+		p.index[k] = s.key
+		p.keys = append(p.keys, k)
+	}
+	p.steps = append(p.steps, s)
+	return nil
+}
+
+func (p *viewPlan) Load(b *pgx.Batch) {
 	if len(p.keys) == 0 {
 		return
 	}
 	b.Queue(p.c.table.LoadSQL, p.args...).Query(func(rows pgx.Rows) (err error) {
-		defer consumer.Recover(&err, "projection: reading a row of view ", p.c.view.Name)
+		defer consumer.Recover(&err, "projection: reading a row of view ", p.c.view.name)
 		cells, targets := p.c.table.Values.Cells()
 		var n int64
 		targets = append([]any{&n}, targets...)
@@ -171,7 +229,7 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 			}
 			r := &p.rows[n-1]
 			r.stored = true
-			if err := p.c.table.Values.Restore(cells, reflect.ValueOf(&r.state).Elem()); err != nil {
+			if err := p.c.table.Values.Restore(cells, valueAt(r.state)); err != nil {
 				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.Quoted, err)
 			}
 		}
@@ -180,7 +238,7 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 }
 
 // Apply only queues statements on b, and does not use the transaction.
-func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
+func (p *viewPlan) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 	if err := p.fold(); err != nil {
 		return err
 	}
@@ -189,7 +247,7 @@ func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error 
 }
 
 // changes returns the indexes of the rows to store and of the rows to delete.
-func (p *viewPlan[K, S]) changes() (upserts, gone []int) {
+func (p *viewPlan) changes() (upserts, gone []int) {
 	for i := range p.rows {
 		switch {
 		case !p.rows[i].gone:
@@ -201,7 +259,7 @@ func (p *viewPlan[K, S]) changes() (upserts, gone []int) {
 	return upserts, gone
 }
 
-func (p *viewPlan[K, S]) write(b *pgx.Batch, upserts, gone []int) error {
+func (p *viewPlan) write(b *pgx.Batch, upserts, gone []int) error {
 	if len(gone) > 0 {
 		args, _, err := p.c.table.Keys.Args(len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
 		if err != nil {
@@ -227,42 +285,42 @@ func (p *viewPlan[K, S]) write(b *pgx.Batch, upserts, gone []int) error {
 	return nil
 }
 
-func (p *viewPlan[K, S]) stateAt(i int) reflect.Value {
-	return reflect.ValueOf(&p.rows[i].state).Elem()
-}
+func (p *viewPlan) stateAt(i int) reflect.Value { return valueAt(p.rows[i].state) }
 
 // fold runs all steps, event by event. If a stored event decodes to several events, each of them counts separately.
-func (p *viewPlan[K, S]) fold() error {
+func (p *viewPlan) fold() error {
 	for _, s := range p.steps {
 		p.rows[s.key].steps++
 	}
 	for from := 0; from < len(p.steps); {
 		to := from + 1
-		for to < len(p.steps) && p.steps[to].event == p.steps[from].event && p.steps[to].part == p.steps[from].part {
+		for to < len(p.steps) && p.steps[to].index == p.steps[from].index && p.steps[to].part == p.steps[from].part {
 			to++
 		}
 		if err := p.foldEvent(p.steps[from:to]); err != nil {
-			return &consumer.EventError{Index: p.steps[from].event, Err: err}
+			return &consumer.EventError{Index: p.steps[from].index, Err: err}
 		}
 		from = to
 	}
 	return nil
 }
 
-func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
-	defer consumer.Recover(&err, "projection: a fold of view ", p.c.view.Name)
-	for _, s := range steps {
+func (p *viewPlan) foldEvent(steps []step) (err error) {
+	defer consumer.Recover(&err, "projection: a fold of view ", p.c.view.name)
+	for i := range steps {
+		s := &steps[i]
 		r := &p.rows[s.key]
 		if r.lastEvent == 0 && r.stored {
 			if err := r.markNormalized(p.c.table.Values); err != nil {
 				return err
 			}
 		}
-		r.state, r.lastEvent = s.fold(r.state), s.event+1
+		s.fold.apply(&s.decoded, s.given, r.state)
+		r.lastEvent = s.index + 1
 	}
 	for _, s := range steps {
 		r := &p.rows[s.key]
-		if r.lastEvent != s.event+1 {
+		if r.lastEvent != s.index+1 {
 			continue
 		}
 		if err := r.normalize(p.c.table.Values); err != nil {
@@ -271,30 +329,29 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 		if r.steps--; r.steps == 0 {
 			r.docs = nil
 		}
-		r.gone = p.c.view.Gone != nil && p.c.view.Gone(r.state)
+		r.gone = p.c.view.gone != nil && p.c.view.gone(r.state)
 		if r.gone {
-			var zero S
-			r.state = zero
+			valueAt(r.state).SetZero()
 		}
 	}
 	return nil
 }
 
 // lockKeys returns an advisory lock key for each row. A hash collision only causes extra waiting.
-func (p *viewPlan[K, S]) lockKeys() []int64 {
+func (p *viewPlan) lockKeys() []int64 {
 	numbers := make([]int64, len(p.keys))
 	for i, k := range p.keys {
-		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s%s\x00%v", p.c.table.Quoted, k.Tenant, k.Key))
+		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s%s\x00%v", p.c.table.Quoted, k.tenant, k.key))
 	}
 	return numbers
 }
 
 // checkKeys rejects a plan whose rows another segment might also write. The supervisor then merges the segments.
-func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+func (p *viewPlan) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	var rules versions.KeyRules
 	for _, s := range p.steps {
 		column, _ := p.c.table.OwnKeys()[0].Field(p.keyAt(s.key))
-		rules.Add(versions.WithinTenant(&p.events[s.event], p.keys[s.key].Tenant), fmt.Sprint(column))
+		rules.Add(versions.WithinTenant(&p.events[s.index], p.keys[s.key].tenant), fmt.Sprint(column))
 	}
 	switch ok, err := rules.Confirm(ctx, pool, b); {
 	case err != nil:

@@ -154,11 +154,9 @@ func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*lag
 	ref := n.ConsumerRef()
 	var t *mapping.Table
 	var shape []string
-	if view, ok := n.(interface {
-		table() (*mapping.Table, error)
-	}); ok {
+	if view, ok := n.(anyView); ok {
 		var err error
-		if t, err = view.table(); err != nil {
+		if t, err = view.untyped().table(); err != nil {
 			return nil, fmt.Errorf("projection: define %s: %w", ref, err)
 		}
 	} else if p, ok := n.(Definition); ok {

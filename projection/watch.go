@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/watch"
@@ -45,10 +46,26 @@ import (
 // All watchers of a view on one pool share one query, which runs every 100 ms, and less often under load. The query's
 // context has none of the values of ctx. A slow loop delays no other watcher.
 func (v View[K, S]) Watch(ctx context.Context, pool *pgxpool.Pool, key K, opts ...ReadOption) iter.Seq2[S, error] {
+	states := v.untyped().watch(ctx, pool, &key, opts)
 	return func(yield func(S, error) bool) {
-		if err := v.watch(ctx, pool, key, opts, yield); err != nil {
-			var zero S
-			yield(zero, fmt.Errorf("projection: watch %q version %d: %w", v.Name, v.Version, err))
+		states(func(state any, err error) bool { return yield(*state.(*S), err) })
+	}
+}
+
+// watch implements [View.Watch]. key is a *K. It yields a *S, also with an error.
+//
+//go:noinline
+func (v *untypedView) watch(ctx context.Context, pool *pgxpool.Pool, key any, opts []ReadOption) iter.Seq2[any, error] {
+	return func(yield func(any, error) bool) {
+		yieldState := func(state any, err error) bool {
+			if err != nil {
+				state = reflect.New(v.stateType()).Interface()
+			}
+			return yield(state, err)
+		}
+		// Each loop normalizes its own copy of the key, because several may run at once.
+		if err := v.follow(ctx, pool, roundtrip.Copy(valueAt(key)), opts, yieldState); err != nil {
+			yieldState(nil, fmt.Errorf("projection: watch %q version %d: %w", v.name, v.version, err))
 		}
 	}
 }
@@ -57,7 +74,8 @@ func (v View[K, S]) Watch(ctx context.Context, pool *pgxpool.Pool, key K, opts .
 var feeds watch.Hub
 
 // feedID identifies the watchers that can share their reads.
-type feedID[K comparable, S any] struct {
+type feedID struct {
+	row     reflect.Type
 	pool    *pgxpool.Pool
 	ref     consumer.Ref
 	table   string
@@ -65,8 +83,8 @@ type feedID[K comparable, S any] struct {
 	tenants bool // each key has a tenant
 }
 
-// watch returns nil when yield returns false, and otherwise the error that ends the iteration.
-func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts []ReadOption, yield func(S, error) bool) error {
+// follow returns nil when yield returns false, and otherwise the error that ends the iteration.
+func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflect.Value, opts []ReadOption, yield func(any, error) bool) error {
 	if pool == nil {
 		return &eventstore.InvalidError{Field: "pool", Reason: "is nil", Remedy: "pass the pool of the view's database"}
 	}
@@ -74,11 +92,11 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 	if err != nil {
 		return err
 	}
-	stored, err := watch.NewKey(t, reflect.ValueOf(&key).Elem())
+	stored, err := watch.NewKey(t, key)
 	if err != nil {
 		return err
 	}
-	handlertx.NoteRead(ctx, v.Name)
+	handlertx.NoteRead(ctx, v.name)
 	var o readOptions
 	for _, opt := range opts {
 		opt(&o)
@@ -98,22 +116,22 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 		}
 		first, seen = rows[stored], snapshot
 	}
-	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient, tenant != ""}, source, stored, seen)
+	results, leave, err := feeds.Join(feedID{v.rowType(), pool, v.ConsumerRef(), t.Quoted, o.lenient, tenant != ""}, source, stored, seen)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	decode := func(row watch.Row) (S, error) {
-		var state, zero S
+	decode := func(row watch.Row) (any, error) {
 		if !row.Exists() {
-			return zero, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
+			return nil, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key.Interface(), v.name, v.version)
 		}
-		if err := row.Decode(t, reflect.ValueOf(&state).Elem()); err != nil {
+		state := reflect.New(v.stateType())
+		if err := row.Decode(t, state.Elem()); err != nil {
 			r := reader{ref: v.ConsumerRef(), fallback: row.Fallback}
-			return zero, r.wrapError(r.explainDecodeError(err))
+			return nil, r.wrapError(r.explainDecodeError(err))
 		}
-		return state, nil
+		return state.Interface(), nil
 	}
 	return watch.Follow(ctx, tenant, first, results, decode, yield)
 }

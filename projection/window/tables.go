@@ -164,7 +164,7 @@ func (t table[R]) write(b *pgx.Batch, to *mapping.Table, tenant string, put, rem
 		args, _, err := columns.Args(len(rows), reflect.ValueOf(rows).Index)
 		if err == nil && to.PerTenant() {
 			var first []any
-			key := reflect.ValueOf(&mapping.Key[struct{}]{Tenant: tenant}).Elem()
+			key := reflect.ValueOf(&struct{ Tenant string }{tenant}).Elem()
 			first, _, err = to.Keys[:1].Args(len(rows), func(int) reflect.Value { return key })
 			args = append(first, args...)
 		}

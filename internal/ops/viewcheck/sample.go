@@ -2,7 +2,6 @@ package viewcheck
 
 import (
 	"context"
-	"reflect"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -64,8 +63,8 @@ type ViewSample[K comparable, S any] struct {
 	Choose func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error)
 	Read   func(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) error
 	Replay func(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
-	// Same compares two addressable rows.
-	Same func(a, b reflect.Value) bool
+	// Same compares two rows.
+	Same func(a, b S) bool
 	// Text returns a key as in Sample.Keys.
 	Text func(K) string
 
@@ -124,7 +123,7 @@ func (s *ViewSample[K, S]) Compare() (all []Comparison) {
 	for _, key := range s.keys {
 		got, stored := s.stored[key]
 		want, expected := s.replayed[key]
-		same := stored == expected && (!stored || s.Same(reflect.ValueOf(&got).Elem(), reflect.ValueOf(&want).Elem()))
+		same := stored == expected && (!stored || s.Same(got, want))
 		all = append(all, Comparison{Key: s.Text(key), Different: !same, Shared: s.origins[key].shared})
 	}
 	return all

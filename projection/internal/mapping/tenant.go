@@ -17,18 +17,26 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
-// Key identifies a row of a view. Tenant is empty unless the table is [Table.PerTenant].
-type Key[K comparable] struct {
-	Tenant string
-	Key    K
+// Key is an addressable value of a [KeyType]. It identifies a row of a view.
+type Key reflect.Value
+
+// KeyType returns the type of a struct that holds a tenant and a key of type own.
+func KeyType(own reflect.Type) reflect.Type {
+	return reflect.StructOf([]reflect.StructField{{Name: "Tenant", Type: reflect.TypeFor[string]()}, {Name: "Key", Type: own}})
 }
 
+// Tenant returns the field for the tenant, which is empty unless the table is [Table.PerTenant].
+func (k Key) Tenant() reflect.Value { return reflect.Value(k).Field(0) }
+
+// Own returns the field for the view's own key.
+func (k Key) Own() reflect.Value { return reflect.Value(k).Field(1) }
+
 // For returns the addressable value that the key columns of t map.
-func (k *Key[K]) For(t *Table) reflect.Value {
+func (k Key) For(t *Table) reflect.Value {
 	if t.PerTenant() {
-		return reflect.ValueOf(k).Elem()
+		return reflect.Value(k)
 	}
-	return reflect.ValueOf(&k.Key).Elem()
+	return k.Own()
 }
 
 // WithTenants returns the table that t, a result of [NewTable], is in a store with tenants. Unless t is Global, its first

@@ -1,0 +1,54 @@
+package projection
+
+import (
+	"reflect"
+
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/wire"
+)
+
+// rowKey identifies a row of a view. tenant is empty unless the table is [mapping.Table.PerTenant].
+type rowKey struct {
+	tenant string
+	key    any // a K
+}
+
+// heapSize estimates the memory that k refers to.
+func (k rowKey) heapSize() int {
+	key := reflect.ValueOf(k.key)
+	return len(k.tenant) + int(key.Type().Size()) + wire.HeapSize(key)
+}
+
+// keyBuffer is the addressable memory in which a key is computed or decoded, and then normalized.
+type keyBuffer struct {
+	tenant, own reflect.Value
+	mapped      reflect.Value // the value that the key columns map
+	pointer     any           // the address of own, a *K
+}
+
+func (c *compiled) newKeyBuffer() keyBuffer {
+	k := mapping.Key(reflect.New(c.keySlice.Elem()).Elem())
+	return keyBuffer{tenant: k.Tenant(), own: k.Own(), mapped: k.For(c.table), pointer: k.Own().Addr().Interface()}
+}
+
+// rowKey returns a copy of the key, so that b can be used again.
+func (b *keyBuffer) rowKey() rowKey { return rowKey{b.tenant.String(), b.own.Interface()} }
+
+// mapKeys returns keys as a slice of [mapping.Key] values.
+func (c *compiled) mapKeys(keys []rowKey) reflect.Value {
+	all := reflect.MakeSlice(c.keySlice, len(keys), len(keys))
+	for i, k := range keys {
+		key := mapping.Key(all.Index(i))
+		key.Tenant().SetString(k.tenant)
+		key.Own().Set(reflect.ValueOf(k.key))
+	}
+	return all
+}
+
+func (c *compiled) restoreKey(cells []wire.Cell) (_ rowKey, err error) {
+	key := c.newKeyBuffer()
+	if err = c.table.Keys.Restore(cells, key.mapped); err == nil {
+		err = c.table.Keys.Normalize(key.mapped)
+	}
+	return key.rowKey(), err
+}
