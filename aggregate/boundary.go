@@ -15,14 +15,17 @@ import (
 // Boundary is a dynamic consistency boundary: a state that is folded from the events with one tag, in any streams. It
 // lets a command enforce a rule that spans aggregates. Create it once with [NewBoundary], and keep it in a package
 // variable. It is safe for concurrent use.
-type Boundary[S any] struct {
+type Boundary[S any] struct{ core boundary }
+
+// boundary is the untyped core of a [Boundary].
+type boundary struct {
 	tag     string
 	catalog *eventstore.Catalog
-	types   []string // the current types that evolve receives
-	stored  []string // types, and the types that they replace
-	evolve  func(S, any, time.Time) S
-	timed   bool // evolve uses the time
-	cache   *boundaryCache[S]
+	types   []string                                // the current types that evolve receives
+	stored  []string                                // types, and the types that they replace
+	evolve  func(stateBox, any, time.Time) stateBox // changes the state in place, as that of [folding] does
+	timed   bool                                    // evolve uses the time
+	cache   *boundaryCache
 }
 
 // NewBoundary returns a boundary over the events in catalog that are [eventstore.Tagged] with the name tag. If types
@@ -35,7 +38,7 @@ func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.
 		untimed = func(state S, event E, _ time.Time) S { return evolve(state, event) }
 	}
 	b := NewTimedBoundary(tag, untimed, catalog, types...)
-	b.timed = false
+	b.core.timed = false
 	return b
 }
 
@@ -45,14 +48,28 @@ func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.
 // States are cached, so evolve must not read the clock. Keep times in the state, and compare them in the decision.
 func NewTimedBoundary[S, E any](tag string, evolve func(state S, event E, recordedAt time.Time) S, catalog *eventstore.Catalog,
 	types ...eventstore.AnyEventType) *Boundary[S] {
+	b := &Boundary[S]{core: boundary{tag: tag, catalog: catalog, timed: true}}
+	if evolve != nil {
+		b.core.evolve = func(state stateBox, event any, at time.Time) stateBox {
+			pointer := open[S](state)
+			*pointer = evolve(*pointer, event.(E), at)
+			return stateBox{pointer}
+		}
+	}
+	b.core.setUp(stateType{reflect.TypeFor[S]()}, reflect.TypeFor[E](), types)
+	return b
+}
+
+// setUp checks the tag, the catalog and evolve, and sets the other fields.
+func (b *boundary) setUp(state stateType, event reflect.Type, types []eventstore.AnyEventType) {
+	tag := b.tag
+	catalog := b.catalog
 	fail := func(format string, args ...any) {
 		panic(fmt.Sprintf("aggregate: boundary %q: ", tag) + fmt.Sprintf(format, args...))
 	}
-	if evolve == nil || catalog == nil || slices.Contains(types, nil) {
+	if b.evolve == nil || catalog == nil || slices.Contains(types, nil) {
 		fail("an argument is nil: pass the function that folds an event into the state, and the catalog of the events")
 	}
-	b := &Boundary[S]{tag: tag, catalog: catalog, timed: true}
-	b.evolve = func(state S, event any, at time.Time) S { return evolve(state, event.(E), at) }
 	tagged := slices.DeleteFunc(catalog.Types(), func(name string) bool {
 		t := tagging.Of(catalog)[name]
 		return t == nil || !slices.ContainsFunc(t.Rules, func(r tagging.Rule) bool { return r.Name == tag && r.Kind == tagging.Plain })
@@ -69,13 +86,12 @@ func NewTimedBoundary[S, E any](tag string, evolve func(state S, event E, record
 		fail("no event in the catalog has this tag: declare it with eventstore.Tagged")
 	}
 	for _, name := range b.types {
-		if t, _ := catalog.GoType(name); !t.AssignableTo(reflect.TypeFor[E]()) {
-			fail("event type %q (%s) is not a %s: list the types that evolve takes, or let it take any", name, t, reflect.TypeFor[E]())
+		if t, _ := catalog.GoType(name); !t.AssignableTo(event) {
+			fail("event type %q (%s) is not a %s: list the types that evolve takes, or let it take any", name, t, event)
 		}
 	}
 	b.stored = catalog.StoredTypes(b.types...)
-	b.cache = newBoundaryCache[S]()
-	return b
+	b.cache = newBoundaryCache(state)
 }
 
 // taggedReader is a store that supports boundaries.
@@ -94,7 +110,12 @@ type taggedReader interface {
 // A unit of work may call Read 1,000 times. While the tag is being added to an existing log, Read returns
 // [eventstore.ErrTagsNotReady]. After an error, w cannot succeed.
 func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
-	var none S
+	state, err := b.core.readValue(w, value)
+	return unbox[S](state), err
+}
+
+func (b *boundary) readValue(w *Work, value string) (stateBox, error) {
+	var none stateBox
 	store, ok := w.store.(taggedReader)
 	switch {
 	case w.ended.Load():
@@ -113,7 +134,7 @@ func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
 	return state, nil
 }
 
-func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state S, _ error) {
+func (b *boundary) read(w *Work, store taggedReader, q tagging.Query) (state stateBox, _ error) {
 	invalid := &eventstore.InvalidError{Field: "boundary", Value: b.tag, Reason: "is read with a value that no event can have"}
 	if q.Value == "" { // the result would be the zero state, whatever has been stored
 		invalid.Remedy = "pass a value that is not empty"
@@ -143,7 +164,7 @@ func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state 
 }
 
 // readAll folds all stored events that q selects.
-func (b *Boundary[S]) readAll(w *Work, store taggedReader, q tagging.Query) (state S, condition tagging.Condition, err error) {
+func (b *boundary) readAll(w *Work, store taggedReader, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
 	condition.Query = q
 	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
@@ -158,7 +179,7 @@ func (b *Boundary[S]) readAll(w *Work, store taggedReader, q tagging.Query) (sta
 }
 
 // fold applies an event that has the tag key. Of a split event, it applies only the parts that have the tag.
-func (b *Boundary[S]) fold(state S, key tagging.Key, e eventstore.RecordedEvent) (S, error) {
+func (b *boundary) fold(state stateBox, key tagging.Key, e eventstore.RecordedEvent) (stateBox, error) {
 	parts, err := b.catalog.DecodeAll(e)
 	for _, part := range parts {
 		if !slices.Contains(b.types, part.Type) {

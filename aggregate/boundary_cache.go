@@ -30,9 +30,9 @@ type taggedHeadReader interface {
 
 // boundaryCache holds the states of a boundary's long tag values. The version of an entry is the position of its last
 // event, and replayed is the number of later events that a read has folded. An entry of version 0 has no state yet.
-type boundaryCache[S any] struct {
-	*cache[S]
-	copier   func() (*stateCopier[S], error)
+type boundaryCache struct {
+	*cache
+	copier   func() (*stateCopier, error)
 	seed     maphash.Seed
 	personal atomic.Bool // a read has met an event with personal fields
 	swept    sync.Map    // the latest erasureMark of each store, by the category of its keys
@@ -41,25 +41,25 @@ type boundaryCache[S any] struct {
 // erasureMark is the part of [personal.Erasures] that changes with every erasure.
 type erasureMark struct{ total, removed uint64 }
 
-func newBoundaryCache[S any]() *boundaryCache[S] {
-	copier := sync.OnceValues(func() (*stateCopier[S], error) {
-		c, err := newStateCopier[S]()
+func newBoundaryCache(state stateType) *boundaryCache {
+	copier := sync.OnceValues(func() (*stateCopier, error) {
+		c, err := newStateCopier(state)
 		if err == nil {
 			c.maxFrozen = boundaryCacheBytes / 4
 		}
 		return c, err
 	})
-	return &boundaryCache[S]{cache: newCache[S](boundaryCacheBytes), copier: copier, seed: maphash.MakeSeed()}
+	return &boundaryCache{cache: newCache(boundaryCacheBytes), copier: copier, seed: maphash.MakeSeed()}
 }
 
 // key identifies a tag value of w's store and tenant. It has only a hash of the store, so that the cache keeps no closed
 // App in memory. A state of another store would fail the comparison of stamps.
-func (c *boundaryCache[S]) key(w *Work, value string) eventstore.StreamID {
+func (c *boundaryCache) key(w *Work, value string) eventstore.StreamID {
 	return eventstore.StreamID{Category: strconv.FormatUint(maphash.Comparable(c.seed, w.store), 36), ID: w.tenant + "/" + value}
 }
 
 // sweep evicts the entries of a store whose states or keys may hold forgotten values. store is the category of the keys.
-func (c *boundaryCache[S]) sweep(store string, counts personal.Erasures) {
+func (c *boundaryCache) sweep(store string, counts personal.Erasures) {
 	latest := erasureMark{counts.Total, counts.Removed}
 	value, _ := c.swept.Load(store)
 	earlier, _ := value.(erasureMark)
@@ -73,12 +73,12 @@ func (c *boundaryCache[S]) sweep(store string, counts personal.Erasures) {
 }
 
 // readStored folds the stored events that q selects, starting from a cached state if there is a valid one.
-func (b *Boundary[S]) readStored(w *Work, store taggedReader, q tagging.Query) (S, tagging.Condition, error) {
+func (b *boundary) readStored(w *Work, store taggedReader, q tagging.Query) (stateBox, tagging.Condition, error) {
 	heads, ok := store.(taggedHeadReader)
 	if !ok || w.pinned != nil || !reflect.ValueOf(w.store).Comparable() {
 		return b.readAll(w, store, q)
 	}
-	r := cachedRead[S]{boundary: b, work: w, store: store, heads: heads, query: q, key: b.cache.key(w, q.Value)}
+	r := cachedRead{boundary: b, work: w, store: store, heads: heads, query: q, key: b.cache.key(w, q.Value)}
 	if cached, ok := b.cache.get(r.key); ok {
 		state, condition, err := r.resume(cached)
 		if errors.Is(err, tagging.ErrOutdated) && cached.version > 0 {
@@ -101,17 +101,17 @@ func (b *Boundary[S]) readStored(w *Work, store taggedReader, q tagging.Query) (
 }
 
 // emptyPoint returns an entry that makes the next read cache its state.
-func emptyPoint[S any](copier *stateCopier[S]) resumePoint[S] {
-	return resumePoint[S]{state: stateCopy[S]{copier: copier}, stateInfo: stateInfo{replayed: cacheAfterEvents}}
+func emptyPoint(copier *stateCopier) resumePoint {
+	return resumePoint{state: stateCopy{copier: copier}, stateInfo: stateInfo{replayed: cacheAfterEvents}}
 }
 
-func (b *Boundary[S]) warnUncached(err error) {
+func (b *boundary) warnUncached(err error) {
 	b.cache.warned.Do(func() { slog.Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error()) })
 }
 
 // cachedRead is one read of a tag value that may have an entry in the cache.
-type cachedRead[S any] struct {
-	boundary *Boundary[S]
+type cachedRead struct {
+	boundary *boundary
 	work     *Work
 	store    taggedReader
 	heads    taggedHeadReader
@@ -120,13 +120,13 @@ type cachedRead[S any] struct {
 	outdated bool // the entry has failed a check
 }
 
-func (r *cachedRead[S]) put(point resumePoint[S]) {
+func (r *cachedRead) put(point resumePoint) {
 	r.boundary.cache.put(r.key, point, func() bool { return true })
 }
 
 // resume folds the events after a cached state. If those were many the last time, it caches the state at the safe head.
 // It returns [tagging.ErrOutdated] if from cannot be used.
-func (r *cachedRead[S]) resume(from resumePoint[S]) (state S, _ tagging.Condition, _ error) {
+func (r *cachedRead) resume(from resumePoint) (state stateBox, _ tagging.Condition, _ error) {
 	b := r.boundary
 	counted := b.cache.personal.Load()
 	erasures, err := r.countErasures(counted)
@@ -167,18 +167,18 @@ func (r *cachedRead[S]) resume(from resumePoint[S]) (state S, _ tagging.Conditio
 }
 
 // resumedFold is the result of folding the events after a cached state.
-type resumedFold[S any] struct {
-	state     S
+type resumedFold struct {
+	state     stateBox
 	condition tagging.Condition
-	next      resumePoint[S] // the state at the last event at or below the head
-	unsaved   bool           // next lacks its copy of state
-	copyErr   error          // why next has no valid state
+	next      resumePoint // the state at the last event at or below the head
+	unsaved   bool        // next lacks its copy of state
+	copyErr   error       // why next has no valid state
 }
 
 // foldAfter applies the events after from to state, which is a copy of from's. It returns [tagging.ErrOutdated] unless
 // the store still has the last event of from.
-func (r *cachedRead[S]) foldAfter(state S, from resumePoint[S], head int64) (resumedFold[S], error) {
-	f := resumedFold[S]{state: state, next: from, condition: tagging.Condition{Query: r.query, Seen: from.prefix.Seen}}
+func (r *cachedRead) foldAfter(state stateBox, from resumePoint, head int64) (resumedFold, error) {
+	f := resumedFold{state: state, next: from, condition: tagging.Condition{Query: r.query, Seen: from.prefix.Seen}}
 	f.condition.Known = from.prefix
 	anchored := from.version == 0
 	err := r.store.ReadTagged(r.work.ctx, f.condition.Query, func(e eventstore.RecordedEvent) (err error) {
@@ -206,7 +206,7 @@ func (r *cachedRead[S]) foldAfter(state S, from resumePoint[S], head int64) (res
 }
 
 // count records an event before it is folded. The first one above head ends f.next.
-func (f *resumedFold[S]) count(e eventstore.RecordedEvent, head int64) {
+func (f *resumedFold) count(e eventstore.RecordedEvent, head int64) {
 	position := e.Position.Ordinal()
 	f.condition.Seen.Add(position)
 	if position > head {
@@ -220,7 +220,7 @@ func (f *resumedFold[S]) count(e eventstore.RecordedEvent, head int64) {
 	f.next.lastID = e.ID
 }
 
-func (f *resumedFold[S]) save() {
+func (f *resumedFold) save() {
 	if f.unsaved {
 		f.next.state, f.copyErr = f.next.state.copier.copy(f.state)
 		f.unsaved = false
@@ -228,7 +228,7 @@ func (f *resumedFold[S]) save() {
 }
 
 // head returns the safe head if the state is due to be cached again, and otherwise the zero value.
-func (r *cachedRead[S]) head(from resumePoint[S]) (tagging.Head, error) {
+func (r *cachedRead) head(from resumePoint) (tagging.Head, error) {
 	if from.replayed < cacheAfterEvents {
 		return tagging.Head{}, nil
 	}
@@ -241,7 +241,7 @@ func (r *cachedRead[S]) head(from resumePoint[S]) (tagging.Head, error) {
 }
 
 // countErasures returns the tenant's erasure count, or 0 if the boundary has no personal fields.
-func (r *cachedRead[S]) countErasures(hasPersonal bool) (uint64, error) {
+func (r *cachedRead) countErasures(hasPersonal bool) (uint64, error) {
 	if !hasPersonal {
 		return 0, nil
 	}
@@ -261,7 +261,7 @@ func (r *cachedRead[S]) countErasures(hasPersonal bool) (uint64, error) {
 }
 
 // notePersonal goes by the stored event, because an upcaster can pass a personal value to a type without such fields.
-func (b *Boundary[S]) notePersonal(e eventstore.RecordedEvent) {
+func (b *boundary) notePersonal(e eventstore.RecordedEvent) {
 	if personal.IsEnvelope(e.Data) && !b.cache.personal.Load() {
 		b.cache.personal.Store(true)
 	}

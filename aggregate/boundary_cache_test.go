@@ -9,7 +9,7 @@ import (
 
 // The key of an entry has the tag's value, which may be personal.
 func TestErasureEvictsBoundaryEntriesWithoutAState(t *testing.T) {
-	c := newBoundaryCache[int]()
+	c := newBoundaryCache(stateTypeFor[int]())
 	copier, err := c.copier()
 	if err != nil {
 		t.Fatal(err)

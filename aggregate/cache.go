@@ -42,7 +42,7 @@ type cachingStore interface{ CachesByDefault() }
 
 // setUpCache creates the cache. uncopyable is the reason why states cannot be copied, or nil. Only a cache that the
 // caller has asked for fails or warns.
-func (r *Repository[S, E]) setUpCache(maxBytes *int, uncopyable error) error {
+func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
 	size := 0
 	if maxBytes != nil {
 		size = *maxBytes
@@ -55,7 +55,7 @@ func (r *Repository[S, E]) setUpCache(maxBytes *int, uncopyable error) error {
 	if uncopyable != nil {
 		return uncopyable
 	}
-	r.cache = newCache[S](size)
+	r.cache = newCache(size)
 	r.copier.maxFrozen = size / 4
 	if maxBytes == nil {
 		r.cache.warned.Do(func() {})
@@ -64,8 +64,8 @@ func (r *Repository[S, E]) setUpCache(maxBytes *int, uncopyable error) error {
 }
 
 // resumePoint is an immutable copy of a state. A later load can start from it and read only the newer events.
-type resumePoint[S any] struct {
-	state stateCopy[S]
+type resumePoint struct {
+	state stateCopy
 	stateInfo
 	prefix tagging.Prefix // the events that the state of a boundary covers
 }
@@ -74,7 +74,7 @@ type resumePoint[S any] struct {
 // two nodes, the entry's share of a map that grew by doubling, and allocator rounding.
 const entryOverhead = 320
 
-func (p resumePoint[S]) size(stream eventstore.StreamID) int {
+func (p resumePoint) size(stream eventstore.StreamID) int {
 	n := entryOverhead + int(unsafe.Sizeof(p)) + p.state.size() + 2*len(stream.ID)
 	for _, name := range p.types {
 		n += int(unsafe.Sizeof(name)) + len(name)
@@ -83,43 +83,43 @@ func (p resumePoint[S]) size(stream eventstore.StreamID) int {
 }
 
 // cache is a repository's LRU cache of states, bounded by bytes. It is safe for concurrent use.
-type cache[S any] struct {
+type cache struct {
 	maxBytes int
 	warned   sync.Once // only the first state that cannot be cached is logged
 
 	mu    sync.Mutex
-	lru   *simplelru.LRU[eventstore.StreamID, cacheEntry[S]]
+	lru   *simplelru.LRU[eventstore.StreamID, cacheEntry]
 	bytes int
 }
 
-type cacheEntry[S any] struct {
-	state *resumePoint[S]
+type cacheEntry struct {
+	state *resumePoint
 	bytes int
 }
 
-func newCache[S any](maxBytes int) *cache[S] {
-	c := &cache[S]{maxBytes: maxBytes}
+func newCache(maxBytes int) *cache {
+	c := &cache{maxBytes: maxBytes}
 	// put enforces the limit in bytes, so the number of entries is unlimited. NewLRU cannot fail for this size.
-	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, evicted cacheEntry[S]) { c.bytes -= evicted.bytes })
+	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, evicted cacheEntry) { c.bytes -= evicted.bytes })
 	return c
 }
 
 // get finds nothing in a nil cache.
-func (c *cache[S]) get(stream eventstore.StreamID) (resumePoint[S], bool) {
+func (c *cache) get(stream eventstore.StreamID) (resumePoint, bool) {
 	if c == nil {
-		return resumePoint[S]{}, false
+		return resumePoint{}, false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if found, ok := c.lru.Get(stream); ok {
 		return *found.state, true
 	}
-	return resumePoint[S]{}, false
+	return resumePoint{}, false
 }
 
 // put caches a state, unless a newer version is cached or valid returns false. valid runs under the lock, so the cache
 // cannot be cleared between the check and the insert.
-func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid func() bool) {
+func (c *cache) put(stream eventstore.StreamID, point resumePoint, valid func() bool) {
 	size := point.size(stream)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,19 +141,19 @@ func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid f
 	}
 	// Clone the ID, so that the cache does not retain a larger string that the ID was sliced from.
 	stream.ID = strings.Clone(stream.ID)
-	c.lru.Add(stream, cacheEntry[S]{state: &point, bytes: size})
+	c.lru.Add(stream, cacheEntry{state: &point, bytes: size})
 	for c.bytes += size; c.bytes > c.maxBytes; {
 		c.lru.RemoveOldest()
 	}
 }
 
-func (c *cache[S]) remove(stream eventstore.StreamID) {
+func (c *cache) remove(stream eventstore.StreamID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lru.Remove(stream)
 }
 
-func (c *cache[S]) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
+func (c *cache) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, stream := range c.lru.Keys() {
@@ -164,7 +164,7 @@ func (c *cache[S]) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
 }
 
 // distrust keeps commands from deciding on the stream's cached state without a read. It does nothing for a nil cache.
-func (c *cache[S]) distrust(stream eventstore.StreamID) {
+func (c *cache) distrust(stream eventstore.StreamID) {
 	if c == nil {
 		return
 	}
@@ -173,18 +173,18 @@ func (c *cache[S]) distrust(stream eventstore.StreamID) {
 	if found, ok := c.lru.Peek(stream); ok && found.state.checkable {
 		updated := *found.state
 		updated.checkable = false
-		c.lru.Add(stream, cacheEntry[S]{state: &updated, bytes: found.bytes})
+		c.lru.Add(stream, cacheEntry{state: &updated, bytes: found.bytes})
 	}
 }
 
-func (c *cache[S]) clear() {
+func (c *cache) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lru.Purge()
 }
 
 // snapshotTaken records a newly stored snapshot in the cached entry of its stream.
-func (c *cache[S]) snapshotTaken(stream eventstore.StreamID, version eventstore.Version, at time.Time) {
+func (c *cache) snapshotTaken(stream eventstore.StreamID, version eventstore.Version, at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	found, ok := c.lru.Peek(stream)
@@ -198,20 +198,20 @@ func (c *cache[S]) snapshotTaken(stream eventstore.StreamID, version eventstore.
 	}
 	size := updated.size(stream)
 	c.bytes += size - found.bytes
-	c.lru.Add(stream, cacheEntry[S]{state: &updated, bytes: size})
+	c.lru.Add(stream, cacheEntry{state: &updated, bytes: size})
 }
 
 // newResumePoint copies a loaded state for a later call of loadFrom. Call it before a decision receives the state,
 // because a decision could modify it. It reports false if the state cannot be copied; the caller must then reload it.
-func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
+func (r *repository) newResumePoint(l loaded) (resumePoint, bool) {
 	if l.resumePoint != nil {
 		return *l.resumePoint, true
 	}
 	if l.extended != nil {
-		return resumePoint[S]{state: *l.extended, stateInfo: l.stateInfo}, true
+		return resumePoint{state: *l.extended, stateInfo: l.stateInfo}, true
 	}
 	if r.copier == nil || l.version == 0 {
-		return resumePoint[S]{}, false
+		return resumePoint{}, false
 	}
 	state, err := r.copier.copy(l.state)
 	if err != nil && r.cache != nil {
@@ -223,13 +223,13 @@ func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
 			logger.Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
 		})
 	}
-	return resumePoint[S]{state: state, stateInfo: l.stateInfo}, err == nil
+	return resumePoint{state: state, stateInfo: l.stateInfo}, err == nil
 }
 
 // loadFrom continues from a resume point by folding the events after it. It falls back to a full load if the resume
 // point is invalid.
-func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (loaded[S], error) {
-	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) {
+func (r *repository) loadFrom(ctx context.Context, stream eventstore.StreamID, from resumePoint) (loaded, error) {
+	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded, error) {
 		state, valid, err := r.resume(ctx, stream, from)
 		if err == nil && !valid {
 			r.evict(stream)
@@ -242,7 +242,7 @@ func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.Strea
 
 // resume is loadFrom without the fallback. valid is false if the stream no longer has the resume point's last event, if
 // a data subject was erased since, or if the copy cannot be decoded.
-func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (state loaded[S], valid bool, err error) {
+func (r *repository) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint) (state loaded, valid bool, err error) {
 	if erasures, err := r.countErasures(ctx, stream); err != nil || erasures != from.erasures {
 		return state, false, err
 	}
@@ -250,11 +250,11 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 	if err != nil {
 		return state, false, nil
 	}
-	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true, fromCheckable: from.checkable}
+	state = loaded{state: restored, stateInfo: from.stateInfo, cached: true, fromCheckable: from.checkable}
 	events, extended := r.recordTail(&from, r.readForFold(ctx, stream, eventstore.Range{From: from.version}))
 	valid, err = r.foldAfter(&state, stream, events, from.endsWith, nil)
 	if !valid {
-		return loaded[S]{}, false, err
+		return loaded{}, false, err
 	}
 	state.replayed = max(state.replayed, state.folded)
 	if state.folded == 0 {
@@ -266,7 +266,7 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 }
 
 // cacheLoaded caches a loaded state. Call it before a caller or a decision receives the state.
-func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S]) {
+func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
 	if r.cache == nil || l.version == 0 || l.resumePoint != nil {
 		return
 	}
@@ -282,14 +282,14 @@ func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S])
 // copyCommitted returns a copy of the state after the member's events, if that is worth its cost. A state with maps,
 // slices or pointers must be folded again, because the decision may have modified those. That pays only for a small
 // one, and only if it saves the next command a read.
-func (m *typedMember[S, E]) copyCommitted() (stateCopy[S], bool) {
+func (m *member) copyCommitted() (stateCopy, bool) {
 	copier := m.repository.copier
 	if !copier.plain && (!m.work.grouped || m.base.version > 0 && m.resumePoint.state.size() >= minTailStateBytes) {
-		return stateCopy[S]{}, false
+		return stateCopy{}, false
 	}
 	state, err := m.committedState()
 	if err != nil {
-		return stateCopy[S]{}, false
+		return stateCopy{}, false
 	}
 	copied, err := copier.copy(state)
 	return copied, err == nil
@@ -297,7 +297,7 @@ func (m *typedMember[S, E]) copyCommitted() (stateCopy[S], bool) {
 
 // cacheCommitted caches the state that a command has committed. Otherwise the cache keeps the state from before the
 // command, and the next load folds the command's events.
-func (m *typedMember[S, E]) cacheCommitted() {
+func (m *member) cacheCommitted() {
 	r := m.repository
 	if r.cache == nil {
 		return
@@ -321,10 +321,10 @@ func (m *typedMember[S, E]) cacheCommitted() {
 			after.snapshotAt = f.Now // the stream's first event has just been recorded
 		}
 	}
-	r.cache.put(stream, resumePoint[S]{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
+	r.cache.put(stream, resumePoint{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
 }
 
-func (r *Repository[S, E]) evict(stream eventstore.StreamID) {
+func (r *repository) evict(stream eventstore.StreamID) {
 	if r.cache != nil {
 		r.cache.remove(stream)
 	}

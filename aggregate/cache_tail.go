@@ -18,21 +18,21 @@ const (
 )
 
 // tail is the events that follow a copied state, in stored form, so that two folds share no memory. It is immutable.
-type tail[S any] struct {
+type tail struct {
 	events []eventstore.RecordedEvent
 	bytes  int
-	fold   func(S, []eventstore.RecordedEvent) (S, error)
+	fold   func(stateBox, []eventstore.RecordedEvent) (stateBox, error)
 }
 
 // recordTail passes events through. Afterwards, extended returns a copy of the state after them, or nil if that state
 // must be copied anew. Events with personal fields never form a tail, because decoding them needs their keys.
-func (r *Repository[S, E]) recordTail(
-	from *resumePoint[S], events iter.Seq2[eventstore.RecordedEvent, error],
-) (_ iter.Seq2[eventstore.RecordedEvent, error], extended func() *stateCopy[S]) {
+func (r *repository) recordTail(
+	from *resumePoint, events iter.Seq2[eventstore.RecordedEvent, error],
+) (_ iter.Seq2[eventstore.RecordedEvent, error], extended func() *stateCopy) {
 	if from.state.copier.plain || r.erasures.applies() || from.state.size() < minTailStateBytes {
-		return events, func() *stateCopy[S] { return nil }
+		return events, func() *stateCopy { return nil }
 	}
-	copied, next := from.state, tail[S]{fold: r.foldTail}
+	copied, next := from.state, tail{fold: r.foldTail}
 	if copied.tail != nil {
 		next.events, next.bytes = slices.Clip(copied.tail.events), copied.tail.bytes
 	}
@@ -52,7 +52,7 @@ func (r *Repository[S, E]) recordTail(
 			}
 		}
 	}
-	return recording, func() *stateCopy[S] {
+	return recording, func() *stateCopy {
 		if !fits {
 			return nil
 		}
@@ -61,8 +61,8 @@ func (r *Repository[S, E]) recordTail(
 	}
 }
 
-func (r *Repository[S, E]) foldTail(state S, events []eventstore.RecordedEvent) (S, error) {
-	l := loaded[S]{state: state, stateInfo: stateInfo{version: events[0].Version - 1}}
+func (r *repository) foldTail(state stateBox, events []eventstore.RecordedEvent) (stateBox, error) {
+	l := loaded{state: state, stateInfo: stateInfo{version: events[0].Version - 1}}
 	for _, e := range events {
 		if err := r.foldOne(&l, eventstore.StreamID{}, e, nil); err != nil {
 			return state, err

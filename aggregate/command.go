@@ -27,17 +27,17 @@ type command struct {
 	config    handleConfig
 	start     time.Time
 	key       *commandKey // nil without an idempotency key
-	previous  any         // the member of an earlier staged command; see executeStaged
+	previous  *member     // the member of an earlier staged command; see executeStaged
 	ahead     *decision   // the decision of the next attempt, if it is already made; see executeInAttempt
 
-	work          *Work                       // the latest unit of work
-	sent          bool                        // the latest attempt sent an append
-	conflicting   member                      // the aggregate on which that append conflicted, or nil
-	resumePoints  map[eventstore.StreamID]any // see [Work]
-	streams       []eventstore.StreamID       // the streams that the command is known to use
-	tags          map[tagging.Key]bool        // the tags and unique values that it is known to use
-	queues        []queueKey                  // the per-stream queues that the next attempt must enter
-	heldQueues    []queueKey                  // the queues that the command has entered
+	work          *Work                               // the latest unit of work
+	sent          bool                                // the latest attempt sent an append
+	conflicting   *member                             // the aggregate on which that append conflicted, or nil
+	resumePoints  map[eventstore.StreamID]resumePoint // see [Work]
+	streams       []eventstore.StreamID               // the streams that the command is known to use
+	tags          map[tagging.Key]bool                // the tags and unique values that it is known to use
+	queues        []queueKey                          // the per-stream queues that the next attempt must enter
+	heldQueues    []queueKey                          // the queues that the command has entered
 	releaseQueues func()
 	lookedUp      bool // the latest attempt began by looking up the key
 

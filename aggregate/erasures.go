@@ -75,7 +75,7 @@ func (e *erasureTracker) read(ctx context.Context) (personal.Erasures, error) {
 
 // countErasures returns the erasure count of a stream's tenant, or that of a store without tenants. stream is a stored
 // ID. After an erasure, it also evicts the cached states that may hold forgotten values, in any tenant.
-func (r *Repository[S, E]) countErasures(ctx context.Context, stream eventstore.StreamID) (uint64, error) {
+func (r *repository) countErasures(ctx context.Context, stream eventstore.StreamID) (uint64, error) {
 	if r.erasures.counter == nil || !r.erasures.applies() {
 		return 0, nil
 	}
@@ -104,7 +104,7 @@ func erasuresOf(counts personal.Erasures, stream eventstore.StreamID) uint64 {
 func replace(value *atomic.Uint64, n uint64) bool { return value.Load() != n && value.Swap(n) != n }
 
 // fingerprint identifies the snapshots that are valid at an erasure count. erase_all_copies in SQL parses the suffix.
-func (r *Repository[S, E]) fingerprint(erasures uint64) string {
+func (r *repository) fingerprint(erasures uint64) string {
 	if !r.erasures.applies() {
 		return r.snapshots.fingerprint
 	}

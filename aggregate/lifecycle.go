@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // ClosedBy declares that an event of type T closes its aggregate. Later commands are refused with
@@ -54,12 +53,14 @@ func hasType(catalog *eventstore.Catalog, name string, types []reflect.Type) boo
 }
 
 // Closes reports whether the event closes its aggregate; see [ClosedBy].
-func (t *Type[S, E]) Closes(event E) bool {
-	return len(t.closing) > 0 && slices.Contains(t.closing, reflect.TypeOf(event))
+func (t *Type[S, E]) Closes(event E) bool { return t.core.closes(event) }
+
+func (l lifecycle) closes(event any) bool {
+	return len(l.closing) > 0 && slices.Contains(l.closing, reflect.TypeOf(event))
 }
 
 // closedAt reports whether an aggregate that ends with the stored event is closed.
-func (t *Type[S, E]) closedAt(last eventstore.RecordedEvent) bool {
+func (t *definition) closedAt(last eventstore.RecordedEvent) bool {
 	if len(t.closing) == 0 || t.catalog.Contains(last.Type) {
 		return hasType(t.catalog, last.Type, t.closing)
 	}
@@ -70,6 +71,12 @@ func (t *Type[S, E]) closedAt(last eventstore.RecordedEvent) bool {
 // Apply is like [Type.Fold] for a newly decided event. Like a command, it returns [ErrMisuse] for an opening event
 // that does not carry exactly the given state; see [StartsOverAt]. It needs no store.
 func (t *Type[S, E]) Apply(state S, event E) (S, error) {
+	applied, err := t.core.apply(stateBox{&state}, event)
+	return unbox[S](applied), err
+}
+
+// apply changes state in place.
+func (t *definition) apply(state stateBox, event any) (stateBox, error) {
 	if len(t.opening) == 0 || !slices.Contains(t.opening, reflect.TypeOf(event)) {
 		return t.evolve(state, event), nil
 	}
@@ -77,13 +84,12 @@ func (t *Type[S, E]) Apply(state S, event E) (S, error) {
 	if err != nil {
 		return state, err
 	}
-	var zero S
-	carried := t.evolve(zero, copied)
-	if field, differs := roundtrip.Difference(&state, &carried, false); differs { // before evolve modifies state
+	carried := t.evolve(stateBox{}, copied)
+	if field, differs := t.state.difference(state, carried, false); differs { // before evolve modifies state
 		return state, misuse("opening event %T does not carry %s: copy it from the state, and change it with a separate event", event, field)
 	}
 	state = t.evolve(state, event)
-	if field, differs := roundtrip.Difference(&state, &carried, true); differs {
+	if field, differs := t.state.difference(state, carried, true); differs {
 		return state, misuse("opening event %T changes %s: in Evolve, replace its value with that of the event", event, field)
 	}
 	return state, nil
@@ -91,20 +97,20 @@ func (t *Type[S, E]) Apply(state S, event E) (S, error) {
 
 // applyDecided folds the events of one decision into the member's state. If one follows a closing event, it refuses
 // the decision and changes nothing.
-func (m *typedMember[S, E]) applyDecided(stored []eventstore.EventData, events []E) (err error) {
+func (m *member) applyDecided(stored []eventstore.EventData, events []any) (err error) {
 	r := m.repository
-	if i := slices.IndexFunc(events, r.typ.Closes); i >= 0 && i < len(events)-1 {
+	if i := slices.IndexFunc(events, r.typ.closes); i >= 0 && i < len(events)-1 {
 		m.stateObserved = true
 		return fmt.Errorf("%w by %T: make that the last event of the decision", &eventstore.ClosedError{Stream: m.id}, events[i])
 	}
 	for i, event := range events {
-		if m.state, err = r.typ.Apply(m.state, event); err != nil {
+		if m.state, err = r.typ.apply(m.state, event); err != nil {
 			return m.work.fail(&storeError{m.work.operation, fmt.Errorf("event %d of %s: %w", i+1, m.id, err)})
 		}
 		if hasType(r.typ.catalog, stored[i].Type, r.typ.opening) {
 			stored[i].Metadata, m.periodStart = r.periods.stamp.Merge(stored[i].Metadata), len(m.pending)+i+1
 		}
 	}
-	m.closes = r.typ.Closes(events[len(events)-1])
+	m.closes = r.typ.closes(events[len(events)-1])
 	return nil
 }

@@ -68,6 +68,11 @@ func FromEvents() LoadOption { return func(c *loadConfig) { c.replay = true } }
 //   - [eventstore.ErrNewerVersion] for an event that a newer release wrote. Send the request to a newer process.
 //   - [*eventstore.DecodeError] for an event that this release cannot decode.
 func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOption) (Loaded[S], error) {
+	state, version, err := r.core.loadByID(ctx, id, opts)
+	return Loaded[S]{State: unbox[S](state), Version: version}, err
+}
+
+func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption) (stateBox, eventstore.Version, error) {
 	var config loadConfig
 	for _, opt := range opts {
 		opt(&config)
@@ -77,12 +82,12 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 	}
 	stream, err := r.stream(ctx, id)
 	if err != nil {
-		return Loaded[S]{}, fmt.Errorf("aggregate: load %s: %w", r.typ.Stream(id), err)
+		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", r.typ.stream(id), err)
 	}
 	if observer, ok := r.store.(categoryObserver); ok {
 		observer.NoteLoad(ctx, stream.Category)
 	}
-	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded[S], error) {
+	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {
 		switch {
 		case config.asOf != nil:
 			return r.loadAsOf(ctx, stream, config)
@@ -94,23 +99,23 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 		return r.read(ctx, stream)
 	})
 	if err != nil {
-		return Loaded[S]{}, fmt.Errorf("aggregate: load %s: %w", stream, err)
+		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}
-	return Loaded[S]{State: state.state, Version: state.version}, nil
+	return state.state, state.version, nil
 }
 
 // loaded is the result of a load, before any decision.
-type loaded[S any] struct {
-	state S
+type loaded struct {
+	state stateBox
 	stateInfo
 	origin
 	// resumePoint is a copy of state, if the load already has one. See newResumePoint.
-	resumePoint   *resumePoint[S]
-	extended      *stateCopy[S] // a copy of state that is not cached yet, or nil; see recordTail
-	folded        int           // the number of events that this load folded
-	closed        bool          // the last event closes the aggregate
-	cached        bool          // the load started from a resume point
-	fromCheckable bool          // that resume point was checkable
+	resumePoint   *resumePoint
+	extended      *stateCopy // a copy of state that is not cached yet, or nil; see recordTail
+	folded        int        // the number of events that this load folded
+	closed        bool       // the last event closes the aggregate
+	cached        bool       // the load started from a resume point
+	fromCheckable bool       // that resume point was checkable
 }
 
 // stateInfo describes how a state was loaded. The cache and the snapshot policy use it.
@@ -145,12 +150,12 @@ func withType(types []string, name string) []string {
 
 // load returns the current state. It starts from the cache if possible, or else from a snapshot, the current
 // period or the first event.
-func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
-	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) { return r.read(ctx, stream) })
+func (r *repository) load(ctx context.Context, stream eventstore.StreamID) (loaded, error) {
+	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded, error) { return r.read(ctx, stream) })
 }
 
 // read is load without the span and the observation.
-func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID) (state loaded[S], err error) {
+func (r *repository) read(ctx context.Context, stream eventstore.StreamID) (state loaded, err error) {
 	erasures, err := r.countErasures(ctx, stream)
 	if err != nil {
 		return state, err
@@ -166,7 +171,7 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 			}
 			r.evict(stream)
 			if err != nil {
-				return loaded[S]{}, err
+				return loaded{}, err
 			}
 		}
 	}
@@ -183,7 +188,7 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 		state, err = r.loadWithSnapshot(ctx, stream, r.fingerprint(erasures))
 	}
 	if err != nil {
-		return loaded[S]{}, err
+		return loaded{}, err
 	}
 	state.generation, state.snapshotCount, state.replayed, state.erasures = generation, snapshotCount, state.folded, erasures
 	r.cacheLoaded(stream, &state)
@@ -192,8 +197,8 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 
 // observeLoad runs load inside a span and reports it to the observer. If policyApplies, it also reports by how many
 // events the load exceeded the snapshot policy's bound.
-func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.StreamID, policyApplies bool,
-	load func(context.Context) (loaded[S], error)) (state loaded[S], err error) {
+func (r *repository) observeLoad(ctx context.Context, stream eventstore.StreamID, policyApplies bool,
+	load func(context.Context) (loaded, error)) (state loaded, err error) {
 	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
 	defer span.End(&err)
 	start := time.Now()
@@ -215,7 +220,7 @@ func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.St
 	return state, err
 }
 
-func (r *Repository[S, E]) loadAt(ctx context.Context, stream eventstore.StreamID, v eventstore.Version) (loaded[S], error) {
+func (r *repository) loadAt(ctx context.Context, stream eventstore.StreamID, v eventstore.Version) (loaded, error) {
 	invalid := func(reason string) error {
 		return &eventstore.InvalidError{
 			Field: "AtVersion", Value: strconv.FormatInt(int64(v), 10), Reason: reason, Remedy: "ask for a version that the stream has",
@@ -223,18 +228,18 @@ func (r *Repository[S, E]) loadAt(ctx context.Context, stream eventstore.StreamI
 	}
 	switch {
 	case v < 0:
-		return loaded[S]{}, invalid("is negative")
+		return loaded{}, invalid("is negative")
 	case v == 0:
-		return loaded[S]{}, stream.Validate()
+		return loaded{}, stream.Validate()
 	}
 	state, err := r.replay(ctx, stream, eventstore.Range{To: v})
 	if err == nil && state.version < v {
-		return loaded[S]{}, invalid(fmt.Sprintf("is later than the last version, %d", state.version))
+		return loaded{}, invalid(fmt.Sprintf("is later than the last version, %d", state.version))
 	}
 	return state, err
 }
 
-func (r *Repository[S, E]) loadAsOf(ctx context.Context, stream eventstore.StreamID, config loadConfig) (state loaded[S], err error) {
+func (r *repository) loadAsOf(ctx context.Context, stream eventstore.StreamID, config loadConfig) (state loaded, err error) {
 	t := *config.asOf
 	invalid := func(reason, remedy string) error {
 		return &eventstore.InvalidError{Field: "AsOf", Value: t.Format(time.RFC3339Nano), Reason: reason, Remedy: remedy}
@@ -259,24 +264,24 @@ func (r *Repository[S, E]) loadAsOf(ctx context.Context, stream eventstore.Strea
 	return state, nil
 }
 
-func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) (loaded[S], error) {
+func (r *repository) replay(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) (loaded, error) {
 	if err := stream.Validate(); err != nil {
-		return loaded[S]{}, err
+		return loaded{}, err
 	}
-	var state loaded[S]
+	var state loaded
 	err := r.fold(&state, stream, r.readForFold(ctx, stream, within))
 	return state, err
 }
 
 // readForFold reads events for foldOne. They may have only their stream, ID, version, position and the fields needed to
 // decode them. The first event of a stream also has RecordedAt.
-func (r *Repository[S, E]) readForFold(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+func (r *repository) readForFold(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return r.store.ReadStream(prefetch.ForFold(ctx, r.store), stream, within)
 }
 
 // explainUnknownType returns err, unless that reports an unknown event type. It then decodes the event again with its
 // headers, which may show that a newer release has renamed or split a known type.
-func (r *Repository[S, E]) explainUnknownType(ctx context.Context, stream eventstore.StreamID, err error) error {
+func (r *repository) explainUnknownType(ctx context.Context, stream eventstore.StreamID, err error) error {
 	unknown, ok := errors.AsType[*eventstore.UnknownTypeError](err)
 	if !ok {
 		return err
@@ -293,7 +298,7 @@ func (r *Repository[S, E]) explainUnknownType(ctx context.Context, stream events
 }
 
 // fold folds events into state. The first event must directly follow the version of state.
-func (r *Repository[S, E]) fold(state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) error {
+func (r *repository) fold(state *loaded, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) error {
 	_, err := r.foldAfter(state, stream, events, nil, nil)
 	return err
 }
@@ -301,8 +306,8 @@ func (r *Repository[S, E]) fold(state *loaded[S], stream eventstore.StreamID, ev
 // foldAfter is like fold, but events begins with the last event that state already includes. isLast recognizes that
 // event, and found is false if it is missing. each is called with the upcast type of every folded event. Both functions
 // may be nil.
-func (r *Repository[S, E]) foldAfter(
-	state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error],
+func (r *repository) foldAfter(
+	state *loaded, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error],
 	isLast func(eventstore.RecordedEvent) bool, each func(eventType string),
 ) (found bool, err error) {
 	found = isLast == nil || state.version == 0
@@ -324,13 +329,12 @@ func (r *Repository[S, E]) foldAfter(
 }
 
 // foldOne folds a stored event. The event counts as one version, even if an upcaster splits or retires it.
-func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID, recorded eventstore.RecordedEvent, each func(string)) error {
+func (r *repository) foldOne(state *loaded, stream eventstore.StreamID, recorded eventstore.RecordedEvent, each func(string)) error {
 	if recorded.Version != state.version+1 {
 		// Skipping an event would produce a state that never existed.
 		return fmt.Errorf("stream %q has version %d where %d must follow: its history is not complete", stream, recorded.Version, state.version+1)
 	}
-	apply := func(eventType string, event E) {
-		state.state = r.typ.evolve(state.state, event)
+	noteType := func(eventType string) {
 		if each != nil {
 			each(eventType)
 		}
@@ -339,18 +343,19 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 		}
 	}
 	if r.typ.catalog.Contains(recorded.Type) { // fast path: an event with a current type decodes to one value, so no slice is needed
-		event, err := r.typ.decode(recorded)
-		if err != nil {
+		var err error
+		if state.state, err = r.typ.evolveStored(state.state, recorded); err != nil {
 			return err
 		}
-		apply(recorded.Type, event)
+		noteType(recorded.Type)
 	} else {
 		parts, err := r.typ.catalog.DecodeAll(recorded)
 		if err != nil {
 			return err
 		}
 		for _, part := range parts {
-			apply(part.Type, part.Payload.(E)) // checked by Define
+			state.state = r.typ.evolve(state.state, part.Payload)
+			noteType(part.Type)
 		}
 	}
 	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)

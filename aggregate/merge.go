@@ -78,7 +78,7 @@ func (allowed mergeRules) allows(decided []eventstore.EventData, by string) bool
 }
 
 // mergeable reports whether the pending events could be merged after some concurrent events.
-func (m *typedMember[S, E]) mergeable() bool {
+func (m *member) mergeable() bool {
 	if m.creating || m.stateObserved || !m.canMerge || len(m.pending) == 0 || m.periodStart > 0 {
 		return false
 	}
@@ -93,18 +93,18 @@ func (m *typedMember[S, E]) mergeable() bool {
 // merge reads the concurrent events and, if the rules allow it, rebases the pending events onto them. If it returns
 // false, the command must decide again, and the next load reuses the events that merge has read. merge ignores errors,
 // because that load reports them.
-func (m *typedMember[S, E]) merge(ctx context.Context) bool {
+func (m *member) merge(ctx context.Context) bool {
 	if !m.mergeable() {
 		return false
 	}
 	r, from := m.repository, m.base.version
-	next := loaded[S]{stateInfo: stateInfo{erasures: m.base.erasures}}
+	next := loaded{stateInfo: stateInfo{erasures: m.base.erasures}}
 	if from > 0 {
 		state, err := m.resumePoint.state.restore()
 		if err != nil {
 			return false
 		}
-		next = loaded[S]{state: state, stateInfo: m.resumePoint.stateInfo}
+		next = loaded{state: state, stateInfo: m.resumePoint.stateInfo}
 	}
 	valid := true
 	found, err := r.foldAfter(&next, m.id, r.readForFold(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"iter"
 	"log/slog"
-	"reflect"
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -30,21 +29,21 @@ type periods struct {
 }
 
 // newPeriods returns nil if typ has no opening events.
-func newPeriods[S, E any](store Store, typ *Type[S, E], policy snapshot.Policy) *periods {
+func newPeriods(store Store, typ *definition, policy snapshot.Policy) *periods {
 	if len(typ.opening) == 0 {
 		return nil
 	}
 	policy = policy.WithDefaults()
-	state := reflect.TypeFor[S]()
+	state := typ.state.goType
 	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.
 	format := roundtrip.NewVerifier(state, "").Shape() + upcast.Of(typ.catalog).Fingerprint()
-	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store, typ.evolve), logger: policy.Logger}
+	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store, typ.userEvolve), logger: policy.Logger}
 	p.stamp.Headers = map[string]string{periodHeader: p.fingerprint + p.builds.parameter()}
 	return p
 }
 
 // forLoad returns the context for a read of the current state from store, which may then skip earlier periods.
-func (r *Repository[S, E]) forLoad(ctx context.Context, store any) context.Context {
+func (r *repository) forLoad(ctx context.Context, store any) context.Context {
 	if r.periods == nil {
 		return prefetch.ForFold(ctx, store)
 	}
@@ -52,16 +51,16 @@ func (r *Repository[S, E]) forLoad(ctx context.Context, store any) context.Conte
 }
 
 // loadPeriod returns the current state without using a snapshot.
-func (r *Repository[S, E]) loadPeriod(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
+func (r *repository) loadPeriod(ctx context.Context, stream eventstore.StreamID) (loaded, error) {
 	if err := stream.Validate(); err != nil {
-		return loaded[S]{}, err
+		return loaded{}, err
 	}
 	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store), stream, eventstore.Range{}))
 }
 
 // foldPeriod folds events that begin with the stream's first event or with an opening event. If that opening event
 // cannot be trusted, it replays the whole stream instead.
-func (r *Repository[S, E]) foldPeriod(ctx context.Context, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) (state loaded[S], err error) {
+func (r *repository) foldPeriod(ctx context.Context, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) (state loaded, err error) {
 	var opening *eventstore.RecordedEvent
 	var usable bool
 	for e, err := range events {
@@ -96,7 +95,7 @@ func stampOf(opening eventstore.RecordedEvent) snapshot.Snapshot {
 // loadAndAuditPeriod replays the stream, and compares the states before and after the opening event with the state that
 // the event carries. If a usable event lacks something, this repository ignores all opening events of its build. If the
 // event overwrites something, a replay cannot help, so that is only reported.
-func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent, usable bool) (loaded[S], error) {
+func (r *repository) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent, usable bool) (loaded, error) {
 	if !hasType(r.typ.catalog, opening.Type, r.typ.opening) { // Evolve may not expect this event in the zero state
 		return r.replay(ctx, stream, eventstore.Range{})
 	}
@@ -104,16 +103,16 @@ func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream events
 	if err != nil {
 		return state, err
 	}
-	carried := loaded[S]{stateInfo: stateInfo{version: opening.Version - 1}}
+	carried := loaded{stateInfo: stateInfo{version: opening.Version - 1}}
 	if err := r.foldOne(&carried, stream, opening, nil); err != nil {
 		return state, err
 	}
-	before, differed := roundtrip.Difference(&state.state, &carried.state, false)
+	before, differed := r.typ.state.difference(state.state, carried.state, false)
 	if err := r.foldOne(&state, stream, opening, nil); err != nil {
 		return state, err
 	}
 	p := r.periods
-	switch after, differs := roundtrip.Difference(&state.state, &carried.state, false); {
+	switch after, differs := r.typ.state.difference(state.state, carried.state, false); {
 	case differs && usable && p.builds.markStale(stampOf(opening)):
 		p.logger.WarnContext(ctx, "aggregate: opening events of another build differ from a replay; ignoring them",
 			"category", r.typ.category, "difference", after)

@@ -79,8 +79,8 @@ func (c *command) decideAhead(ctx context.Context) (d *decision) {
 // it on the states that the earlier command saw, and compares the events. It also sets the result, which is not stored.
 func (c *command) repeats(ctx context.Context, earlier *Receipt, began time.Time) (bool, error) {
 	w := &Work{
-		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{},
-		resumePoints: map[eventstore.StreamID]any{}, pinned: map[eventstore.StreamID]eventstore.Version{},
+		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
+		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
 	}
 	written := 0
 	for stream, events := range earlier.events {
@@ -108,19 +108,19 @@ func (c *command) repeats(ctx context.Context, earlier *Receipt, began time.Time
 }
 
 // pendingAreStored reports whether the stream has the pending events, directly after the member's base version.
-func (m *typedMember[S, E]) pendingAreStored(began time.Time) (bool, error) {
+func (m *member) pendingAreStored(began time.Time) (bool, error) {
 	if len(m.pending) == 0 {
 		return true, nil
 	}
-	typ := m.repository.typ
+	catalog := m.repository.typ.catalog
 	compared := 0
 	for recorded, err := range m.work.store.ReadStream(m.work.ctx, m.id, eventstore.Range{From: m.base.version + 1, To: m.version()}) {
 		if err != nil {
 			return false, wrapStoreError(m.work.operation, err)
 		}
-		stored, storedErr := typ.decode(recorded)
+		stored, storedErr := catalog.Decode(recorded)
 		recorded.EventData = m.pending[compared]
-		pending, pendingErr := typ.decode(recorded)
+		pending, pendingErr := catalog.Decode(recorded)
 		if err := errors.Join(storedErr, pendingErr); err != nil {
 			return false, wrapStoreError(m.work.operation, err)
 		}

@@ -91,7 +91,7 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 
 // execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
-	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]any{}
+	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]resumePoint{}
 	if replay.Active(ctx) { // a replay could refuse a command that once succeeded, because the state has changed
 		return Receipt{Repeated: true}, nil
 	}
@@ -244,7 +244,7 @@ func (c *command) decide(ctx context.Context) error {
 		c.work = ahead.work
 		return ahead.err
 	}
-	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
+	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

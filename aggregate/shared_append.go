@@ -27,14 +27,15 @@ type linkedAppend struct {
 	queued bool // the store has taken over the fate
 }
 
-// tipState is the state of a [chain.Tip]. The member is a copy, which a merge does not change.
-type tipState[S, E any] struct {
-	member typedMember[S, E]
+// tipState is the state of a [chain.Tip]. The member is a copy, which a merge does not change. It shares the box of its
+// state with the original: nothing folds into that box after the decision, because a merge takes a new one.
+type tipState struct {
+	member member
 	append *pendingAppend
 }
 
-func (m *typedMember[S, E]) tip(own *pendingAppend) (*chain.Tip, chain.Base) {
-	state := &tipState[S, E]{member: *m, append: own}
+func (m *member) tip(own *pendingAppend) (*chain.Tip, chain.Base) {
+	state := &tipState{member: *m, append: own}
 	state.member.work = nil
 	base := chain.Base{Version: m.base.version}
 	if m.base.after != nil {

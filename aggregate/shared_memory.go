@@ -13,8 +13,8 @@ import (
 // memory lets one decision take states from the process's memory instead of the store.
 type memory struct {
 	chains  *chain.Table
-	earlier map[eventstore.StreamID]member // of the previous decision of the attempt
-	queued  []queueKey                     // the queues that the command holds
+	earlier map[eventstore.StreamID]*member // of the previous decision of the attempt
+	queued  []queueKey                      // the queues that the command holds
 	// confirming is set if the decision may be the command's answer. Every state must then have been read by the command.
 	confirming bool
 }
@@ -33,13 +33,13 @@ type stateSource struct {
 	origin
 }
 
-func (m *typedMember[S, E]) source() stateSource {
+func (m *member) source() stateSource {
 	return stateSource{m.id, m.base.stateInfo, m.base.origin}
 }
 
 // recall returns the stream's state if w can have it without a read. In order of preference, that is the state after
 // the last uncommitted append, the one that the previous decision has read, or a cached one.
-func (r *Repository[S, E]) recall(w *Work, stream eventstore.StreamID) (state loaded[S], ok bool) {
+func (r *repository) recall(w *Work, stream eventstore.StreamID) (state loaded, ok bool) {
 	from := w.memory
 	if from == nil || !r.useQueues || r.copier == nil || len(w.conditions) > 0 {
 		return state, false
@@ -49,18 +49,18 @@ func (r *Repository[S, E]) recall(w *Work, stream eventstore.StreamID) (state lo
 	if err != nil || eventsOnly {
 		return state, false
 	}
-	isCurrent := func(m *typedMember[S, E]) bool {
+	isCurrent := func(m *member) bool {
 		return m.repository == r && m.base.erasures == erasures && (m.base.version == 0 || m.base.generation == generation)
 	}
 	tip := from.chains.Last(stream)
 	cached, isCached := r.cache.get(stream)
-	earlier, _ := from.earlier[stream].(*typedMember[S, E])
+	earlier := from.earlier[stream]
 	contested := from.chains.Contested(stream)
 	guess := contested && !slices.Contains(from.queued, queueKey{r.store, stream}) // the other process has its turn first
 
 	switch {
 	case tip != nil && !from.confirming:
-		last, ok := tip.State.(*tipState[S, E])
+		last, ok := tip.State.(*tipState)
 		if !ok || !isCurrent(&last.member) {
 			return state, false
 		}
@@ -82,21 +82,21 @@ func (r *Repository[S, E]) recall(w *Work, stream eventstore.StreamID) (state lo
 	}
 	state.generation = generation
 	state.cached = true
-	state, _ = r.observeLoad(w.ctx, stream, true, func(context.Context) (loaded[S], error) { return state, nil })
+	state, _ = r.observeLoad(w.ctx, stream, true, func(context.Context) (loaded, error) { return state, nil })
 	return state, true
 }
 
 // restore returns a state that the caller owns.
-func (p resumePoint[S]) restore() (loaded[S], error) {
+func (p resumePoint) restore() (loaded, error) {
 	state, err := p.state.restore()
-	return loaded[S]{state: state, stateInfo: p.stateInfo, resumePoint: &p}, err
+	return loaded{state: state, stateInfo: p.stateInfo, resumePoint: &p}, err
 }
 
 // reusable reports whether a later decision of the command can start from the state that m has read.
-func (m *typedMember[S, E]) reusable() bool { return m.canMerge && !m.base.recalled && !m.outdated }
+func (m *member) reusable() bool { return m.canMerge && !m.base.recalled && !m.outdated }
 
 // baseAgain returns a new copy of the state that m has loaded.
-func (m *typedMember[S, E]) baseAgain() (state loaded[S], err error) {
+func (m *member) baseAgain() (state loaded, err error) {
 	if m.base.version > 0 {
 		state, err = m.resumePoint.restore()
 	}
@@ -106,7 +106,7 @@ func (m *typedMember[S, E]) baseAgain() (state loaded[S], err error) {
 }
 
 // noteRead learns from a read whether other processes write the streams that this one has written last.
-func (r *Repository[S, E]) noteRead(from *memory, stream eventstore.StreamID, state loaded[S]) {
+func (r *repository) noteRead(from *memory, stream eventstore.StreamID, state loaded) {
 	if from == nil || !state.fromCheckable {
 		return
 	}
@@ -128,7 +128,7 @@ func (r *Repository[S, E]) noteRead(from *memory, stream eventstore.StreamID, st
 }
 
 // distrust makes the next command read the member's stream.
-func (m *typedMember[S, E]) distrust() {
+func (m *member) distrust() {
 	if m.base.recalled && m.base.after == nil {
 		m.repository.misses.add(true)
 	}
@@ -153,13 +153,13 @@ func (r *missRate) add(missed bool) {
 }
 
 // chainable reports whether a later command could continue from the member's state.
-func (m *typedMember[S, E]) chainable() bool {
+func (m *member) chainable() bool {
 	return m.repository.useQueues && m.repository.copier != nil && (m.canMerge || m.base.version == 0)
 }
 
 // markOutdated reports whether the member's state is known to be behind. waited is set if the command has waited in the
 // stream's queue since the load.
-func (m *typedMember[S, E]) markOutdated(waited bool) bool {
+func (m *member) markOutdated(waited bool) bool {
 	cached, _ := m.repository.cache.get(m.id)
 	behind := cached.version > m.base.version || waited && m.base.after == nil
 	m.outdated = m.base.guessed || behind && !m.creating
@@ -167,8 +167,8 @@ func (m *typedMember[S, E]) markOutdated(waited bool) bool {
 }
 
 // touched yields the members that were loaded or created.
-func (w *Work) touched() iter.Seq[member] {
-	return func(yield func(member) bool) {
+func (w *Work) touched() iter.Seq[*member] {
+	return func(yield func(*member) bool) {
 		for _, m := range w.order {
 			if m.isTouched() && !yield(m) {
 				return
@@ -179,7 +179,7 @@ func (w *Work) touched() iter.Seq[member] {
 
 // recalled reports whether the decision rests on a state from memory.
 func (w *Work) recalled() bool {
-	return slices.ContainsFunc(w.order, func(m member) bool { return m.source().recalled })
+	return slices.ContainsFunc(w.order, func(m *member) bool { return m.source().recalled })
 }
 
 // chainable reports whether later commands can build on the decision. A boundary does not see uncommitted events.

@@ -25,54 +25,54 @@ var (
 	errEventMissing  = errors.New("the snapshot's last event is not in the stream")
 )
 
-type snapshots[S any] struct {
+type snapshots struct {
 	store       snapshot.Store
 	policy      snapshot.Policy
 	fingerprint string
 	bound       int // the most events that the policy expects a load to fold; negative if unbounded
 	failures    failureLog
 	queue       *snapshotQueue
-	copier      *stateCopier[S]                                      // encodes with the policy's codec
+	copier      *stateCopier                                         // encodes with the policy's codec
 	exact       bool                                                 // see exactFormat
 	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
 	builds      *builds
 }
 
-func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *eventstore.Catalog, evolve any, save func(snapshotJob) bool) (*snapshots[S], error) {
+func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
 	policy = policy.WithDefaults()
-	if err := checkState[S](policy.Codec); err != nil {
+	if err := checkState(typ.state, policy.Codec); err != nil {
 		return nil, err
 	}
 	bound, bounded := policy.Bound()
 	if !bounded {
 		bound = -1
 	}
-	format := policy.Codec.ContentType() + upcast.Of(events).Fingerprint() // upcasters change the folded state
+	format := policy.Codec.ContentType() + upcast.Of(typ.catalog).Fingerprint() // upcasters change the folded state
 	if _, ok := store.(interface{ KeyedByEventShapes() }); ok {
-		for _, name := range events.Types() {
-			t, _ := events.GoType(name)
+		for _, name := range typ.catalog.Types() {
+			t, _ := typ.catalog.GoType(name)
 			format += snapshot.Fingerprint(t, name, 0)
 		}
 	}
-	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), format, policy.Revision)
+	fingerprint := snapshot.Fingerprint(typ.state.goType, format, policy.Revision)
 	audited, _ := lru.New[eventstore.StreamID, eventstore.Position](maxAudited) // the size is valid
-	return &snapshots[S]{
+	return &snapshots{
 		store: store, policy: policy, fingerprint: fingerprint, bound: bound,
 		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
 		queue:    newSnapshotQueue(policy.Queue, save),
-		copier:   newEncodingCopier[S](policy.Codec), exact: exactFormat[S](policy.Codec.ContentType()), audited: audited,
-		builds: newBuilds(store, evolve),
+		copier:   newEncodingCopier(typ.state, policy.Codec), exact: exactFormat(typ.state, policy.Codec.ContentType()), audited: audited,
+		builds: newBuilds(store, typ.userEvolve),
 	}, nil
 }
 
-func (s *snapshots[S]) encode(state S) (data []byte, err error) {
+func (s *snapshots) encode(state stateBox) (data []byte, err error) {
 	copied, err := s.copier.copy(state)
 	return copied.data, err
 }
 
-func (s *snapshots[S]) decode(data []byte) (state S, err error) {
+func (s *snapshots) decode(data []byte) (state stateBox, err error) {
 	defer recoverAs(&err, "decode")
-	if err = s.policy.Codec.Unmarshal(data, &state); err != nil {
+	if err = s.policy.Codec.Unmarshal(data, s.copier.state.pointerTo(&state)); err != nil {
 		err = fmt.Errorf("decode: %w", err)
 	}
 	return state, err
@@ -81,9 +81,9 @@ func (s *snapshots[S]) decode(data []byte) (state S, err error) {
 // loadWithSnapshot loads the newest snapshot and folds the events after it. If that snapshot is unusable, it tries the
 // older ones, and finally replays the whole stream. A snapshot failure causes one warning. It is an error only if it
 // leaves the caller's transaction unusable.
-func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded[S], error) {
+func (r *repository) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded, error) {
 	if err := stream.Validate(); err != nil {
-		return loaded[S]{}, err
+		return loaded{}, err
 	}
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
@@ -93,7 +93,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 		if err != nil {
 			state, replayErr := r.replay(ctx, stream, eventstore.Range{})
 			if joined.Active(ctx) && (errors.Is(replayErr, eventstore.ErrInvalid) || errors.Is(replayErr, eventstore.ErrUnavailable)) {
-				return loaded[S]{}, err // the caller's transaction is unusable, and only the first error has the cause
+				return loaded{}, err // the caller's transaction is unusable, and only the first error has the cause
 			}
 			if !isCanceled(ctx) {
 				s.failures.recordFailure(ctx, cannotRead, stream, 0, err)
@@ -111,7 +111,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 			state.unusable = state.unusable || unusable
 			return state, err
 		}
-		var state loaded[S]
+		var state loaded
 		var rejection error
 		if stored.IsZero() {
 			state, err = r.foldPeriod(ctx, stream, events)
@@ -120,7 +120,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 		}
 		switch {
 		case err != nil:
-			return loaded[S]{}, err
+			return loaded{}, err
 		case rejection == nil:
 			if !unusable {
 				s.failures.recordSuccess(ctx, cannotUse, stream)
@@ -143,12 +143,12 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 
 // fromSnapshot decodes a snapshot and folds the events after it. events must begin with the snapshot's last event. A
 // non-nil rejection explains why the snapshot is unusable.
-func (r *Repository[S, E]) fromSnapshot(
+func (r *repository) fromSnapshot(
 	stream eventstore.StreamID, stored snapshot.Snapshot, events iter.Seq2[eventstore.RecordedEvent, error],
-) (state loaded[S], rejection, err error) {
+) (state loaded, rejection, err error) {
 	state.stateInfo = stateInfo{version: stored.Version, snapshot: stored.Version, snapshotAt: stored.TakenAt}
 	if state.state, rejection = r.snapshots.decode(stored.Data); rejection != nil {
-		return loaded[S]{}, rejection, nil
+		return loaded{}, rejection, nil
 	}
 	rejection = errNewerSnapshot
 	found, err := r.foldAfter(&state, stream, events, func(e eventstore.RecordedEvent) bool {
@@ -159,14 +159,14 @@ func (r *Repository[S, E]) fromSnapshot(
 		return false
 	}, nil)
 	if !found {
-		return loaded[S]{}, rejection, err
+		return loaded{}, rejection, err
 	}
 	return state, nil, nil
 }
 
 // takeSnapshot encodes and enqueues a snapshot after a command, if one is due. It encodes synchronously, before the
 // caller can modify the state. The command has already committed, so failures are only logged and observed.
-func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state func() (S, error)) {
+func (r *repository) takeSnapshot(ctx context.Context, stream eventstore.StreamID, base loaded, pending []eventstore.EventData, state func() (stateBox, error)) {
 	if r.snapshots == nil {
 		return
 	}
@@ -215,7 +215,7 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 }
 
 // snapshotFacts returns the input for the snapshot policy after a command. It includes queued snapshots.
-func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
+func (r *repository) snapshotFacts(stream eventstore.StreamID, base loaded, pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
 	f := snapshot.Facts{
 		Last: base.snapshot, Version: version, LastAt: base.snapshotAt, Now: r.snapshots.policy.Clock(),
 		Replayed: base.replayed, Events: base.types,
@@ -233,7 +233,7 @@ func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, base loaded
 }
 
 // refreshSnapshotInfo updates a state that one command passes to the next. On a stream that is never idle, no load does.
-func (r *Repository[S, E]) refreshSnapshotInfo(stream eventstore.StreamID, state *stateInfo) {
+func (r *repository) refreshSnapshotInfo(stream eventstore.StreamID, state *stateInfo) {
 	if r.snapshots == nil {
 		return
 	}
@@ -250,7 +250,7 @@ func (r *Repository[S, E]) refreshSnapshotInfo(stream eventstore.StreamID, state
 }
 
 // storeSnapshot runs one job of the queue, and reports whether the snapshot was stored.
-func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
+func (r *repository) storeSnapshot(job snapshotJob) (ok bool) {
 	observation := eventstore.SnapshotObservation{Category: job.stream.Category, Bytes: len(job.data)}
 	ctx, cancel := context.WithTimeout(job.ctx, saveTimeout)
 	defer cancel()
@@ -270,7 +270,7 @@ func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
 	return ok
 }
 
-func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (err error) {
+func (r *repository) saveSnapshot(ctx context.Context, job snapshotJob) (err error) {
 	defer recoverAs(&err, "store snapshot")
 	// The append does not return a position per stream, so read the last event back.
 	var last eventstore.RecordedEvent
@@ -302,19 +302,23 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 // as one, because a slow snapshot store may have caused it.
 func isCanceled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
 
-// checkState returns an error if codec cannot encode every field of S. The built-in codecs check the whole type before
-// they encode a value, so encoding an empty slice or a nil pointer finds every problem. Structs use the pointer, which
-// keeps the field path in the error short. Custom codecs are not checked.
-func checkState[S any](codec eventstore.Codec) error {
+// checkState returns an error if codec cannot encode every field of a state. The built-in codecs check the whole type
+// before they encode a value, so encoding an empty slice or a nil pointer finds every problem. Structs use the pointer,
+// which keeps the field path in the error short. Custom codecs are not checked.
+func checkState(state stateType, codec eventstore.Codec) error {
 	if codec != eventstore.Msgpack && codec != eventstore.JSON {
 		return nil
 	}
-	var probe any = &[]S{}
-	if reflect.TypeFor[S]().Kind() == reflect.Struct {
-		probe = new(*S)
+	var probe reflect.Value
+	if state.goType.Kind() == reflect.Struct {
+		probe = reflect.New(reflect.PointerTo(state.goType))
+	} else {
+		slice := reflect.SliceOf(state.goType)
+		probe = reflect.New(slice)
+		probe.Elem().Set(reflect.MakeSlice(slice, 0, 0))
 	}
-	if _, err := codec.Marshal(probe); err != nil {
-		return fmt.Errorf("state %s: %w", reflect.TypeFor[S](), err)
+	if _, err := codec.Marshal(probe.Interface()); err != nil {
+		return fmt.Errorf("state %s: %w", state.goType, err)
 	}
 	return nil
 }

@@ -23,6 +23,14 @@ type SnapshotKeeper struct {
 // Snapshots returns the repository's [SnapshotKeeper]. Without [WithSnapshots], Drain and Audit do nothing, and the
 // other methods return an error.
 func (r *Repository[S, E]) Snapshots() *SnapshotKeeper {
+	// daybook.Aggregate returns nil for a nil type. A panic here would keep the App from reporting that mistake.
+	if r == nil {
+		return newSnapshotKeeper(nil)
+	}
+	return newSnapshotKeeper(&r.core)
+}
+
+func newSnapshotKeeper(r *repository) *SnapshotKeeper {
 	return &SnapshotKeeper{
 		rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots,
 		foldHandle: streamfold.NewHandle(r.describeFold),
@@ -51,7 +59,7 @@ func (k *SnapshotKeeper) DropAll(ctx context.Context) error { return k.dropAll(c
 // first. Call it before closing the store. Skipping it is safe, because a lost snapshot becomes due again.
 func (k *SnapshotKeeper) Drain(ctx context.Context) error { return k.drain(ctx) }
 
-func (r *Repository[S, E]) drainSnapshots(ctx context.Context) error {
+func (r *repository) drainSnapshots(ctx context.Context) error {
 	if r.snapshots == nil {
 		return nil
 	}
@@ -61,27 +69,27 @@ func (r *Repository[S, E]) drainSnapshots(ctx context.Context) error {
 	return nil
 }
 
-func (r *Repository[S, E]) dropSnapshots(ctx context.Context, id string) error {
+func (r *repository) dropSnapshots(ctx context.Context, id string) error {
 	stream, err := r.stream(ctx, id)
 	if err != nil {
-		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.Stream(id), err)
+		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.stream(id), err)
 	}
 	return r.withSnapshotsSuspended(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
 		return r.snapshots.store.Delete(ctx, stream)
 	})
 }
 
-func (r *Repository[S, E]) dropAllSnapshots(ctx context.Context) error {
+func (r *repository) dropAllSnapshots(ctx context.Context) error {
 	return r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop all snapshots of %q", r.typ.category), func() error {
 		_, err := r.snapshots.store.DeleteCategory(ctx, r.typ.category)
 		return err
 	})
 }
 
-func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error {
+func (r *repository) rebuildSnapshot(ctx context.Context, id string) error {
 	stream, err := r.stream(ctx, id)
 	if err != nil {
-		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.Stream(id), err)
+		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.stream(id), err)
 	}
 	return r.withSnapshotsSuspended(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
 		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
@@ -105,7 +113,7 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 
 // withSnapshotsSuspended calls do while loads of the stream bypass the cache and snapshots. A nil stream means all
 // streams. It first discards cached states and queued snapshots, and waits for a snapshot that is being stored.
-func (r *Repository[S, E]) withSnapshotsSuspended(ctx context.Context, stream *eventstore.StreamID, operation string, do func() error) error {
+func (r *repository) withSnapshotsSuspended(ctx context.Context, stream *eventstore.StreamID, operation string, do func() error) error {
 	fail := func(err error) error { return fmt.Errorf("aggregate: %s: %w", operation, err) }
 	if r.snapshots == nil {
 		return fail(errNoSnapshots)

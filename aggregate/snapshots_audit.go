@@ -144,7 +144,7 @@ func (k *SnapshotKeeper) Audit(ctx context.Context, ids ...string) (stale bool, 
 	return k.audit(ctx, ids)
 }
 
-func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (stale bool, err error) {
+func (r *repository) auditSnapshots(ctx context.Context, ids []string) (stale bool, err error) {
 	if r.snapshots == nil {
 		return false, nil
 	}
@@ -154,7 +154,7 @@ func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (st
 	}
 	var errs []error
 	for spent := 0; len(ids) > 0 && spent < auditBudget && !stale && ctx.Err() == nil; ids = ids[1:] {
-		stream := r.typ.Stream(ids[0]).InTenant(tenant)
+		stream := r.typ.stream(ids[0]).InTenant(tenant)
 		if stale, err = r.auditStream(ctx, stream, &spent); err != nil && len(errs) == 0 {
 			errs = append(errs, fmt.Errorf("aggregate: audit the snapshot of %s: %w", stream, err))
 		}
@@ -165,7 +165,7 @@ func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (st
 	return stale, errors.Join(append(errs, ctx.Err())...)
 }
 
-func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.StreamID, spent *int) (stale bool, err error) {
+func (r *repository) auditStream(ctx context.Context, stream eventstore.StreamID, spent *int) (stale bool, err error) {
 	defer recoverAs(&err, "replay")
 	erasures, err := r.countErasures(ctx, stream)
 	if err != nil {
@@ -190,8 +190,8 @@ func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.St
 
 // compareSnapshot returns how a snapshot differs from a replay up to its version. stale is true if only a code change
 // can explain the difference, as opposed to corruption, a lossy encoding, a restore or an erasure.
-func (r *Repository[S, E]) compareSnapshot(
-	ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot, replayed *loaded[S],
+func (r *repository) compareSnapshot(
+	ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot, replayed *loaded,
 ) (stale bool, difference error) {
 	s := r.snapshots
 	decoded, err := s.decode(stored.Data)
@@ -201,7 +201,8 @@ func (r *Repository[S, E]) compareSnapshot(
 	case replayed.version != stored.Version:
 		return false, errNewerSnapshot
 	}
-	if difference = s.copier.verifier.Compare(&replayed.state, &decoded); difference == nil || !s.isExactCopy(stored) {
+	difference = s.copier.verifier.Compare(r.typ.state.pointerTo(&replayed.state), decoded.pointer)
+	if difference == nil || !s.isExactCopy(stored) {
 		return false, difference
 	}
 	for last, err := range r.store.ReadStream(ctx, stream, eventstore.Range{From: stored.Version, To: stored.Version}) {
@@ -216,7 +217,7 @@ func (r *Repository[S, E]) compareSnapshot(
 
 // discardStale drops all snapshots when a load finds the first stale one of a build, so that other processes stop using
 // them. This process then ignores that build's snapshots, and the next audit removes any that remain.
-func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Snapshot) {
+func (r *repository) discardStale(ctx context.Context, stored snapshot.Snapshot) {
 	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.markStale(stored) {
 		return
 	}
@@ -226,7 +227,7 @@ func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Sna
 }
 
 // discardDerived drops the snapshots and cached states that may derive from a stale build, and reports the finding.
-func (r *Repository[S, E]) discardDerived(ctx context.Context, b *builds) {
+func (r *repository) discardDerived(ctx context.Context, b *builds) {
 	if b.report != nil {
 		defer b.report(ctx, r.typ.category)
 	}
@@ -243,7 +244,7 @@ func (r *Repository[S, E]) discardDerived(ctx context.Context, b *builds) {
 // maxAudited limits the number of streams for which a repository remembers a successful audit.
 const maxAudited = 10_000
 
-func verifierFor[S any](codec eventstore.Codec) roundtrip.Verifier {
+func verifierFor(state stateType, codec eventstore.Codec) roundtrip.Verifier {
 	var tag string
 	switch codec {
 	case eventstore.Msgpack:
@@ -251,22 +252,22 @@ func verifierFor[S any](codec eventstore.Codec) roundtrip.Verifier {
 	case eventstore.JSON:
 		tag = "json"
 	}
-	return roundtrip.NewVerifier(reflect.TypeFor[S](), tag)
+	return roundtrip.NewVerifier(state.goType, tag)
 }
 
-// exactFormat reports whether the codec with this content type encodes every value of S without loss.
-func exactFormat[S any](contentType string) bool {
+// exactFormat reports whether the codec with this content type encodes every state of the type without loss.
+func exactFormat(state stateType, contentType string) bool {
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON} {
 		if codec.ContentType() == contentType {
-			return checkState[S](codec) == nil && verifierFor[S](codec).Exact()
+			return checkState(state, codec) == nil && verifierFor(state, codec).Exact()
 		}
 	}
 	return false
 }
 
-// contentType returns the content type to store with a snapshot. If encoding S can lose data, a parameter records that
+// contentType returns the content type to store with a snapshot. If the encoding can lose data, a parameter records that
 // this snapshot was verified. Releases that do not verify snapshots ignore the parameter and never write it.
-func (s *snapshots[S]) contentType() string {
+func (s *snapshots) contentType() string {
 	if s.exact {
 		return s.policy.Codec.ContentType()
 	}
@@ -274,13 +275,13 @@ func (s *snapshots[S]) contentType() string {
 }
 
 // isExactCopy reports whether a stored snapshot is known to be an exact copy of its state.
-func (s *snapshots[S]) isExactCopy(stored snapshot.Snapshot) bool {
+func (s *snapshots) isExactCopy(stored snapshot.Snapshot) bool {
 	format, _ := splitContentType(stored)
 	return s.exact || format == s.contentType()
 }
 
 // needsAudit reports whether a load compares a stored snapshot with a replay, instead of using it.
-func (s *snapshots[S]) needsAudit(stream eventstore.StreamID, stored snapshot.Snapshot) bool {
+func (s *snapshots) needsAudit(stream eventstore.StreamID, stored snapshot.Snapshot) bool {
 	exact := s.isExactCopy(stored)
 	if exact && !s.builds.isForeign(stored) {
 		return false
@@ -293,11 +294,11 @@ func (s *snapshots[S]) needsAudit(stream eventstore.StreamID, stored snapshot.Sn
 
 // loadAndAudit loads a stream from its events, and compares a snapshot with the state at its version. If they match,
 // later loads use the snapshot. The result counts as having no snapshot, so that a verified one becomes due.
-func (r *Repository[S, E]) loadAndAudit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded[S], error) {
+func (r *repository) loadAndAudit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded, error) {
 	s := r.snapshots
 	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})
 	if err != nil {
-		return loaded[S]{}, err
+		return loaded{}, err
 	}
 	stale, difference := r.compareSnapshot(ctx, stream, fingerprint, stored, &state)
 	if stale {

@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/streamfold"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -12,11 +11,11 @@ import (
 // foldHandle gives the embedded field of [SnapshotKeeper] an unexported name.
 type foldHandle = streamfold.Handle
 
-func (r *Repository[S, E]) describeFold() streamfold.Aggregate {
+func (r *repository) describeFold() streamfold.Aggregate {
 	a := streamfold.Aggregate{
 		Category: r.typ.category,
 		Personal: r.erasures.personal,
-		NewState: func() streamfold.State { return &rehearsedState[S, E]{repository: r} },
+		NewState: func() streamfold.State { return &rehearsedState{repository: r} },
 	}
 	if r.snapshots != nil {
 		a.Fingerprint = r.snapshots.fingerprint
@@ -25,24 +24,24 @@ func (r *Repository[S, E]) describeFold() streamfold.Aggregate {
 }
 
 // rehearsedState implements [streamfold.State]. It uses neither the store nor the cache.
-type rehearsedState[S, E any] struct {
-	repository *Repository[S, E]
-	replayed   loaded[S]
+type rehearsedState struct {
+	repository *repository
+	replayed   loaded
 }
 
-func (s *rehearsedState[S, E]) Reset() { s.replayed = loaded[S]{} }
+func (s *rehearsedState) Reset() { s.replayed = loaded{} }
 
-func (s *rehearsedState[S, E]) Fold(e *eventstore.RecordedEvent) (err error) {
+func (s *rehearsedState) Fold(e *eventstore.RecordedEvent) (err error) {
 	defer recoverAs(&err, "Evolve")
 	return s.repository.foldOne(&s.replayed, e.Stream, *e, nil)
 }
 
-func (s *rehearsedState[S, E]) Compare(stored snapshot.Snapshot) (field string, usable bool) {
+func (s *rehearsedState) Compare(stored snapshot.Snapshot) (field string, usable bool) {
 	snapshots := s.repository.snapshots
 	decoded, err := snapshots.decode(stored.Data)
 	if err != nil || !snapshots.isExactCopy(stored) {
 		return "", false
 	}
-	part, _ := roundtrip.Difference(&s.replayed.state, &decoded, true)
+	part, _ := s.repository.typ.state.difference(s.replayed.state, decoded, true)
 	return strings.TrimPrefix(part, "field "), true
 }

@@ -18,7 +18,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	if c.config.key != nil || c.config.exclusive || !s.Accepts(c.store) {
 		return Receipt{}, stage.ErrDeferred
 	}
-	c.previous = s.Previous
+	c.previous, _ = s.Previous.(*member)
 	if err := c.decide(ctx); err != nil {
 		return Receipt{}, stage.ErrDeferred
 	}
@@ -49,12 +49,13 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 }
 
 // stagedState returns a copy of the state after m's events, which are not stored yet.
-func (m *typedMember[S, E]) stagedState() (loaded[S], error) {
+func (m *member) stagedState() (loaded, error) {
 	if m.repository.copier == nil || !m.canMerge && m.base.version > 0 {
-		return loaded[S]{}, stage.ErrDeferred
+		return loaded{}, stage.ErrDeferred
 	}
 	state, err := m.committedState()
-	next := loaded[S]{state: state, stateInfo: m.base.stateInfo, closed: m.base.closed || m.closes}
+	state = m.repository.typ.state.clone(state) // it may be m's own, and the next command folds into it
+	next := loaded{state: state, stateInfo: m.base.stateInfo, closed: m.base.closed || m.closes}
 	next.version = m.version()
 	for _, e := range m.pending {
 		next.lastID, next.types = e.ID, withType(next.types, e.Type)

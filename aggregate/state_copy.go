@@ -16,7 +16,8 @@ import (
 //
 // A plain state, which has no maps, slices or pointers, is copied by assignment. Other states are frozen if
 // that gives the same result as the codec. The rest are encoded, and the copy is verified to decode exactly.
-type stateCopier[S any] struct {
+type stateCopier struct {
+	state      stateType
 	plain      bool
 	hasStrings bool               // the state is plain and contains strings, so its size depends on the value
 	freezer    *roundtrip.Freezer // nil if states must be encoded
@@ -25,62 +26,64 @@ type stateCopier[S any] struct {
 	verifier   roundtrip.Verifier
 }
 
-func newEncodingCopier[S any](codec eventstore.Codec) *stateCopier[S] {
-	return &stateCopier[S]{codec: codec, verifier: verifierFor[S](codec)}
+func newEncodingCopier(state stateType, codec eventstore.Codec) *stateCopier {
+	return &stateCopier{state: state, codec: codec, verifier: verifierFor(state, codec)}
 }
 
-// newStateCopier returns a copier for S, or an error with a remedy if states of that type cannot be copied.
-func newStateCopier[S any]() (*stateCopier[S], error) {
-	if hasStrings, plain := inspectType(reflect.TypeFor[S]()); plain {
-		return &stateCopier[S]{plain: true, hasStrings: hasStrings}, nil
+// newStateCopier returns a copier, or an error with a remedy if states of the type cannot be copied.
+func newStateCopier(state stateType) (*stateCopier, error) {
+	if hasStrings, plain := inspectType(state.goType); plain {
+		return &stateCopier{state: state, plain: true, hasStrings: hasStrings}, nil
 	}
-	if err := checkState[S](eventstore.Msgpack); err != nil {
+	if err := checkState(state, eventstore.Msgpack); err != nil {
 		return nil, err
 	}
-	c := newEncodingCopier[S](eventstore.Msgpack)
-	c.freezer, c.maxFrozen = roundtrip.NewFreezer(reflect.TypeFor[S](), c.verifier), math.MaxInt
+	c := newEncodingCopier(state, eventstore.Msgpack)
+	c.freezer, c.maxFrozen = roundtrip.NewFreezer(state.goType, c.verifier), math.MaxInt
 	return c, nil
 }
 
 // stateCopy is an immutable copy of a state. It is safe for concurrent use.
-type stateCopy[S any] struct {
-	copier *stateCopier[S]
-	plain  S
+type stateCopy struct {
+	copier *stateCopier
+	plain  stateBox // never handed out, because a fold would change it
 	frozen *roundtrip.Frozen
 	data   []byte
-	tail   *tail[S] // the events after frozen or data, or nil
+	tail   *tail // the events after frozen or data, or nil
 }
 
 // copy returns a copy of state. It fails if the copy would not be exact.
-func (c *stateCopier[S]) copy(state S) (copied stateCopy[S], err error) {
+func (c *stateCopier) copy(state stateBox) (copied stateCopy, err error) {
 	if c.plain {
-		return stateCopy[S]{copier: c, plain: state}, nil
+		return stateCopy{copier: c, plain: c.state.clone(state)}, nil
 	}
-	if frozen := c.freezer.Freeze(&state); frozen != nil && frozen.Size() <= c.maxFrozen {
-		return stateCopy[S]{copier: c, frozen: frozen}, nil
+	if frozen := c.freezer.Freeze(c.state.pointerTo(&state)); frozen != nil && frozen.Size() <= c.maxFrozen {
+		return stateCopy{copier: c, frozen: frozen}, nil
 	}
 	defer recoverAs(&err, "encode the state")
-	data, err := c.codec.Marshal(&state)
+	state = c.state.clone(state) // a marshal method may modify its receiver
+	data, err := c.codec.Marshal(state.pointer)
 	if err != nil {
 		return copied, err
 	}
-	copied = stateCopy[S]{copier: c, data: data}
-	return copied, c.verifier.Verify(&state, func() (any, error) {
+	copied = stateCopy{copier: c, data: data}
+	return copied, c.verifier.Verify(state.pointer, func() (any, error) {
 		restored, err := copied.restore()
-		return &restored, err
+		return restored.pointer, err
 	})
 }
 
 // restore returns a new state that the caller may modify.
-func (c stateCopy[S]) restore() (state S, err error) {
+func (c stateCopy) restore() (state stateBox, err error) {
 	if c.copier.plain {
-		return c.plain, nil
+		return c.copier.state.clone(c.plain), nil
 	}
 	defer recoverAs(&err, "decode the state")
+	pointer := c.copier.state.pointerTo(&state)
 	if c.frozen != nil {
-		c.frozen.Thaw(&state)
+		c.frozen.Thaw(pointer)
 	} else {
-		err = c.copier.codec.Unmarshal(c.data, &state)
+		err = c.copier.codec.Unmarshal(c.data, pointer)
 	}
 	if err != nil || c.tail == nil {
 		return state, err
@@ -89,7 +92,7 @@ func (c stateCopy[S]) restore() (state S, err error) {
 }
 
 // size estimates the memory that the copy uses, in bytes.
-func (c stateCopy[S]) size() int {
+func (c stateCopy) size() int {
 	n := int(unsafe.Sizeof(c)) + cap(c.data)
 	if c.frozen != nil {
 		n += c.frozen.Size()
@@ -97,8 +100,11 @@ func (c stateCopy[S]) size() int {
 	if c.tail != nil {
 		n += c.tail.bytes
 	}
-	if c.copier.hasStrings {
-		n += stringBytes(reflect.ValueOf(&c.plain).Elem())
+	if c.plain.pointer != nil {
+		n += int(c.copier.state.goType.Size())
+		if c.copier.hasStrings {
+			n += stringBytes(reflect.ValueOf(c.plain.pointer).Elem())
+		}
 	}
 	return n
 }

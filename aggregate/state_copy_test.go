@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 type plainState struct {
@@ -80,8 +82,15 @@ func TestInspectType(t *testing.T) {
 	}
 }
 
+func stateTypeFor[S any]() stateType { return stateType{reflect.TypeFor[S]()} }
+
+func restored[S any](c stateCopy) (S, error) {
+	state, err := c.restore()
+	return unbox[S](state), err
+}
+
 func typeError[S any]() string {
-	if _, err := newStateCopier[S](); err != nil {
+	if _, err := newStateCopier(stateTypeFor[S]()); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -89,11 +98,11 @@ func typeError[S any]() string {
 
 // copyError returns why a value of an accepted type cannot be copied.
 func copyError[S any](state S) string {
-	v, err := newStateCopier[S]()
+	v, err := newStateCopier(stateTypeFor[S]())
 	if err != nil {
 		return "type rejected"
 	}
-	if _, err := v.copy(state); err != nil {
+	if _, err := v.copy(stateBox{&state}); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -135,7 +144,7 @@ func TestCopierRejectsLossyStates(t *testing.T) {
 
 func TestStateCopyIsImmutable(t *testing.T) {
 	t.Parallel()
-	v, err := newStateCopier[nestedState]()
+	v, err := newStateCopier(stateTypeFor[nestedState]())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +159,7 @@ func TestStateCopyIsImmutable(t *testing.T) {
 		d.Owner.Name = "eve"
 	}
 	given := make()
-	k, err := v.copy(given)
+	k, err := v.copy(stateBox{&given})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +167,7 @@ func TestStateCopyIsImmutable(t *testing.T) {
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
-			got, err := k.restore()
+			got, err := restored[nestedState](k)
 			if err != nil || !reflect.DeepEqual(got, make()) {
 				t.Errorf("restored %+v, %v, want the original state", got, err)
 			}
@@ -170,20 +179,24 @@ func TestStateCopyIsImmutable(t *testing.T) {
 
 func TestPlainStateIsCopiedByAssignment(t *testing.T) {
 	t.Parallel()
-	v, err := newStateCopier[plainState]()
+	v, err := newStateCopier(stateTypeFor[plainState]())
 	if err != nil {
 		t.Fatal(err)
 	}
 	given := plainState{ID: uuid.New(), Name: "ada", At: time.Now(), notes: "unexported fields too"}
 	given.Sums[1].Cents = 5
-	k, err := v.copy(given)
+	k, err := v.copy(stateBox{&given})
 	if err != nil {
 		t.Fatal(err)
 	}
 	before := given
 	given.Sums[1].Cents, given.Name = 9, "eve"
-	if got, err := k.restore(); err != nil || got != before {
-		t.Errorf("restored %+v, %v, want the original state", got, err)
+	for range 2 {
+		got, err := k.restore()
+		if err != nil || unbox[plainState](got) != before {
+			t.Errorf("restored %+v, %v, want the original state", unbox[plainState](got), err)
+		}
+		open[plainState](got).Name = "eve" // as a fold does
 	}
 }
 
@@ -191,8 +204,8 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", 10_000)
 	size := func(state plainState) int {
-		v := &stateCopier[plainState]{plain: true, hasStrings: true}
-		k, err := v.copy(state)
+		v := &stateCopier{state: stateTypeFor[plainState](), plain: true, hasStrings: true}
+		k, err := v.copy(stateBox{&state})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,11 +214,11 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 	if empty, full := size(plainState{}), size(plainState{Name: long, notes: long}); full-empty != 20_000 || empty < int(reflect.TypeFor[plainState]().Size()) {
 		t.Errorf("got sizes %d and %d, want at least the struct's size and a difference of 20,000", empty, full)
 	}
-	v, err := newStateCopier[map[string]string]()
+	v, err := newStateCopier(stateTypeFor[map[string]string]())
 	if err != nil {
 		t.Fatal(err)
 	}
-	k, err := v.copy(map[string]string{"a": long})
+	k, err := v.copy(stateBox{&map[string]string{"a": long}})
 	if err != nil || k.size() < 10_000 || k.size() > 25_000 {
 		t.Errorf("got size %d, %v, want 10,000 to 25,000", k.size(), err)
 	}
@@ -213,15 +226,37 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 
 func TestPanicsOfMarshallersAreErrors(t *testing.T) {
 	t.Parallel()
-	v, err := newStateCopier[panickingState]()
+	v, err := newStateCopier(stateTypeFor[panickingState]())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := v.copy(panickingState{}); err == nil || !strings.Contains(err.Error(), "not today") {
+	if _, err := v.copy(stateBox{&panickingState{}}); err == nil || !strings.Contains(err.Error(), "not today") {
 		t.Errorf("copy: got %v, want the panic as an error", err)
 	}
-	if _, err := (stateCopy[panickingState]{copier: v, data: []byte{0xc1}}).restore(); err == nil {
+	if _, err := (stateCopy{copier: v, data: []byte{0xc1}}).restore(); err == nil {
 		t.Error("restore accepted invalid data")
+	}
+}
+
+// selfCountingState modifies itself when it is encoded.
+type selfCountingState struct{ Encoded int }
+
+func (s *selfCountingState) MarshalJSON() ([]byte, error) {
+	s.Encoded++
+	return []byte(strconv.Itoa(s.Encoded)), nil
+}
+
+func (s *selfCountingState) UnmarshalJSON(data []byte) (err error) {
+	s.Encoded, err = strconv.Atoi(string(data))
+	return err
+}
+
+func TestMarshallerDoesNotReceiveTheOriginalState(t *testing.T) {
+	t.Parallel()
+	var state selfCountingState
+	copied, err := newEncodingCopier(stateTypeFor[selfCountingState](), eventstore.JSON).copy(stateBox{&state})
+	if err != nil || string(copied.data) != "1" || state.Encoded != 0 {
+		t.Errorf("got %s, %v and the state %+v, want one encoding of a copy", copied.data, err, state)
 	}
 }
 
@@ -230,19 +265,19 @@ func TestLargeStateIsCopiedWithFewAllocations(t *testing.T) {
 	for i := range 10_000 {
 		state[strconv.Itoa(i)] = i
 	}
-	c, err := newStateCopier[map[string]int]()
+	c, err := newStateCopier(stateTypeFor[map[string]int]())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, test := range []struct{ maxFrozen, min, max int }{{1 << 20, 1, 100}, {100_000, 10_000, 100_000}} {
 		c.maxFrozen = test.maxFrozen
-		var restored map[string]int
+		var got map[string]int
 		allocations := int(testing.AllocsPerRun(2, func() {
-			copied, _ := c.copy(state)
-			restored, err = copied.restore()
+			copied, _ := c.copy(stateBox{&state})
+			got, err = restored[map[string]int](copied)
 		}))
-		if err != nil || !maps.Equal(restored, state) || allocations < test.min || allocations > test.max {
-			t.Errorf("%+v: %d allocations, %d entries, error %v", test, allocations, len(restored), err)
+		if err != nil || !maps.Equal(got, state) || allocations < test.min || allocations > test.max {
+			t.Errorf("%+v: %d allocations, %d entries, error %v", test, allocations, len(got), err)
 		}
 	}
 }

@@ -1,11 +1,7 @@
 package aggregate
 
 import (
-	"fmt"
 	"reflect"
-	"strings"
-
-	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -16,13 +12,8 @@ import (
 // S is the state, whose zero value is the state of an aggregate without events. E is the event type, usually a sealed
 // interface.
 type Type[S, E any] struct {
-	category     string
-	evolve       func(S, E) S
-	catalog      *eventstore.Catalog
-	partitionKey func(id string) string
-	mergeRules   mergeRules
-	refusals     []Refusal
-	lifecycle
+	core   definition
+	evolve func(S, E) S
 }
 
 // TypeOption configures a [Type]. See [PartitionedBy], [Unaffected], [Refuses], [ClosedBy] and [StartsOverAt].
@@ -56,61 +47,33 @@ func PartitionedBy(key func(id string) string) TypeOption {
 // an E, or if an option names an event that is not in the catalog. Call it in a package variable's initializer, so
 // that such a mistake stops the program at start-up.
 func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.Catalog, opts ...TypeOption) *Type[S, E] {
-	fail := func(format string, args ...any) {
-		panic(fmt.Sprintf("aggregate: define %q: ", category) + fmt.Sprintf(format, args...))
+	fold := folding{state: stateType{reflect.TypeFor[S]()}, event: reflect.TypeFor[E](), userEvolve: evolve}
+	fold.evolve = func(state stateBox, event any) stateBox {
+		typed, _ := event.(E) // Apply may be given a nil interface
+		pointer := open[S](state)
+		*pointer = evolve(*pointer, typed)
+		return stateBox{pointer}
 	}
-	if err := eventstore.NewStreamID(category, "id").Validate(); err != nil {
-		fail("%s", strings.TrimPrefix(err.Error(), "eventstore: "))
-	}
-	if evolve == nil {
-		fail("evolve is nil: pass the function that folds an event into the state, for example Account.Evolve")
-	}
-	if catalog == nil {
-		fail("catalog is nil: pass eventstore.NewCatalog with the aggregate's events")
-	}
-	if err := checkEvents(catalog, reflect.TypeFor[E]()); err != nil {
-		fail("%v", err)
-	}
-	var config typeConfig
-	for _, opt := range opts {
-		opt.applyType(&config)
-	}
-	rules, err := newMergeRules(catalog, config.unaffected)
-	if err != nil {
-		fail("%v", err)
-	}
-	if err := config.check(catalog); err != nil {
-		fail("%v", err)
-	}
-	return &Type[S, E]{
-		category: category, evolve: evolve, catalog: catalog,
-		partitionKey: config.partitionKey, mergeRules: rules, refusals: config.refusals, lifecycle: config.lifecycle,
-	}
-}
-
-// checkEvents returns an error unless every event in the catalog is or implements the type event.
-func checkEvents(catalog *eventstore.Catalog, event reflect.Type) error {
-	if event.Kind() == reflect.Interface {
-		return catalog.CheckImplements(event)
-	}
-	for _, name := range catalog.Types() {
-		if t, _ := catalog.GoType(name); t != event {
-			return fmt.Errorf("event type %q has Go type %s, not %s: leave it out of this catalog, or make the events an interface", name, t, event)
+	fold.evolveStored = func(state stateBox, recorded eventstore.RecordedEvent) (stateBox, error) {
+		event, err := eventstore.DecodeAs[E](catalog, recorded)
+		if err != nil {
+			return state, err
 		}
+		pointer := open[S](state)
+		*pointer = evolve(*pointer, event.Payload)
+		return stateBox{pointer}, nil
 	}
-	return nil
+	return &Type[S, E]{core: define(category, fold, catalog, opts), evolve: evolve}
 }
 
 // Category returns the category of the type's streams.
-func (t *Type[S, E]) Category() string { return t.category }
+func (t *Type[S, E]) Category() string { return t.core.category }
 
 // Catalog returns the catalog of the type's events.
-func (t *Type[S, E]) Catalog() *eventstore.Catalog { return t.catalog }
+func (t *Type[S, E]) Catalog() *eventstore.Catalog { return t.core.catalog }
 
 // Stream returns the stream ID of an aggregate. It does not validate id; loads and appends do.
-func (t *Type[S, E]) Stream(id string) eventstore.StreamID {
-	return eventstore.NewStreamID(t.category, id)
-}
+func (t *Type[S, E]) Stream(id string) eventstore.StreamID { return t.core.stream(id) }
 
 // Fold applies events to state and returns the result, as a load does. It needs no store.
 func (t *Type[S, E]) Fold(state S, events ...E) S {
@@ -118,33 +81,4 @@ func (t *Type[S, E]) Fold(state S, events ...E) S {
 		state = t.evolve(state, e)
 	}
 	return state
-}
-
-func (t *Type[S, E]) decode(recorded eventstore.RecordedEvent) (E, error) {
-	event, err := eventstore.DecodeAs[E](t.catalog, recorded)
-	return event.Payload, err
-}
-
-// encode returns the stored form of an event, with a new ID, and the event decoded from that form. Folding the decoded
-// event makes the state after a command equal to the result of the next load. An event that cannot be decoded is
-// rejected here, before it can make its stream unreadable.
-func (t *Type[S, E]) encode(stream eventstore.StreamID, version eventstore.Version, event E) (eventstore.EventData, E, error) {
-	var none E
-	data, err := t.catalog.Encode(event)
-	if err != nil {
-		return data, none, err
-	}
-	if data.ID, err = newEventID(); err != nil {
-		return data, none, err
-	}
-	decoded, err := t.decode(eventstore.RecordedEvent{EventData: data, Stream: stream, Version: version})
-	return data, decoded, err
-}
-
-func newEventID() (uuid.UUID, error) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return id, fmt.Errorf("make event id: %w", err)
-	}
-	return id, nil
 }

@@ -6,10 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -21,12 +19,12 @@ type Work struct {
 	store     Store
 	tenant    string // empty in a store without tenants
 	operation string
-	members   map[eventstore.StreamID]member
-	order     []member           // members in order of first use
-	preloaded map[preloadKey]any // each value is a loaded[S] of the repository's state type
-	// resumePoints has a resumePoint[S] for each stream that an earlier attempt loaded. All attempts share the map.
-	resumePoints map[eventstore.StreamID]any
-	previous     any                 // a member whose staged events precede this unit of work, or nil
+	members   map[eventstore.StreamID]*member
+	order     []*member              // members in order of first use
+	preloaded map[preloadKey]*loaded // nil while the stream waits for its batch
+	// resumePoints has an entry for each stream that an earlier attempt loaded. All attempts share the map.
+	resumePoints map[eventstore.StreamID]resumePoint
+	previous     *member             // a member whose staged events precede this unit of work, or nil
 	memory       *memory             // nil if every state must be read
 	grouped      bool                // a group commit has stored the events
 	conditions   []tagging.Condition // one for each read of a [Boundary]
@@ -36,28 +34,6 @@ type Work struct {
 	result []byte
 	failed error // the first store error or misuse; once it is set, the unit of work cannot succeed
 	ended  atomic.Bool
-}
-
-// member is the part of typedMember that does not depend on its type parameters.
-type member interface {
-	version() eventstore.Version // includes the pending events
-	write() (w eventstore.Write, touched bool)
-	created() bool
-	queueKey() (queueKey, bool)
-	refusals() []Refusal
-	// mergeable and merge append the pending events after concurrent ones; see [Unaffected].
-	mergeable() bool
-	merge(ctx context.Context) bool
-	committed(ctx context.Context)
-	pendingAreStored(began time.Time) (bool, error)
-
-	// These methods serve shared appends; see shared.go.
-	isTouched() bool
-	source() stateSource
-	chainable() bool
-	markOutdated(waited bool) bool
-	tip(*pendingAppend) (*chain.Tip, chain.Base)
-	distrust()
 }
 
 // SetResult sets [Receipt.Result] to a copy of data. The last call in the successful attempt counts. With an
@@ -89,7 +65,7 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 
 // hasEvents reports whether any member has decided an event.
 func (w *Work) hasEvents() bool {
-	return slices.ContainsFunc(w.order, func(m member) bool { return m.version() > m.source().version })
+	return slices.ContainsFunc(w.order, func(m *member) bool { return m.version() > m.source().version })
 }
 
 // touchedStreams returns the streams of the members that were loaded or created. It also returns their queues and
@@ -130,7 +106,7 @@ func (w *Work) committed(ctx context.Context) {
 const preloadBatchSize = 16
 
 type preloadKey struct {
-	repository any
+	repository *repository
 	stream     eventstore.StreamID
 }
 
@@ -140,7 +116,9 @@ type preloadKey struct {
 //
 // An aggregate that is preloaded but not used causes no conflict. Invalid ids and aggregates that w has already read
 // are skipped. After an error, w cannot succeed.
-func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
+func (r *Repository[S, E]) Preload(w *Work, ids ...string) error { return r.core.preloadByID(w, ids) }
+
+func (r *repository) preloadByID(w *Work, ids []string) error {
 	switch {
 	case w.ended.Load():
 		return misuse("Preload was called after the unit of work ended: use a Work only inside the function passed to Transact")
@@ -151,17 +129,17 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	case w.pinned != nil:
 		return nil
 	case w.preloaded == nil:
-		w.preloaded = map[preloadKey]any{}
+		w.preloaded = map[preloadKey]*loaded{}
 	}
 	var streams []eventstore.StreamID
 	for _, id := range ids {
-		stream := r.typ.Stream(id).InTenant(w.tenant)
+		stream := r.typ.stream(id).InTenant(w.tenant)
 		_, listed := w.preloaded[preloadKey{r, stream}]
-		if m, ok := w.members[stream].(*typedMember[S, E]); listed || ok && m.hasBase || stream.Validate() != nil {
+		if m, ok := w.members[stream]; listed || ok && m.hasBase || stream.Validate() != nil {
 			continue
 		}
 		if state, ok := r.recall(w, stream); ok {
-			w.preloaded[preloadKey{r, stream}] = state
+			w.preloaded[preloadKey{r, stream}] = new(state)
 			continue
 		}
 		streams, w.preloaded[preloadKey{r, stream}] = append(streams, stream), nil
@@ -174,7 +152,7 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	return nil
 }
 
-func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error {
+func (r *repository) preload(w *Work, streams []eventstore.StreamID) error {
 	erasures, err := r.countErasures(w.ctx, streams[0]) // a unit of work has one tenant
 	if err != nil {
 		return err
@@ -191,16 +169,16 @@ func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error
 		if err != nil {
 			return err
 		}
-		w.preloaded[preloadKey{r, stream}] = state
+		w.preloaded[preloadKey{r, stream}] = new(state)
 	}
 	return nil
 }
 
 // predictRead predicts the first read of loadMember. A wrong prediction only costs a round trip.
-func (r *Repository[S, E]) predictRead(w *Work, stream eventstore.StreamID, erasures uint64) prefetch.Read {
+func (r *repository) predictRead(w *Work, stream eventstore.StreamID, erasures uint64) prefetch.Read {
 	read := prefetch.Read{Stream: stream}
 	_, eventsOnly := r.generations.begin(stream)
-	from, ok := w.resumePoints[stream].(resumePoint[S])
+	from, ok := r.earlierPoint(w, stream)
 	if !ok && r.cache != nil && !eventsOnly {
 		from, ok = r.cache.get(stream)
 	}

@@ -16,7 +16,7 @@ import (
 // messageReaders lists the functions that may look into the text of an error, by directory and name, with the reason.
 var messageReaders = map[string]string{
 	"aggregate/inlineRefusal":             "cuts Daybook's prefixes from the application's refusal; errors.Is has made the decision",
-	"aggregate/Define":                    "replaces the package prefix for display",
+	"aggregate/define":                    "replaces the package prefix for display",
 	"outbox/Error":                        "replaces the package prefix for display",
 	"internal/worker/lease/logText":       "keeps the prefix of a redacted error for the log",
 	"saga/internal/runtime/instanceError": "avoids a double prefix; a marker type would change the stored fingerprints of dead letters",

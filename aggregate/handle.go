@@ -1,0 +1,131 @@
+package aggregate
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+)
+
+// Result describes the outcome of [Repository.Handle].
+type Result[S any] struct {
+	// State is the state after the command, as a load at Version would return it. The caller owns it. For a duplicate
+	// it is the state after the original call; see StateErr. It is zero for a duplicate of a refused command.
+	State S
+	// Version is the aggregate's version after the command, or the loaded version if nothing was written.
+	Version eventstore.Version
+	// Written is the number of events that the command wrote when it was first executed.
+	Written int
+	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
+	Token eventstore.Token
+	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
+	Repeated bool
+	// Attempts is the number of times that the decision ran. It is 0 if a duplicate was detected first.
+	Attempts int
+	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
+	Merged int
+	// StateErr is set if the State of a duplicate could not be loaded. The command has still taken effect.
+	StateErr error
+}
+
+type versionOption struct{ want eventstore.ExpectedVersion }
+
+func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.want }
+
+// IfVersion makes Handle return a [*VersionError] unless the aggregate is at the expected version, both when it is
+// loaded and when its events are stored. Use it when the caller acts on a version that it has seen, as with the
+// If-Match header. A duplicate is not checked, because the original call was.
+//
+// [Transact] rejects this option with [ErrMisuse]. Compare [Member.Version] instead.
+func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption{v} }
+
+// Handle executes a command on one aggregate. It loads the aggregate, calls decide with its state, and appends the
+// returned events, provided that the aggregate is still at the loaded version.
+//
+//	result, err := accounts.Handle(ctx, "42", account.Withdraw{Cents: 40}.Decide)
+//
+// After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
+// decide may therefore run more than once. It must have no side effects, and must not modify maps or slices of the
+// state. Pass the time, the actor and random values as fields of the command; a bus can set them, see bus.TypeOf.
+//
+// If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
+// Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
+// is written in either case. For other errors, see [Transact].
+//
+// Within a process, commands on one aggregate are decided in arrival order, and those that wait share a transaction; see
+// [Transact]. Event metadata comes from ctx; see [eventstore.WithMetadata].
+func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S) ([]E, error), opts ...HandleOption) (Result[S], error) {
+	result, err := r.core.handle(ctx, id, func(state stateBox) ([]any, error) { return decideOn(state, decide) }, opts)
+	return Result[S]{
+		State: unbox[S](result.State), Version: result.Version, Written: result.Written, Token: result.Token,
+		Repeated: result.Repeated, Attempts: result.Attempts, Merged: result.Merged, StateErr: result.StateErr,
+	}, err
+}
+
+func (r *repository) handle(ctx context.Context, id string, decide decider, opts []HandleOption) (Result[stateBox], error) {
+	tenant, err := tenancy.Check(ctx, r.store)
+	if err != nil {
+		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
+	}
+	short := r.typ.stream(id)
+	stream := short.InTenant(tenant)
+	c := command{
+		store: r.store, tenant: tenant, operation: "handle " + short.String(), name: "handle " + r.typ.category,
+		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
+		streams: []eventstore.StreamID{stream},
+	}
+	for _, opt := range opts {
+		opt.applyHandle(&c.config)
+	}
+	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
+	if r.useQueues {
+		c.queues = []queueKey{{r.store, stream}}
+	}
+	var m *member
+	c.run = func(w *Work) error {
+		ref := r.in(w, id)
+		m = ref.m
+		if want := c.config.expectedVersion; want != nil {
+			have, err := ref.version()
+			if err != nil {
+				return err
+			}
+			if !want.Holds(have) {
+				return &VersionError{Stream: short, Want: *want, Have: have}
+			}
+		}
+		return ref.decide(decide)
+	}
+	receipt, err := c.execute(ctx)
+	c.observe(receipt, err)
+	result := Result[stateBox]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}
+	switch {
+	case receipt.Repeated && err == nil:
+		result.Written = receipt.events[stream]
+		result.Version = receipt.Versions[short]
+		r.loadOriginalState(ctx, stream, &result, receipt)
+	case receipt.Repeated:
+	case err == nil:
+		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
+	case m != nil && m.work.failed == nil && len(m.pending) == 0 && !m.base.recalled:
+		// The command failed after loading, so report the state that it saw.
+		result.State, result.Version = m.state, m.base.version
+	}
+	return result, err
+}
+
+// loadOriginalState fills in the result of a duplicate with the state after the original call.
+func (r *repository) loadOriginalState(ctx context.Context, stream eventstore.StreamID, result *Result[stateBox], receipt Receipt) {
+	_, known := receipt.events[stream]
+	version := result.Version
+	current, err := r.load(ctx, stream) // usually the stream has not changed since, and this load can use the cache
+	if err == nil && known && current.version != version {
+		current, err = r.loadAt(ctx, stream, version)
+	}
+	if err != nil {
+		result.StateErr = fmt.Errorf("aggregate: load %s: %w", stream, err)
+		return
+	}
+	result.State, result.Version = current.state, current.version
+}
