@@ -93,20 +93,32 @@ func catch(f func() error) (err error) {
 // [aggregate.WithCache].
 func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.Option) *aggregate.Repository[S, E] {
 	var repository *aggregate.Repository[S, E]
-	app.register(func(w *wiring) error {
-		repository = aggregate.NewRepository(app.Store(), typ) // a fallback, in case an option is invalid
-		err := catch(func() error {
-			observer := []aggregate.Option{aggregate.WithObserver(app.cfg.Observer)}
-			repository = aggregate.NewRepository(app.Store(), typ, append(observer, opts...)...)
-			return nil
-		})
-		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == typ.Category() }) {
-			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", typ.Category()))
-		}
-		w.aggregates = append(w.aggregates, registeredAggregate{typ.Category(), typ.Catalog(), repository, repository.Snapshots().Drain, aggregateView(typ)})
-		return err
+	app.registerAggregate(opts, func(store Store, opts []aggregate.Option) registeredAggregate {
+		repository = aggregate.NewRepository(store, typ, opts...)
+		return newRegisteredAggregate(typ.Category(), repository, repository.Snapshots(), aggregateView(typ))
 	})
 	return repository
+}
+
+func newRegisteredAggregate(category string, repository any, snapshots *aggregate.SnapshotKeeper, view appview.Aggregate) registeredAggregate {
+	return registeredAggregate{category: category, events: view.Events, repository: repository, drainSnapshots: snapshots.Drain, view: view}
+}
+
+// registerAggregate is the part of [Aggregate] that is not compiled again for each type. create makes the repository.
+func (a *App) registerAggregate(opts []aggregate.Option, create func(Store, []aggregate.Option) registeredAggregate) {
+	a.register(func(w *wiring) error {
+		added := create(a.Store(), nil) // a fallback, in case an option is invalid
+		err := catch(func() error {
+			observer := []aggregate.Option{aggregate.WithObserver(a.cfg.Observer)}
+			added = create(a.Store(), append(observer, opts...))
+			return nil
+		})
+		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == added.category }) {
+			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", added.category))
+		}
+		w.aggregates = append(w.aggregates, added)
+		return err
+	})
 }
 
 // Snapshots returns an option for [Aggregate] that saves snapshots in the App's store.
@@ -132,11 +144,18 @@ func Command[C, S, E any](app *App, name string, repository *aggregate.Repositor
 // nil.
 func CommandWith[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), option bus.TypeOption, opts ...aggregate.HandleOption) {
+	app.registerCommand(name, repository, option, func(b *bus.Bus, option bus.TypeOption) {
+		bus.HandleAddressed(b, bus.TypeOf[C](name, option), repository, decide, opts...)
+	})
+}
+
+// registerCommand is the part of [CommandWith] that is not compiled again for each type. handle adds the handler.
+func (a *App) registerCommand(name string, repository any, option bus.TypeOption, handle func(*bus.Bus, bus.TypeOption)) {
 	if option == nil {
 		option = bus.Upcasters()
 	}
-	app.register(func(w *wiring) error {
-		bus.HandleAddressed(app.bus, bus.TypeOf[C](name, option), repository, decide, opts...)
+	a.register(func(w *wiring) error {
+		handle(a.bus, option)
 		if !slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.repository == repository }) {
 			return fmt.Errorf("command %q: the repository is not from this App: create it with daybook.Aggregate", name)
 		}

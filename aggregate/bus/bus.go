@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Config configures a [Bus]. The zero value is ready to use.
@@ -99,10 +98,11 @@ func New(config Config, middleware ...Middleware) *Bus {
 //
 // Handle panics if an argument is missing, or if the name or the Go type already has a handler.
 func Handle[C any](b *Bus, t CommandType[C], h func(ctx context.Context, c C) (Reply, error)) {
+	r := registrationOf(&t)
 	if h == nil {
-		failRegistration(t, "the handler is nil: pass the function that executes the command")
+		r.fail("the handler is nil: pass the function that executes the command")
 	}
-	register(b, t, routing{}, func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) })
+	r.add(b, routing{}, func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) })
 }
 
 // HandleAggregate registers a command that one aggregate decides. The function id returns the aggregate's ID from the
@@ -113,21 +113,11 @@ func Handle[C any](b *Bus, t CommandType[C], h func(ctx context.Context, c C) (R
 // in the same cases as [Handle].
 func HandleAggregate[C, S, E any](b *Bus, t CommandType[C], repository *aggregate.Repository[S, E], id func(C) string,
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
-	switch {
-	case repository == nil:
-		failRegistration(t, "the repository is nil: pass the result of aggregate.NewRepository")
-	case id == nil:
-		failRegistration(t, "id is nil: pass a function that returns the command's aggregate ID")
-	case decide == nil:
-		failRegistration(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
+	var idOf func(payload any) string
+	if id != nil {
+		idOf = func(payload any) string { return id(payload.(C)) }
 	}
-	idOf := func(payload any) string { return id(payload.(C)) }
-	addressing := routing{
-		target:         func(payload any) string { return repository.Type().Stream(idOf(payload)).String() },
-		payloadAddress: idOf,
-		ofAggregate:    true,
-	}
-	register(b, t, addressing, aggregateHandler(repository, func(c *Command) string { return idOf(c.Payload) }, decide, opts))
+	registrationOf(&t).addForAggregate(b, aggregateCommandOf(repository, decide, opts), idOf)
 }
 
 // HandleAddressed is like [HandleAggregate], but takes the aggregate's ID from the option [To] instead of the payload.
@@ -137,37 +127,7 @@ func HandleAggregate[C, S, E any](b *Bus, t CommandType[C], repository *aggregat
 // The target is always the aggregate's stream, so HandleAddressed panics if the type has a [Target].
 func HandleAddressed[C, S, E any](b *Bus, t CommandType[C], repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
-	switch {
-	case repository == nil:
-		failRegistration(t, "the repository is nil: pass the result of aggregate.NewRepository")
-	case decide == nil:
-		failRegistration(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
-	case t.config.target != nil:
-		failRegistration(t, "the type has a Target, but HandleAddressed always targets the aggregate's stream: remove the option, or use HandleAggregate")
-	}
-	register(b, t, routing{stream: repository.Type().Stream, ofAggregate: true}, aggregateHandler(repository, idInTarget, decide, opts))
-}
-
-func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id func(*Command) string, decide func(C, S) ([]E, error),
-	opts []aggregate.HandleOption) Handler {
-	return func(ctx context.Context, c *Command) (Reply, error) {
-		command := c.Payload.(C)
-		aggregateID := id(c)
-		if c.state.stage != nil {
-			ctx = stage.Activate(ctx, c.state.stage)
-		}
-		var refusal error
-		result, err := repository.Handle(ctx, aggregateID, func(state S) (events []E, err error) {
-			events, err = decide(command, state)
-			refusal = err
-			return events, err
-		}, opts...)
-		return Reply{
-			Stream: repository.Type().Stream(aggregateID), Version: result.Version, Token: result.Token,
-			Attempts: result.Attempts, Repeated: result.Repeated,
-			Refused: refusal != nil && errors.Is(err, refusal) && !isTransient(err),
-		}, err
-	}
+	registrationOf(&t).addAddressed(b, aggregateCommandOf(repository, decide, opts))
 }
 
 // isTransient reports whether the same command may succeed after err. Such an error is never a refusal.
@@ -175,32 +135,6 @@ func isTransient(err error) bool {
 	return eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) || errors.Is(err, eventstore.ErrTenantSuspended) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
 		aggregate.IsTransient(err)
-}
-
-func register[C any](b *Bus, t CommandType[C], addressing routing, h Handler) {
-	if b == nil {
-		failRegistration(t, "the bus is nil: pass the result of bus.New")
-	}
-	if t.name == "" {
-		failRegistration(t, "the type has no name: pass the result of bus.TypeOf")
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	current, added := b.routes.Load(), newRoute(t, addressing, h)
-	added.logger, added.strict = b.logger, b.strict || added.chain.Version() > 1
-	if other, taken := current.byName[added.name]; taken {
-		failRegistration(t, "the name already has a handler, for %s: give each command a unique name and register it once", other.goType)
-	}
-	if other, taken := current.byType[added.goType]; taken {
-		failRegistration(t, "the Go type already has a handler, as %q: declare a type for each command", other.name)
-	}
-	updated := &routes{byName: maps.Clone(current.byName), byType: maps.Clone(current.byType)}
-	updated.byName[added.name], updated.byType[added.goType] = added, added
-	b.routes.Store(updated)
-}
-
-func failRegistration[C any](t CommandType[C], format string, args ...any) {
-	panic(fmt.Sprintf("bus: handle %q (%s): ", t.name, reflect.TypeFor[C]()) + fmt.Sprintf(format, args...))
 }
 
 // Types returns the sorted wire names of the registered commands. The caller may modify the slice.

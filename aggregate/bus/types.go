@@ -19,7 +19,11 @@ import (
 
 // CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
 // usually in a package variable. It is immutable and safe for concurrent use.
-type CommandType[C any] struct {
+type CommandType[C any] struct{ core commandType }
+
+// commandType is the untyped core of a [CommandType]. Generic code is compiled for each command, so it does little more
+// than call the core.
+type commandType struct {
 	name         string
 	config       typeConfig
 	chain        *upcast.Chain
@@ -27,7 +31,7 @@ type CommandType[C any] struct {
 }
 
 // Name returns the wire name.
-func (t CommandType[C]) Name() string { return t.name }
+func (t CommandType[C]) Name() string { return t.core.name }
 
 // TypeOption configures a command type; see [EncodedAs], [Target], [Upcasters], [WithLimit] and [WithoutKey].
 type TypeOption func(*typeConfig)
@@ -88,7 +92,10 @@ func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true 
 // request, so each attempt and each duplicate gets the same one. It is no secret. TypeOf panics if such a tag is on a
 // field of another type, behind a pointer, or in a collection.
 func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
-	goType := reflect.TypeFor[C]()
+	return CommandType[C]{newCommandType(name, reflect.TypeFor[C](), opts)}
+}
+
+func newCommandType(name string, goType reflect.Type, opts []TypeOption) commandType {
 	config := typeConfig{codec: eventstore.Msgpack}
 	for _, opt := range opts {
 		opt(&config)
@@ -111,7 +118,7 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	case config.targetType != nil && config.targetType != goType:
 		fail("Target takes a %s: pass a function of %s", config.targetType, goType)
 	}
-	if err := cmp.Or(config.checkLimit(), checkPayload[C](config.codec)); err != nil {
+	if err := cmp.Or(config.checkLimit(), checkPayload(goType, config.codec)); err != nil {
 		fail("%v", err)
 	}
 	if err := personal.Check(config.codec, goType); err != nil {
@@ -125,7 +132,7 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	if err != nil {
 		fail("%v", err)
 	}
-	return CommandType[C]{name: name, config: config, chain: chain, serverFields: serverFields}
+	return commandType{name: name, config: config, chain: chain, serverFields: serverFields}
 }
 
 // route is a registered command type with its handler.
@@ -146,18 +153,11 @@ type route struct {
 	serverFields []serverField
 }
 
-func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
+func newRoute(t *registration, addressing routing, handle Handler) *route {
 	r := &route{
-		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
+		name: t.name, goType: t.goType, codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
 		handle: handle, chain: t.chain, info: stage.Info{Pure: addressing.ofAggregate, Limit: (*stage.Limit)(t.config.limit)},
-		serverFields: t.serverFields,
-		validate: func(payload any) error {
-			command := payload.(C)
-			if v, ok := any(&command).(validator); ok {
-				return v.Validate()
-			}
-			return nil
-		},
+		serverFields: t.serverFields, validate: t.validate,
 	}
 	if t.config.target != nil {
 		r.target = t.config.target
@@ -169,6 +169,15 @@ func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *rout
 }
 
 type validator interface{ Validate() error }
+
+// validatePayload calls the method Validate of a copy of the payload, if C or *C has one.
+func validatePayload[C any](payload any) error {
+	command := payload.(C)
+	if v, ok := any(&command).(validator); ok {
+		return v.Validate()
+	}
+	return nil
+}
 
 // codecFor returns the codec for a content type, ignoring case and parameters. It returns false if there is none.
 func (r *route) codecFor(contentType string) (eventstore.Codec, bool) {
@@ -185,13 +194,13 @@ func (r *route) codecFor(contentType string) (eventstore.Codec, bool) {
 	return nil, false
 }
 
-// checkPayload returns an error if codec would lose part of a C. It does not check custom codecs.
-func checkPayload[C any](codec eventstore.Codec) error {
+// checkPayload returns an error if codec would lose part of a command. It does not check custom codecs.
+func checkPayload(goType reflect.Type, codec eventstore.Codec) error {
 	tag, marshalers := "msgpack", roundtrip.WriteMsgpack
 	switch codec {
 	case eventstore.Msgpack:
 	case eventstore.MsgpackJSONTags:
-		if err := checkExcluded[C](tag, marshalers); err != nil {
+		if err := checkExcluded(goType, tag, marshalers); err != nil {
 			return err
 		}
 		tag = "json"
@@ -202,14 +211,14 @@ func checkPayload[C any](codec eventstore.Codec) error {
 	}
 	// The built-in codecs check the whole type before they encode, so a nil pointer reveals every unsupported field.
 	// They accept fields tagged "-", which events may have, so checkExcluded looks for those.
-	if _, err := codec.Marshal(new(*C)); err != nil {
+	if _, err := codec.Marshal(reflect.New(reflect.PointerTo(goType)).Interface()); err != nil {
 		return err
 	}
-	return checkExcluded[C](tag, marshalers)
+	return checkExcluded(goType, tag, marshalers)
 }
 
-func checkExcluded[C any](tag string, marshalers roundtrip.Methods) error {
-	excluded := roundtrip.Excluded(reflect.TypeFor[C](), tag, marshalers)
+func checkExcluded(goType reflect.Type, tag string, marshalers roundtrip.Methods) error {
+	excluded := roundtrip.Excluded(goType, tag, marshalers)
 	if len(excluded) == 0 {
 		return nil
 	}

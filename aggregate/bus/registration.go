@@ -1,0 +1,125 @@
+package bus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+)
+
+// registration adds the handler of a command type to a bus. Its methods panic on a mistake.
+type registration struct {
+	*commandType
+	goType   reflect.Type // known even for the zero CommandType
+	validate func(payload any) error
+}
+
+func registrationOf[C any](t *CommandType[C]) *registration {
+	return &registration{commandType: &t.core, goType: reflect.TypeFor[C](), validate: validatePayload[C]}
+}
+
+func (r *registration) add(b *Bus, addressing routing, h Handler) {
+	if b == nil {
+		r.fail("the bus is nil: pass the result of bus.New")
+	}
+	if r.name == "" {
+		r.fail("the type has no name: pass the result of bus.TypeOf")
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	current, added := b.routes.Load(), newRoute(r, addressing, h)
+	added.logger, added.strict = b.logger, b.strict || added.chain.Version() > 1
+	if other, taken := current.byName[added.name]; taken {
+		r.fail("the name already has a handler, for %s: give each command a unique name and register it once", other.goType)
+	}
+	if other, taken := current.byType[added.goType]; taken {
+		r.fail("the Go type already has a handler, as %q: declare a type for each command", other.name)
+	}
+	updated := &routes{byName: maps.Clone(current.byName), byType: maps.Clone(current.byType)}
+	updated.byName[added.name], updated.byType[added.goType] = added, added
+	b.routes.Store(updated)
+}
+
+func (r *registration) fail(format string, args ...any) {
+	panic(fmt.Sprintf("bus: handle %q (%s): ", r.name, r.goType) + fmt.Sprintf(format, args...))
+}
+
+// addForAggregate implements [HandleAggregate]. id returns the aggregate's ID from a payload.
+func (r *registration) addForAggregate(b *Bus, command aggregateCommand, id func(payload any) string) {
+	switch {
+	case command.typ == nil:
+		r.fail("the repository is nil: pass the result of aggregate.NewRepository")
+	case id == nil:
+		r.fail("id is nil: pass a function that returns the command's aggregate ID")
+	case command.execute == nil:
+		r.fail("decide is nil: pass the decision, for example %s.Decide", r.goType)
+	}
+	addressing := routing{
+		target:         func(payload any) string { return command.typ.Stream(id(payload)).String() },
+		payloadAddress: id,
+		ofAggregate:    true,
+	}
+	r.add(b, addressing, command.handler(func(c *Command) string { return id(c.Payload) }))
+}
+
+// addAddressed implements [HandleAddressed].
+func (r *registration) addAddressed(b *Bus, command aggregateCommand) {
+	switch {
+	case command.typ == nil:
+		r.fail("the repository is nil: pass the result of aggregate.NewRepository")
+	case command.execute == nil:
+		r.fail("decide is nil: pass the decision, for example %s.Decide", r.goType)
+	case r.config.target != nil:
+		r.fail("the type has a Target, but HandleAddressed always targets the aggregate's stream: remove the option, or use HandleAggregate")
+	}
+	r.add(b, routing{stream: command.typ.Stream, ofAggregate: true}, command.handler(idInTarget))
+}
+
+// streamNamer is an [aggregate.Type] of any state and event type.
+type streamNamer interface {
+	Stream(id string) eventstore.StreamID
+}
+
+// aggregateCommand is the untyped form of a repository and a decision.
+type aggregateCommand struct {
+	typ streamNamer // nil if the repository is
+	// execute handles a payload. refusal is the error of the last decision. execute is nil if the decision is.
+	execute func(ctx context.Context, id string, payload any) (reply Reply, refusal, err error)
+}
+
+func aggregateCommandOf[C, S, E any](repository *aggregate.Repository[S, E], decide func(C, S) ([]E, error),
+	opts []aggregate.HandleOption) (a aggregateCommand) {
+	if repository != nil {
+		a.typ = repository.Type()
+	}
+	if decide == nil {
+		return a
+	}
+	a.execute = func(ctx context.Context, id string, payload any) (_ Reply, refusal, _ error) {
+		command := payload.(C)
+		result, err := repository.Handle(ctx, id, func(state S) (events []E, _ error) {
+			events, refusal = decide(command, state)
+			return events, refusal
+		}, opts...)
+		return Reply{Version: result.Version, Token: result.Token, Attempts: result.Attempts, Repeated: result.Repeated}, refusal, err
+	}
+	return a
+}
+
+func (a aggregateCommand) handler(id func(*Command) string) Handler {
+	return func(ctx context.Context, c *Command) (Reply, error) {
+		aggregateID := id(c)
+		if c.state.stage != nil {
+			ctx = stage.Activate(ctx, c.state.stage)
+		}
+		reply, refusal, err := a.execute(ctx, aggregateID, c.Payload)
+		reply.Stream = a.typ.Stream(aggregateID)
+		reply.Refused = refusal != nil && errors.Is(err, refusal) && !isTransient(err)
+		return reply, err
+	}
+}
