@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -79,6 +80,11 @@ func TestCommandsQueuePerStream(t *testing.T) {
 
 func TestStreamQueueIsReleasedOnEveryPath(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, testStreamQueueIsReleased)
+}
+
+// The clock of a synctest bubble advances only while the command waits, however slow the machine is.
+func testStreamQueueIsReleased(t *testing.T) {
 	store := newStub()
 	accounts := newAccounts(store)
 	cancelled, cancel := context.WithCancel(t.Context())
@@ -103,7 +109,7 @@ func TestStreamQueueIsReleasedOnEveryPath(t *testing.T) {
 	}
 	start := time.Now()
 	result := must[accountResult](t)(accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("k")))
-	if took := time.Since(start); took > 500*time.Millisecond || result.Repeated {
+	if took := time.Since(start); took > 0 || result.Repeated {
 		t.Errorf("command after the failures: took %s with result %+v, want a first execution without waiting", took, result)
 	}
 	// Waiting in the queue ends with the context.
