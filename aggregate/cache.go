@@ -87,8 +87,9 @@ type cache struct {
 	maxBytes int
 	warned   sync.Once // only the first state that cannot be cached is logged
 
-	mu    sync.Mutex
-	lru   *simplelru.LRU[eventstore.StreamID, cacheEntry]
+	mu sync.Mutex
+	// lru is an interface, because every package that names a Repository would compile the methods of the concrete type.
+	lru   simplelru.LRUCache[eventstore.StreamID, cacheEntry]
 	bytes int
 }
 

@@ -32,10 +32,17 @@ type snapshots struct {
 	bound       int // the most events that the policy expects a load to fold; negative if unbounded
 	failures    failureLog
 	queue       *snapshotQueue
-	copier      *stateCopier                                         // encodes with the policy's codec
-	exact       bool                                                 // see exactFormat
-	audited     *lru.Cache[eventstore.StreamID, eventstore.Position] // unverified snapshots that matched a replay
+	copier      *stateCopier // encodes with the policy's codec
+	exact       bool         // see exactFormat
+	audited     auditedSnapshots
 	builds      *builds
+}
+
+// auditedSnapshots has the positions of the unverified snapshots that matched a replay. It is an interface for the same
+// reason as the lru of a [cache].
+type auditedSnapshots interface {
+	Get(eventstore.StreamID) (eventstore.Position, bool)
+	Add(eventstore.StreamID, eventstore.Position) (evicted bool)
 }
 
 func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
