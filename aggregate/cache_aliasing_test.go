@@ -191,7 +191,8 @@ func (r *clockRun) command() {
 	}
 }
 
-// A duplicate gets the state after the original call, even if it has folded its events into a later one.
+// duplicate sends a command twice. The duplicate gets the state after the original call, even if it has folded
+// its events into a later one.
 func (r *clockRun) duplicate() {
 	events := r.events()
 	key := aggregate.WithIdempotencyKey(strconv.Itoa(int(r.version)), aggregate.ForRequest(nil))
@@ -221,11 +222,16 @@ func (r *clockRun) wantGivenUp(err error) {
 	}
 }
 
+// failedAppend loses two commands. The first folds another process's event and caches the result. The second starts from
+// that cached state.
 func (r *clockRun) failedAppend() {
+	r.write(1)
 	r.store.failure = errGivenUp
-	_, err := r.clocks.handle(r.t.Context(), clockID, r.spoiling(r.deciding(r.events(), nil)))
+	for range 2 {
+		_, err := r.clocks.handle(r.t.Context(), clockID, r.spoiling(r.deciding(r.events(), nil)))
+		r.wantGivenUp(err)
+	}
 	r.store.failure = nil
-	r.wantGivenUp(err)
 }
 
 // conflict lets another process append during the first decision. The command is then merged or decided again.
