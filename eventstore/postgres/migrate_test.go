@@ -211,8 +211,8 @@ func TestSchemaError(t *testing.T) {
 	if n, err := postgres.SchemaVersion(t.Context(), pool, ""); n != postgres.Latest() || err != nil {
 		t.Errorf("version %d, %v, want %d", n, err, postgres.Latest())
 	}
-	if serves := queryValue[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1"+strings.Repeat(",4", 30)+strings.Repeat(",33", postgres.Latest()-33) {
-		t.Errorf("got oldest compatible versions %s, want 1 for the first three migrations, 4 up to migration 33, and 33 for the rest", serves)
+	if serves := queryValue[string](t, pool, `SELECT string_agg(serves::text, ',' ORDER BY version) FROM daybook.migrations`); serves != "1,1,1"+strings.Repeat(",4", 30)+strings.Repeat(",33", 22)+strings.Repeat(",55", postgres.Latest()-55) {
+		t.Errorf("got oldest compatible versions %s, want 1 for the first three migrations, 4 up to migration 33, 33 up to migration 55, and 55 for the rest", serves)
 	}
 	// A newer schema records the oldest version that it serves, so old programs can restart during a rolling
 	// deployment.

@@ -140,7 +140,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	if err := postgres.Migrate(t.Context(), pool, cfg); err != nil {
 		t.Fatal(err)
 	}
-	for version := 33; version <= postgres.Latest(); version++ { // from the latest release on
+	for version := 55; version <= postgres.Latest(); version++ { // from the latest release on
 		if err := postgres.Serves(t.Context(), pool, cfg.Schema, version); err != nil {
 			t.Errorf("a program of version %d: %v", version, err)
 		}
