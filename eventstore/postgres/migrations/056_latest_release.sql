@@ -3,8 +3,8 @@
 -- Serves programs from version 55 on.
 
 -- A process of release b12a9cb or an earlier one may have run through the migration. Its workers go on until a newer
--- process has run, or has imported events. After that they get and renew no lease, timer or command, so newer workers
--- take over as after a crash. They may still commit what they began under a lease.
+-- process has run, or has imported events. After that they get no lease, timer, command or move, and renew no lease, so
+-- newer workers take over as after a crash. They may still commit what they began under a lease.
 CREATE FUNCTION {schema}.refuse_older_worker() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
@@ -24,6 +24,10 @@ CREATE TRIGGER refuse_older_worker AFTER UPDATE OF owner ON {schema}.timers
   FOR EACH ROW WHEN (NEW.owner ~ '/[0-9]+/[0-9a-f]{12}$') EXECUTE FUNCTION {schema}.refuse_older_worker();
 CREATE TRIGGER refuse_older_worker AFTER UPDATE OF expires_at ON {schema}.command_offers
   FOR EACH ROW WHEN (NEW.token IS NOT NULL AND NEW.expires_at > clock_timestamp()) EXECUTE FUNCTION {schema}.refuse_older_worker();
+-- The trigger describe_older_move has set this name. Such a caller would leave the tenant's waiting commands behind.
+CREATE TRIGGER refuse_older_worker AFTER UPDATE OF mover ON {schema}.placements
+  FOR EACH ROW WHEN (NEW.worker = 'an earlier release' AND NEW.requested_at IS DISTINCT FROM OLD.requested_at)
+  EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- A consumer of release b12a9cb or an earlier one would repeat the effects of imported events. As for the workers, an
 -- impossibly late end of a lease means that the clock was set back.

@@ -88,6 +88,8 @@ CREATE TABLE {schema}.command_offers (
   PRIMARY KEY ("position")
 ) WITH (fillfactor=50, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 CREATE INDEX command_offers_rank ON {schema}.command_offers (rank);
+CREATE TRIGGER refuse_older_worker AFTER UPDATE OF expires_at ON {schema}.command_offers
+  FOR EACH ROW WHEN (new.token IS NOT NULL AND new.expires_at > clock_timestamp()) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- One process at a time, the keeper, runs the commands under a bus.Limit. It holds the rows of all types of the limit.
 CREATE TABLE {schema}.command_types (
@@ -305,6 +307,8 @@ CREATE TABLE {schema}.imports (
   last_position  bigint NOT NULL,
   PRIMARY KEY (last_position)
 );
+CREATE TRIGGER refuse_import_beside_older AFTER INSERT ON {schema}.imports
+  FOR EACH STATEMENT EXECUTE FUNCTION {schema}.refuse_import_beside_older();
 
 -- The last version of what messages with whole states are about, of inboxes that follow those.
 CREATE TABLE {schema}.inbox_versions (
@@ -590,6 +594,8 @@ CREATE TABLE {schema}.placements (
 CREATE INDEX placements_moves ON {schema}.placements (tenant) WHERE target IS NOT NULL OR error <> ''::text;
 CREATE TRIGGER describe_older_move BEFORE UPDATE ON {schema}.placements
   FOR EACH ROW WHEN (new.target IS NOT NULL AND new.mover <> old.mover AND NOT new.lease_until IS DISTINCT FROM old.lease_until OR new.target IS NULL AND old.target IS NOT NULL AND new.ended_at IS NULL) EXECUTE FUNCTION {schema}.describe_older_move();
+CREATE TRIGGER refuse_older_worker AFTER UPDATE OF mover ON {schema}.placements
+  FOR EACH ROW WHEN (new.worker = 'an earlier release'::text AND new.requested_at IS DISTINCT FROM old.requested_at) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- Only the primary key has an index, and pages are half empty, so renewing a row needs no new space on disk.
 CREATE TABLE {schema}.processes (
@@ -1035,6 +1041,8 @@ CREATE TRIGGER fence_projection AFTER UPDATE OF owner, committed_at ON {schema}.
   FOR EACH ROW WHEN (new.owner <> ALL (ARRAY[''::text, 'hold'::text, 'operator'::text])) EXECUTE FUNCTION {schema}.fence_projection();
 CREATE TRIGGER fence_timeline BEFORE UPDATE OF epoch, expires_at, committed_at ON {schema}.segments
   FOR EACH ROW WHEN (old.timeline <> NULLIF({schema}.wal_timeline(), 0)) EXECUTE FUNCTION {schema}.fence_timeline();
+CREATE TRIGGER refuse_older_worker AFTER UPDATE OF expires_at ON {schema}.segments
+  FOR EACH ROW WHEN (new.owner ~ '/[0-9]+/[0-9a-f]{12}(#[01]+)?$'::text AND new.expires_at > clock_timestamp()) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 CREATE TABLE {schema}.shapes (
   scope    text COLLATE "C" NOT NULL,  -- an aggregate, a consumer of other events, a saga's state, or the commands
@@ -1262,6 +1270,8 @@ CREATE TABLE {schema}.timers (
 CREATE INDEX timers_failed ON {schema}.timers (queue, visible_at, name) WHERE attempts > 0;
 CREATE INDEX timers_tenant ON {schema}.timers (tenant, queue, visible_at) WHERE tenant <> ''::text;
 CREATE INDEX timers_visible ON {schema}.timers ((queue || ''::text), visible_at, (id + 0));
+CREATE TRIGGER refuse_older_worker AFTER UPDATE OF owner ON {schema}.timers
+  FOR EACH ROW WHEN (new.owner ~ '/[0-9]+/[0-9a-f]{12}$'::text) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- The builds that have reached their target in the reader's snapshot. The SQL view of a projection looks itself up here
 -- with its owner's rights, so its readers need none on the store.
