@@ -1,13 +1,19 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 )
+
+// handBackUnneededFrom is the first schema version on which release b12a9cb cannot start.
+const handBackUnneededFrom = 56
 
 type handBackResult struct {
 	Commands int `json:"commands"`
@@ -16,21 +22,30 @@ type handBackResult struct {
 func commandHandBackCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hand-back",
-		Short: "Prepare the waiting commands for a rollback to release b12a9cb",
-		Long: `Move the waiting commands back to the outbox, where release b12a9cb of Daybook
-finds them. They keep their order, failed attempts and cancellations.
+		Short: "Confirm that the waiting commands are ready for a rollback",
+		Long: `Confirm that a rollback needs no change to the waiting commands. Release
+b93cd91c of Daybook reads them where they are, and release b12a9cb cannot start
+on the schema of this release. The command changes nothing.
 
-Stop the workers of this release first, and run the command as the owner of the
-schema. It changes everything or nothing, and is safe to repeat.
+To roll back to b12a9cb on an older schema, use the CLI of release b93cd91c.
 
-Exit codes: 0 done, 1 failed, 2 refused because a dispatcher is running.`,
+Exit codes: 0 done, 1 failed, 2 refused because the schema is older.`,
 		Example: examples("command hand-back"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withCommands(cmd.Context(), true, func(a commandadmin.Admin) error {
-				copied, err := a.HandBack(cmd.Context())
-				return printResult(s, handBackResult{copied}, err, func(out io.Writer, r handBackResult, _ time.Time) error {
-					return printLine(out, "handed back "+pluralize(r.Commands, "command")+"; release b12a9cb can start")
+			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+				version, err := postgres.SchemaVersion(cmd.Context(), db, s.schema)
+				switch {
+				case err != nil:
+					return err
+				case version == 0:
+					return &postgres.SchemaError{Schema: s.schema, Want: handBackUnneededFrom}
+				case version < handBackUnneededFrom:
+					return fmt.Errorf("hand back the waiting commands: %w: schema %q is at version %d, and this release cannot prepare it for release b12a9cb: "+
+						"run `daybook command hand-back` with the CLI of release b93cd91c", commandadmin.ErrRefused, s.schema, version)
+				}
+				return printResult(s, handBackResult{}, nil, func(out io.Writer, _ handBackResult, _ time.Time) error {
+					return printLine(out, "handed back 0 commands: release b93cd91c reads the waiting commands where they are; release b12a9cb cannot start on this schema")
 				})
 			})
 		},

@@ -43,8 +43,6 @@ type surveyor struct {
 	deadlinesFrom                   queue.Cursor
 	handledAt                       map[string]time.Time // by type that has a lane
 	foundAt                         map[string]time.Time // when each of those types got its lanes
-
-	offers offerWatch
 }
 
 // untilSurvey returns the time until the next survey. A leader knows when the table is empty, and needs none then.
@@ -88,9 +86,6 @@ func (c *claimant) survey() error {
 		if err := c.transact(c.held, db, func(b *pgx.Batch) { trouble = c.queueSurvey(b, now, &found) }); err != nil {
 			return fmt.Errorf("commands: look at the waiting commands: %w", err)
 		}
-	}
-	if found.HasOffers {
-		defer c.touchOffers()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

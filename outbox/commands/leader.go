@@ -44,8 +44,6 @@ type leader struct {
 	nextReport, nextPoll time.Time
 	servesRequests       bool // the role may read the requests of operators
 
-	older olderRelease
-
 	// Guarded by mu.
 	intake
 	read       lease.Progress
@@ -87,12 +85,22 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 // takeOver reads what earlier leaders have left, and makes l the scheduler's leader.
 func (l *leader) takeOver() error {
 	const horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
-	if err := l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
-		b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
-		l.table.Floor(b, 0, &l.floor)
-		l.takeOverOffers(b)
-	}); err != nil {
-		return fmt.Errorf("commands: take over the waiting commands: %w", err)
+	for {
+		var claimed bool
+		if err := l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
+			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
+			l.table.Floor(b, 0, &l.floor)
+			l.table.WithdrawOffers(b, &claimed)
+		}); err != nil {
+			return fmt.Errorf("commands: take over the waiting commands: %w", err)
+		}
+		if !claimed {
+			break
+		}
+		l.log.Info("dispatcher: waiting for a process of an earlier release to end its claim on a command")
+		if !backoff.Sleep(l.held, pollEvery) {
+			return l.held.Err()
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,7 +224,6 @@ func (l *leader) resume() (last bool) {
 
 // step does the leader's work, and returns how long the loop may sleep unless it is woken.
 func (l *leader) step() (pause time.Duration, err error) {
-	l.watchOlder()
 	pause, err = l.commit()
 	l.reportProgress(l.work, false, &l.nextReport)
 	if l.poll(); !l.nextPoll.IsZero() {

@@ -64,7 +64,7 @@ func (l *leader) prepareCommit() (c leaderCommit, ok bool) {
 	c.handedOver = l.handedOver
 	c.read = l.read
 	// The last commits of a lease term advance each partition separately, so that the next leader reads less again.
-	c.to = l.checkpoint(unfinished, stopping)
+	c.to = l.term.Before(l.read, unfinished, stopping)
 	return c, true
 }
 

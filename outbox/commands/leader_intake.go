@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -120,6 +121,30 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	return nil
 }
 
+// withoutStored removes the commands that an earlier leader has added to the table. If one finished before the next
+// commit, that commit would add it again, ahead of its key's running command.
+func (l *leader) withoutStored(events []eventstore.RecordedEvent) ([]eventstore.RecordedEvent, error) {
+	l.mu.Lock()
+	floor := l.floor
+	l.mu.Unlock()
+	var positions, stored []int64
+	for _, event := range events {
+		if position := event.Position.Ordinal(); position >= floor && position <= l.horizon {
+			positions = append(positions, position)
+		}
+	}
+	if len(positions) == 0 {
+		return events, nil
+	}
+	if err := l.sendBatch(l.work, l.db, func(b *pgx.Batch) { l.table.Stored(b, positions, &stored) }); err != nil {
+		return nil, fmt.Errorf("commands: look for waiting commands: %w", err)
+	}
+	return slices.DeleteFunc(slices.Clone(events), func(event eventstore.RecordedEvent) bool {
+		_, found := slices.BinarySearch(stored, event.Position.Ordinal())
+		return found
+	}), nil
+}
+
 // lookUp returns those keys of the events, and those IDs of the commands that they undo, that are in the table. It also
 // refreshes the switches. While no command waits, it makes at most one query per maxSwitchAge.
 func (l *leader) lookUp(events []eventstore.RecordedEvent) (map[string]bool, error) {
@@ -171,7 +196,7 @@ func (l *leader) place(e *entry, stored map[string]bool) {
 	}
 	key := e.event.PartitionKey
 	inTable := func(name string) bool { return stored[name] || l.diverted[name] != 0 }
-	waits := l.claimedByOlder(e)
+	waits := false
 	if e.fromSaga {
 		_, e.recheck = e.sagaRow.finalResult()
 		if l.evictUnfinished(e.command.ID) || inTable(key) { // it may be a resend

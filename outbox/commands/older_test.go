@@ -1,28 +1,21 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
-	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// The tests with the binaries of release b12a9cb are in internal/checks/release.
-
 // storePuts lets a dispatcher move n commands of type put to the table, and stops it.
-func (f *fixture) storePuts(source Source, n int, put func(till string)) {
+func (f *fixture) storePuts(n int, put func(till string)) {
 	f.t.Helper()
 	f.exec("INSERT INTO daybook.command_types (type, paused_at) VALUES ('till.put', now())")
-	stop := f.start(f.dispatcher(source, Config{}))
+	stop := f.start(f.dispatcher(nil, Config{}))
 	for i := range n {
 		put(fmt.Sprint(i % 3))
 	}
@@ -42,12 +35,13 @@ SELECT c.* FROM (SELECT q FROM daybook.queued_commands q LIMIT 1) r, generate_se
        jsonb_populate_record(r.q, x.j) c`, n)
 }
 
+// A dispatcher of release b12a9cb may have run through the migration.
 func TestLeaseOfAnOlderDispatcher(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newFixture(t)
 	s := newSender(f)
-	f.storePuts(nil, 2, s.put)
+	f.storePuts(2, s.put)
 	f.exec("UPDATE daybook.segments SET floor = 0; DELETE FROM daybook.checkpoints; DELETE FROM daybook.processes")
 	const (
 		standsBy = "no rows"
@@ -68,7 +62,7 @@ SELECT id, position, type, 'cancel', '', '', '' FROM daybook.queued_commands`, "
 		{"a live claim", "UPDATE daybook.queued_commands SET claimed_until = now() + interval '1 hour'", standsBy},
 		{"an expired claim", "UPDATE daybook.queued_commands SET claimed_until = now()", ""},
 		{"a newer dispatcher may take the lease", newer + "UPDATE daybook.segments SET expires_at = clock_timestamp()", standsBy},
-		{"it has not taken the lease", newer + "UPDATE daybook.segments SET expires_at = now() - interval '4 seconds'", ""},
+		{"it has not taken the lease", newer + "UPDATE daybook.segments SET expires_at = now() - interval '4 seconds'", "must not run beside"},
 	} {
 		tx, err := f.pool.Begin(t.Context())
 		livetest.Check(t, err)
@@ -89,75 +83,24 @@ SELECT id, position, type, 'cancel', '', '', '' FROM daybook.queued_commands`, "
 	}
 }
 
-// Commands arrive before, during and after the copy, and an open transaction delays it.
-func TestHandBackKeepsTheOrderThroughABroker(t *testing.T) {
+// An earlier leader has held its checkpoint before the rows, and has offered their commands. One is still claimed.
+func TestLeaderTakesOverAHeldCheckpointAndOffers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newFixture(t)
 	s := newSender(f)
-	published := f.brokerSource()
-	f.storePuts(published, 30, s.put)
+	f.storePuts(6, s.put)
+	f.exec(`UPDATE daybook.segments SET floor = 0; DELETE FROM daybook.checkpoints; DELETE FROM daybook.processes;
+INSERT INTO daybook.command_offers (position, type, rank, epoch) SELECT position, type, position, 1 FROM daybook.queued_commands;
+UPDATE daybook.command_offers SET token = gen_random_uuid(), expires_at = now() + interval '1 hour' WHERE position = (SELECT min(position) FROM daybook.command_offers)`)
 	s.put("0")
-
-	f.exec("UPDATE daybook.queued_commands SET claimed_until = now() + interval '1 hour'")
-	if _, err := f.admin().HandBack(t.Context()); !errors.Is(err, commandadmin.ErrRefused) {
-		t.Fatalf("with a live claim, got %v, want a refusal", err)
+	f.start(f.dispatcher(nil, Config{}))
+	livetest.Until(t, f.pool, "the open offers are withdrawn, and the other keys finish", `
+SELECT (SELECT count(*) FROM daybook.command_offers) = 1 AND count(*) >= 4 FROM daybook.operations WHERE finished_at IS NOT NULL`)
+	if n := queryValue[int](f, "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL"); n != 4 {
+		t.Errorf("%d commands have finished, want only the 4 whose key has no claimed offer", n)
 	}
-	f.exec("UPDATE daybook.queued_commands SET claimed_until = NULL")
-
-	var handing sync.WaitGroup
-	done := make(chan struct{})
-	livetest.Check(t, pgx.BeginFunc(t.Context(), f.pool, func(tx pgx.Tx) error {
-		livetest.Exec(t, tx, "LOCK daybook.outbox IN ROW EXCLUSIVE MODE")
-		handing.Go(func() {
-			defer close(done)
-			if n, err := f.admin().HandBack(t.Context()); err != nil || n < 32 {
-				t.Errorf("got %d, %v, want at least 32 commands", n, err)
-			}
-		})
-		livetest.Until(t, f.pool, "the copy waits for the outbox", "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = 'daybook.outbox'::regclass AND NOT granted)")
-		s.put("1") // returns when that attempt has given up
-		return nil
-	}))
-	for n := 0; n < 300 && !isClosed(done); n++ {
-		s.put(fmt.Sprint(n % 3))
-	}
-	handing.Wait()
-	f.awaitRows(0)
-	s.put("2")
-	f.start(f.dispatcher(published, Config{}))
+	f.exec("UPDATE daybook.command_offers SET expires_at = now()")
 	s.wantAllDone()
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-func TestHandBackOfManyCommands(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newFixture(t)
-	s := newSender(f)
-	f.storePuts(nil, 1, s.put)
-	n := max(testscale.N(500_000), 10_001)
-	f.exec(copyRows(n))
-	f.exec("UPDATE daybook.queued_commands SET cancelled = true WHERE key = '7'")
-	const order = "SELECT md5(string_agg(id::text, '' ORDER BY %s)) FROM daybook.%s"
-	want := queryValue[string](f, fmt.Sprintf(order, "position", "queued_commands"))
-	began := time.Now()
-	if got, err := f.admin().HandBack(t.Context()); err != nil || got != n+1 {
-		t.Fatalf("got %d, %v, want %d", got, err, n+1)
-	}
-	t.Logf("%d commands took %v", n, time.Since(began))
-	if got := queryValue[string](f, fmt.Sprintf(order, "first_position", "outbox WHERE first_position > (SELECT floor FROM daybook.segments)")); got != want {
-		t.Error("the commands after the checkpoint differ from the rows")
-	}
-	if !queryValue[bool](f, `SELECT count(*) = 1 FROM daybook.command_actions a JOIN daybook.outbox o ON o.first_position = a.position WHERE o.key = '7' AND a.action = 'cancel'`) {
-		t.Error("the cancellation does not apply to the copy")
-	}
+	f.awaitRows(0)
 }

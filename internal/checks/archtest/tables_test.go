@@ -75,7 +75,7 @@ var tableRules = map[string]tableRule{
 		reads:   "store",
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
-	"internal/worker/queue":       {reads: "operations outbox saga_commands store", inserts: "outbox", calls: "ensure_ranges"},
+	"internal/worker/queue":       {reads: "operations outbox"},
 	"outbox/commands":             {reads: "outbox outcomes saga_commands saga_names sagas store"},
 	"outbox/deadletter":           {reads: "letter_actions letters redrive_items redrives saga_names"},
 	"projection":                  {reads: "checkpoints consumers events outbox parked projection_pending projection_versions segments store streams"},

@@ -47,18 +47,15 @@ type Switches struct {
 	Paused []string
 	// HasLanes is set if commands may be waiting.
 	HasLanes bool
-	// HasOffers is set if commands are offered to or by a dispatcher of release b12a9cb.
-	HasOffers bool
 }
 
 // SwitchesSQL selects the fields of [Switches].
 var SwitchesSQL = `
-SELECT ` + runningSQL + ` IS NOT FALSE, ARRAY(SELECT t.type FROM {schema}.command_types t WHERE t.paused_at IS NOT NULL), EXISTS (SELECT FROM {schema}.command_lanes),
-       EXISTS (SELECT FROM {schema}.command_offers)`
+SELECT ` + runningSQL + ` IS NOT FALSE, ARRAY(SELECT t.type FROM {schema}.command_types t WHERE t.paused_at IS NOT NULL), EXISTS (SELECT FROM {schema}.command_lanes)`
 
 // Scan reads the row of [SwitchesSQL].
 func (s *Switches) Scan(row pgx.Row) error {
-	return row.Scan(&s.Running, &s.Paused, &s.HasLanes, &s.HasOffers)
+	return row.Scan(&s.Running, &s.Paused, &s.HasLanes)
 }
 
 // Survey is a dispatcher's view of the queue.
@@ -97,7 +94,7 @@ func (t Table) Survey(b *pgx.Batch, by Claimant, cursors map[LineOf]Cursor, now 
 	}
 	*into = Survey{Lanes: map[Lane]LaneState{}, Lines: map[LineOf]LineState{}}
 	b.Queue(t.sql(SwitchesSQL + ", " + nowSQL)).QueryRow(func(row pgx.Row) error {
-		return row.Scan(&into.Running, &into.Paused, &into.HasLanes, &into.HasOffers, &into.At)
+		return row.Scan(&into.Running, &into.Paused, &into.HasLanes, &into.At)
 	})
 	b.Queue(t.sql(lanesSQL)).Query(func(rows pgx.Rows) error {
 		var lane Lane

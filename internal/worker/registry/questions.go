@@ -104,14 +104,6 @@ const (
 	// HoldsSQL is true if segment $3 of that consumer still has the fencing token $4.
 	HoldsSQL = `EXISTS (SELECT FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND s.epoch = $4)`
 
-	// DispatcherEpochSQL is the fencing token of the dispatcher's leader. It is NULL if there is none, or if the
-	// dispatcher is paused or stopped.
-	DispatcherEpochSQL = `(SELECT g.epoch FROM {schema}.segments_of('commands', 1) g, {schema}.consumers c
-   WHERE g.segment = 0 AND c.consumer = 'commands' AND c.version = 1 AND g.expires_at > clock_timestamp() AND c.state = 'running')`
-
-	// DispatcherOwnerSQL is the name of the dispatcher's leader, or NULL if the lease has ended.
-	DispatcherOwnerSQL = `(SELECT g.owner FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0 AND g.expires_at > clock_timestamp())`
-
 	// LeasesSQL selects every segment with its restarts and its latest commit. The owner is NULL unless it is leased.
 	LeasesSQL = `
 SELECT s.consumer, s.version, s.segment, CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END AS owner,
