@@ -83,16 +83,12 @@ func (w *moveWorker) consider(ctx context.Context, m placement.Move) error {
 		return s.cluster.DropError(ctx, m.Tenant, placement.ErrorLifetime)
 	case m.Ended(), s.apps[m.From] == nil, s.apps[m.To] == nil:
 		return nil
-	case m.Older:
-		if alive, err := s.cluster.WatchOlder(ctx, m); alive || err != nil {
-			return err
-		}
 	}
 	limit := maxMoves
 	if m.Phase == string(mover.Pausing) {
 		limit = maxWithPauses
 	}
-	if m.Unattended < 0 || len(w.slots) >= limit {
+	if m.Unattended < 0 && !m.Older || len(w.slots) >= limit {
 		return nil
 	}
 	m, err := s.cluster.TakeMove(ctx, m, s.moveLease())

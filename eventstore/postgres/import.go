@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // ImportConfig configures [Store.Import]. The zero value works.
@@ -64,7 +63,6 @@ type ImportResult struct {
 // The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and hooks and handlers
 // run as in a replay. Sagas and reactors skip them, also those that are installed later. Import logs a warning if any
 // are installed. The application's next start checks all imported payloads against its event types.
-// In a store without tenants, Import refuses such events while a process of release b12a9cb runs a consumer.
 // Personal fields are encrypted only in payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose
 // keys must be open in this process.
 //
@@ -161,11 +159,6 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 			return nil, appendError(err)
 		}
 		return nil, nil
-	}
-	if tenancy.Of(&written[0].EventData) == "" && slices.ContainsFunc(written, isMoved) {
-		if err := report.RefuseOlderConsumers(ctx, tx, s.cfg.Schema); err != nil {
-			return nil, mapError(err)
-		}
 	}
 	if err := s.runImportHooks(ctx, tx, written); err != nil {
 		return nil, err

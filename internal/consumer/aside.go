@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/parking"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // This file decides when a tenant is set aside, so that its later events form a backlog. backlog.go applies them.
@@ -27,8 +26,6 @@ const (
 	maxBursts = 16
 	// maxBehind limits the tenants with a backlog in a segment.
 	maxBehind = 1000
-	// olderEvery is how long the answer holds whether a process of an older release runs.
-	olderEvery = time.Second
 )
 
 // bursts is what a worker knows about the tenants that fill its batches.
@@ -43,9 +40,6 @@ type bursts struct {
 	searchedFor []string
 	searchedTo  int64
 	searchedAt  time.Time
-
-	older   bool // a process runs that would ignore a backlog
-	olderAt time.Time
 }
 
 // fitSize returns the size of the next transaction, after one with n of at most size events took a time.
@@ -100,10 +94,7 @@ func (l *batchLoop) shareTransaction(batch Batch, n int) (int, error) {
 		return n, nil
 	}
 	overdue := len(b.tenants) > 0 && (b.moved || b.spent > l.Pool.Latency.Extend(burstPatience))
-	if overdue || l.usesSavepoints() || len(l.ceiling.Backlogs) > 0 {
-		l.readOlder()
-	}
-	if overdue && !b.older && l.catchingUp() < maxBursts {
+	if overdue && l.catchingUp() < maxBursts {
 		switch waits, err := l.neighbourWaits(batch); {
 		case err != nil:
 			return 0, err
@@ -178,17 +169,6 @@ func (l *batchLoop) neighbourWaits(batch Batch) (bool, error) {
 	return found, nil
 }
 
-// readOlder refreshes bursts.older. The trigger fence_backlogs refuses an older process that starts later.
-func (l *batchLoop) readOlder() {
-	b := &l.bursts
-	if time.Since(b.olderAt) < olderEvery {
-		return
-	}
-	found, err := report.ReadOlder(l.work, l.Pool.Work, l.w.spec.Store, 0)
-	b.older = found.Recent || err != nil // without an answer, all tenants share the checkpoint
-	b.olderAt = time.Now()
-}
-
 // waitsInBacklog reports whether e joins a backlog of its tenant, and records that in c. It starts a backlog for a burst,
 // and for a tenant whose backlog in Rebuild.Ceiling has e.
 func (l *batchLoop) waitsInBacklog(c *parking.Changes, e *eventstore.RecordedEvent) bool {
@@ -209,7 +189,7 @@ func (l *batchLoop) waitsInBacklog(c *parking.Changes, e *eventstore.RecordedEve
 // setAside starts a backlog with e in a range of partitions, and reports whether that was possible.
 func (l *batchLoop) setAside(c *parking.Changes, e *eventstore.RecordedEvent, first, last int) bool {
 	tenant := tenancy.Of(&e.EventData)
-	if _, behind := c.BacklogOf(tenant, e.Partition); behind || !l.setsAside || l.bursts.older || tenant == "" || c.TenantsBehind() >= maxBehind {
+	if _, behind := c.BacklogOf(tenant, e.Partition); behind || !l.setsAside || tenant == "" || c.TenantsBehind() >= maxBehind {
 		return false
 	}
 	for partition := first; partition <= last; partition++ {

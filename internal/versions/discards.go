@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // A discard is an operator's decision that a version leaves out an event. Only an operator's rebuild and a new version
@@ -25,12 +24,6 @@ func addShadowWithDiscards(ctx context.Context, tx pgx.Tx, active Build) error {
 	}
 	discards, err := active.deadLetters().ReadDiscards(ctx, tx)
 	if err != nil || len(discards) == 0 {
-		return err
-	}
-	// A worker of the previous release would try the events anyway, and the shadow must not list one that it has
-	// applied. Those that fail are left to repeatDiscards.
-	older, err := report.OlderConsumers(ctx, tx, active.Store)
-	if err != nil || len(older) > 0 {
 		return err
 	}
 	shadow := active

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
-	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -41,12 +40,11 @@ func (r *Runner) refresh(ctx context.Context, first bool) error {
 	}
 	all := r.localSchedules(ctx, served)
 	errs := []error{r.markSeen(ctx)}
-	older, _ := report.ReadOlder(ctx, r.life.DB(r.pool), r.cfg.Schema, 0) // a role with earlier grants may not see the reports
 	for list := range slices.Chunk(all, schedulesPerTx) {
 		need := list
 		if !first {
 			var err error
-			if need, err = r.markListed(ctx, list, older.Recent); err != nil {
+			if need, err = r.markListed(ctx, list); err != nil {
 				errs = append(errs, err)
 				continue
 			}
@@ -151,11 +149,11 @@ func (r *Runner) sendMarks(ctx context.Context, b *pgx.Batch) error {
 }
 
 // markListed records that the schedules are defined. It returns those that need repair, because the row or the tick is
-// missing, or the tick is set too late. eachSeen stores the time in every row, where release b12a9cb reads it.
-func (r *Runner) markListed(ctx context.Context, list []localSchedule, eachSeen bool) ([]localSchedule, error) {
+// missing, or the tick is set too late.
+func (r *Runner) markListed(ctx context.Context, list []localSchedule) ([]localSchedule, error) {
 	jobs, tenants := columns(list)
 	b := &pgx.Batch{}
-	b.Queue(r.sql(markListedSQL), jobs, tenants, r.cfg.now(), eachSeen)
+	b.Queue(r.sql(markListedSQL), jobs, tenants, r.cfg.now())
 	if err := r.sendMarks(ctx, b); err != nil {
 		return nil, err
 	}
@@ -269,7 +267,7 @@ UPDATE {schema}.schedules s SET seen_at = old.now FROM old WHERE s.job = $1 AND 
 WITH n AS MATERIALIZED (SELECT coalesce($3::timestamptz, clock_timestamp()) AS now),
 old AS MATERIALIZED (
   SELECT s.job, s.tenant, n.now FROM n, unnest($1::text[], $2::text[]) AS k(job, tenant) JOIN {schema}.schedules s ON s.job = k.job AND s.tenant = k.tenant
-   WHERE s.listed IS NOT TRUE OR $4 AND s.seen_at < n.now - interval '50 seconds' ORDER BY s.job, s.tenant FOR UPDATE OF s SKIP LOCKED)
+   WHERE s.listed IS NOT TRUE ORDER BY s.job, s.tenant FOR UPDATE OF s SKIP LOCKED)
 UPDATE {schema}.schedules s SET listed = true, seen_at = greatest(s.seen_at, old.now) FROM old WHERE s.job = old.job AND s.tenant = old.tenant`
 
 	needRepairSQL = `

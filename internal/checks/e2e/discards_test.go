@@ -442,27 +442,3 @@ func TestDiscardWithTheGrantsOfThePreviousRelease(t *testing.T) {
 		t.Errorf("%d discards remain although the rebuild has applied the event", n)
 	}
 }
-
-// A worker of the previous release would apply the event although the shadow lists it, and an undo would then apply it again.
-func TestRebuildBesideThePreviousReleaseTriesDiscardedEvents(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := startForum(t)
-	f.say(f.acme, t, "secret", "ann", "first", "bad")
-	f.say(f.globex, t, "1", "bob", "hello")
-	f.say(f.globex, t, "2", "eve", "hello")
-	letters := f.discard(t)
-	livetest.Until(t, f.pools["s1"], "the process has reported", "SELECT EXISTS (SELECT FROM daybook.processes)")
-	livetest.Exec(t, f.pools["s1"], `
-INSERT INTO daybook.processes SELECT (jsonb_populate_record(p, jsonb_build_object(
-       'id', gen_random_uuid(), 'workers', '[{"kind": "consumer"}]'::jsonb, 'expires_at', now() + interval '1 hour'))).* FROM daybook.processes p LIMIT 1`)
-	_, err := f.Apps()["s1"].Forget(f.globex, "bob", "ops", "request")
-	livetest.Check(t, err)
-	f.wantTexts(t, "an erasure whose rebuilds fail on the event", "s1", "first")
-
-	f.fixed.Store(true)
-	_, err = f.Apps()["s1"].Forget(f.globex, "eve", "ops", "request")
-	livetest.Check(t, err)
-	f.wantTexts(t, "an erasure whose rebuilds apply the event", "s1", "first bad")
-	apptest.WantError(t, f.letters(t).Undo(t.Context(), letters[0].ID, discardBy), "not discarded")
-}

@@ -122,19 +122,6 @@ SELECT (SELECT role FROM daybook.projection_versions WHERE version = 2) = 'activ
 	f.wantJournal(t, "j.stream")
 }
 
-func TestNoBacklogBesideAnOlderProcess(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	f := newBehindFixture(t)
-	app, _ := f.start(t, poisonConfig, func(app *daybook.App) { app.Project(f.journal(1, 1)) })
-	livetest.Exec(t, f.pool, `
-INSERT INTO daybook.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, workers, skew)
-VALUES ('host/1/0123456789ab', 'host', 1, '', '', '{}', now(), now(), now() + interval '1 hour', '[]', '0')`)
-	acme := apptest.AddTenant(t, app, "acme")
-	enter(acme, t, app, behindEntry{Poison: true}, 7, 7)
-	livetest.Until(t, f.pool, "the tenant blocks more than its share", `SELECT count(*) = 7 FROM daybook.parked WHERE last_partition IS NULL`)
-}
-
 func TestVerifyAndDeletionLeaveOutABacklog(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -147,22 +147,16 @@ func TestStoredMovesEndUnattended(t *testing.T) {
 			t.Errorf("got the problems %s", got)
 		}
 	})
-	t.Run("a caller of an earlier release keeps its move while it works", func(t *testing.T) {
+	t.Run("a caller of an earlier release begins no move, and a worker finishes one that it has left", func(t *testing.T) {
 		add(t, "old")
-		claim := tenantsql.Claim{Schema: "daybook", Tenant: "old"}
-		claim.Number = livetest.QueryValue[int64](t, pools["s1"], `
-UPDATE daybook.placements m SET target = 's2', mover = `+tenantsql.NextNumberSQL+` WHERE tenant = 'old' RETURNING mover`)
-		livetest.Check(t, pgx.BeginFunc(ctx, pools["s1"], func(tx pgx.Tx) error { return claim.Take(ctx, tx) }))
-		const expireSQL = `UPDATE daybook.placements SET lease_until = now() WHERE tenant = 'old'`
-		livetest.Until(t, pools["s1"], "a worker watches", `SELECT sign <> '' FROM daybook.placements WHERE tenant = 'old'`)
+		const beginSQL = `UPDATE daybook.placements m SET target = 's2', mover = ` + tenantsql.NextNumberSQL + ` WHERE tenant = 'old' RETURNING mover`
+		livetest.Until(t, pools["s1"], "the process has reported", `SELECT EXISTS (SELECT FROM daybook.processes)`)
+		_, err := pools["s1"].Exec(ctx, beginSQL)
+		apptest.WantError(t, err, "must not run beside the newer release")
 		livetest.Check(t, pgx.BeginFunc(ctx, pools["s1"], func(tx pgx.Tx) error {
-			livetest.Exec(t, tx, expireSQL)
-			return claim.Hold(ctx, tx)
+			livetest.Exec(t, tx, `DELETE FROM daybook.processes; DELETE FROM daybook.imports`) // as before the upgrade
+			return tenantsql.Claim{Schema: "daybook", Tenant: "old", Number: livetest.QueryValue[int64](t, tx, beginSQL)}.Take(ctx, tx)
 		}))
-		if m := await(t, "old", "the lease is extended", func(m placement.Move) bool { return m.Worker != "" }); m.Number != claim.Number {
-			t.Fatalf("a worker has taken the move over: %+v", m)
-		}
-		livetest.Exec(t, pools["s1"], expireSQL)
 		wantResult(t, "old", placement.Moved)
 		shardsWantOn(t, s, "old", linked)
 	})

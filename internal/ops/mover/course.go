@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/progress"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 const (
@@ -128,13 +127,6 @@ func (m *move) begin(ctx context.Context) error {
 	if err := refuseSegmentedWindows(ctx, m.from, m.to); err != nil {
 		return err
 	}
-	if older, err := m.runsOlderRelease(ctx); err != nil {
-		return err
-	} else if older {
-		if err := awaitReady(ctx, m.from, m.to); err != nil {
-			return fmt.Errorf("while processes of an earlier release run, only a tenant without unfinished work can move: %w", err)
-		}
-	}
 	m.heldAt = time.Time{}
 	err := m.await(ctx, Checking, func() ([]progress.Work, error) {
 		if err := m.refuseObstacles(ctx); err != nil {
@@ -183,16 +175,6 @@ func (m *move) refuseObstacles(ctx context.Context) error {
 		return err
 	}
 	return m.to.refuseKeys(ctx, keys)
-}
-
-// runsOlderRelease reports whether a consumer runs on either side that knows nothing of work that has moved.
-func (m *move) runsOlderRelease(ctx context.Context) (bool, error) {
-	for _, s := range [...]*Side{m.from, m.to} {
-		if older, err := report.OlderConsumers(ctx, s.Pool, s.Schema); len(older) > 0 || err != nil {
-			return err == nil, err
-		}
-	}
-	return false, nil
 }
 
 // holdErasures keeps erasures from completing on the source while the target has a copy that they would miss.

@@ -32,14 +32,11 @@ func (m *move) pause(ctx context.Context) error {
 	if err := m.refresh(ctx); err != nil {
 		return err
 	}
-	older, err := m.runsOlderRelease(ctx)
-	if err != nil {
-		return err
-	}
 	m.from.PauseEnds = time.Now().Add(m.opts.MaxPause)
 	limited, cancel := context.WithDeadlineCause(ctx, m.from.PauseEnds, errOverdue)
 	defer cancel()
-	if err = m.stop(limited, older); err == nil {
+	err := m.stop(limited)
+	if err == nil {
 		err = m.copyRest(limited)
 	}
 	if err == nil {
@@ -66,12 +63,10 @@ func (m *move) readPaused(ctx context.Context) {
 	}
 }
 
-// stop takes the source to the state leaving. If the tenant's work cannot move, the workers finish it first.
-func (m *move) stop(ctx context.Context, finishWork bool) error {
+// stop takes the source to the state leaving.
+func (m *move) stop(ctx context.Context) error {
 	m.report(Pausing, "")
-	if finishWork {
-		return m.from.drain(ctx)
-	} else if err := m.from.become(ctx, tenancy.Leaving); err != nil {
+	if err := m.from.become(ctx, tenancy.Leaving); err != nil {
 		return err
 	}
 	return m.from.settle(ctx)

@@ -153,8 +153,8 @@ func (s session) repeatRisk(ctx context.Context, runs []Run) (string, error) {
 	if !kept {
 		return risk + "their idempotency keys may have expired.", nil
 	}
-	older, err := report.ReadOlder(ctx, s.tx, s.schema, max(now.Sub(oldest), 0))
-	if older.Recent {
+	older, err := report.OlderRanWithin(ctx, s.tx, s.schema, max(now.Sub(oldest), 0))
+	if older {
 		return risk + "a process of an earlier release, which derives no idempotency keys, has run since its slot.", err
 	}
 	return "", err

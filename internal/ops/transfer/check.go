@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // planSQL compares the staged lines with the store. The view planned gives each event its number in its stream, the
@@ -153,11 +152,6 @@ var errOtherKeyring = errors.New("the file's personal data is encrypted with oth
 
 // checkConsumers lists the consumers that will react to the history or miss it, and refuses those that would miss it for good.
 func (im *importer) checkConsumers(ctx context.Context) error {
-	if !im.hasTenants && !im.RunSagas { // Store.Import would refuse too, but only after the erasures and keys are stored
-		if err := report.RefuseOlderConsumers(ctx, im.conn, im.Schema); err != nil {
-			return err
-		}
-	}
 	var inline []string
 	err := im.conn.QueryRow(ctx, im.sql(`
 SELECT nullif(ARRAY(`+registry.SagasSQL+` ORDER BY 1), '{}'), nullif(ARRAY(`+registry.SubscribedSQL+` ORDER BY 1), '{}'),

@@ -10,20 +10,14 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// CanRebuild reports whether a rebuild of b with a scope can be requested. A worker of release b12a9cb would mistake the
-// request for a verification or a repair.
+// CanRebuild reports whether a rebuild of b with a scope can be requested.
 func CanRebuild(ctx context.Context, db pgsql.DB, b versions.Build) (bool, error) {
 	if !b.CanRecompute() {
 		return false, nil
 	}
-	if held, err := inventory.RequestRebuilds.Held(ctx, db, b.Store); !held {
-		return false, err
-	}
-	older, err := report.OlderConsumers(ctx, db, b.Store)
-	return err == nil && len(older) == 0, err
+	return inventory.RequestRebuilds.Held(ctx, db, b.Store)
 }
 
 // SubmitRebuild requests a rebuild of [OneStream] or [OneTenant]. name is the stored name of that stream or tenant.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -49,21 +48,13 @@ func held(err error) error {
 	return err
 }
 
-// TakeMove takes an unfinished move whose lease has ended. It returns [tenantsql.ErrTakenOver] if another process has it.
+// TakeMove takes an unfinished move whose lease has ended, or that an earlier release has left. It returns
+// [tenantsql.ErrTakenOver] if another process has it.
 func (c *Cluster) TakeMove(ctx context.Context, m Move, lease Lease) (Move, error) {
-	number := tenantsql.NextNumberSQL
-	if m.Older && c.onlyRemovalRemains(ctx, m) { // a removal shows no sign of life, and two callers can share it
-		number = "m.mover"
-	}
-	m, err := c.commit(ctx, takeSQL+`, mover = `+number+`
- WHERE m.tenant = $1 AND m.mover = $4 AND m.target IS NOT NULL AND m.lease_until <= clock_timestamp()`, m.Tenant, lease.Worker, lease.Length, m.Number)
+	m, err := c.commit(ctx, takeSQL+`, mover = `+tenantsql.NextNumberSQL+`
+ WHERE m.tenant = $1 AND m.mover = $4 AND m.target IS NOT NULL AND (m.lease_until <= clock_timestamp() OR m.sign IS NOT NULL)`,
+		m.Tenant, lease.Worker, lease.Length, m.Number)
 	return m, held(err)
-}
-
-func (c *Cluster) onlyRemovalRemains(ctx context.Context, m Move) bool {
-	from, _ := c.ask(ctx, m.From, m.Tenant) // a shard that does not answer has no state
-	to, _ := c.ask(ctx, m.To, m.Tenant)
-	return tenancy.State(from.state) == tenancy.Left && to.holds()
 }
 
 // RenewMove extends the lease and stores the progress. It returns the move, whose Cancel may have changed.
@@ -104,27 +95,4 @@ shard = $3, target = NULL, worker = '', waiting = '', obstacle = '', copied = $5
 result = CASE WHEN $3 = m.destination THEN 'moved' WHEN `+errorSQL+` = '' THEN 'cancelled' ELSE 'failed' END WHERE m.tenant = $1 AND m.mover = $2`,
 		m.Tenant, m.Number, shard, errorText(cause), p.Copied, p.Total, p.Paused)
 	return held(err)
-}
-
-// olderSilence is the lease of a caller of an earlier release. It is twice the longest time for which that caller waits
-// without a transaction. The trigger describe_older_move has the same value.
-const olderSilence = 2 * time.Minute
-
-// WatchOlder extends the lease of a caller of an earlier release if it has worked since the last call, and reports
-// whether it has.
-func (c *Cluster) WatchOlder(ctx context.Context, m Move) (alive bool, _ error) {
-	var sign string
-	for _, shard := range []string{m.From, m.To} {
-		var part string
-		_ = c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error { // the caller does not work on a shard that is down
-			return db.QueryRow(ctx, c.sql(tenantsql.ClaimSignSQL), m.Tenant).Scan(&part)
-		})
-		sign += part + " "
-	}
-	_, err := c.commit(ctx, `sign = $3, lease_until = clock_timestamp() + $4::interval, progressed_at = clock_timestamp()`+heldSQL+` AND m.sign <> $3 AND NOT m.cancel`,
-		m.Tenant, m.Number, sign, olderSilence)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return false, nil
-	}
-	return err == nil, err
 }

@@ -21,12 +21,12 @@ type Table struct {
 	Name string
 	// Owner is the package that may write the table, without the module path.
 	Owner string
-	// Since is the migration that creates the table. It is set only if the latest release lacks the table.
+	// Since is the migration that creates the table. It is set only if release b12a9cb lacks the table.
 	Since int
 
 	// Worker is granted by `daybook grants`. Reader is what the manual grants to a role that only reads views.
 	Worker, Reader Grant
-	// Released is set if Worker names a column that the latest release lacks. It is granted on that release's schema.
+	// Released is set if Worker names a column that release b12a9cb lacks. It is granted on that release's schema.
 	Released Grant
 
 	// TenantRows is an SQL condition for the rows of tenant $1. It may contain {schema}.

@@ -8,8 +8,8 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 )
 
-// WorkerGrantsSQL returns the statements that grant each table to {role}. They also apply to the schema of the latest
-// release, whose migration then extends them to the new tables.
+// WorkerGrantsSQL returns the statements that grant each table to {role}. They also apply to the schemas of earlier
+// releases from b12a9cb on, whose migration then extends them to the new tables.
 func WorkerGrantsSQL() string {
 	var script []string
 	for _, t := range Tables() {

@@ -25,7 +25,3 @@ func (t Table) UnmarkCopying(ctx context.Context, tenant string, number int64) e
 UPDATE {schema}.tenant_moves SET copying = 0, erasures_resume = NULL WHERE tenant = $1 AND copying BETWEEN 1 AND $2`), tenant, number)
 	return pgsql.MarkOwn(err)
 }
-
-// ClaimSignSQL selects a text that changes with each transaction that takes or holds the claim on tenant $1, because a
-// row lock changes the row's xmax.
-const ClaimSignSQL = `SELECT m.xmin::text || '-' || m.xmax::text FROM {schema}.tenant_moves m WHERE m.tenant = $1`

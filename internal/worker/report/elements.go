@@ -14,7 +14,7 @@ const maxResults = 500
 const resultKind Kind = "result"
 
 // element is an element of the column workers: a worker, or a result. A result keeps its error where a worker does, so
-// that erasures find it. Release b12a9cb wrote no format.
+// that erasures find it. Release b93cd91c takes a consumer without a format for one of an older release.
 type element struct {
 	Worker
 	Format int     `json:"format"`

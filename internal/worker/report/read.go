@@ -52,25 +52,6 @@ SELECT p.id, p.host, p.pid, p.build, p.version, p.roles, p.started_at, p.seen_at
           FROM {schema}.processes WHERE expires_at > clock_timestamp() - interval '1 day') p
  ORDER BY p.state <> 'alive', p.started_at, p.id`
 
-// OlderConsumers names the processes of release b12a9cb that run a consumer.
-func OlderConsumers(ctx context.Context, db pgsql.DB, schema string) (older []string, err error) {
-	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT array_agg(host || '/' || pid ORDER BY id) FROM {schema}.processes
- WHERE CASE WHEN expires_at > clock_timestamp() THEN workers @? '$[*] ? (@.kind == "consumer" && !exists(@.format))' END`, schema)).Scan(&older)
-	return older, err
-}
-
-// RefuseOlderConsumers returns an error while there are [OlderConsumers]. In a store without tenants, they ignore
-// eventstore.FlagMoved.
-func RefuseOlderConsumers(ctx context.Context, db pgsql.DB, schema string) error {
-	older, err := OlderConsumers(ctx, db, schema)
-	if err != nil || len(older) == 0 {
-		return err
-	}
-	return fmt.Errorf("the processes %q run an earlier release, whose consumers would repeat the effects of imported events: "+
-		"upgrade or stop them first (a killed process counts for %v)", older, lostAfter)
-}
-
 type segment struct {
 	Lease
 	Owner     string    `json:"owner"`

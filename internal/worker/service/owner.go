@@ -8,7 +8,7 @@ import (
 )
 
 // OwnerName returns a new name of the form "host/pid/random". The random part makes it unique even if containers share
-// a host name and process ID. Its length tells the trigger fence_backlogs that the process is newer than release b12a9cb.
+// a host name and process ID. Its length tells the triggers on leases that the process is newer than release b12a9cb.
 func OwnerName() string {
 	host, err := os.Hostname()
 	if err != nil {
