@@ -155,7 +155,8 @@ func TestStoredMovesEndUnattended(t *testing.T) {
 		apptest.WantError(t, err, "must not run beside the newer release")
 		livetest.Check(t, pgx.BeginFunc(ctx, pools["s1"], func(tx pgx.Tx) error {
 			livetest.Exec(t, tx, `DELETE FROM daybook.processes; DELETE FROM daybook.imports`) // as before the upgrade
-			return tenantsql.Claim{Schema: "daybook", Tenant: "old", Number: livetest.QueryValue[int64](t, tx, beginSQL)}.Take(ctx, tx)
+			claim := tenantsql.Claim{Schema: "daybook", Tenant: "old", Number: livetest.QueryValue[int64](t, tx, beginSQL)}
+			return claim.Take(ctx, tx)
 		}))
 		wantResult(t, "old", placement.Moved)
 		shardsWantOn(t, s, "old", linked)
