@@ -36,7 +36,7 @@ segments: 4
 func TestUpgradeOfAnApp(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, c := range upgradesFrom(release.Second) { // the first release had no App
+	for _, c := range upgradesFrom(release.Second, release.Third) { // the first release had no App
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			pool := pgtest.Empty(t)
@@ -51,7 +51,6 @@ func TestUpgradeOfAnApp(t *testing.T) {
 			run(c.begins, "seed")
 			run(c.begins, "begin")
 			run(workingTree, "migrate")
-			c.prepare(t, pool)
 			if got := run(c.finishes, "finish"); got != wantShopOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
 			}
@@ -64,8 +63,7 @@ func TestUpgradeOfAnApp(t *testing.T) {
 	}
 }
 
-// The release knows only shadows, and the working tree cleans a view in place. Either may drive an erasure that the
-// workers of the other have to finish.
+// Either build may drive an erasure that the workers of the other have to finish.
 func TestErasureBesideTheRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -10,7 +10,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
@@ -32,14 +31,12 @@ const (
 	shop    = "internal/checks/release/shop"
 	fleet   = "internal/checks/release/fleet"
 	courier = "internal/checks/release/courier"
+	market  = "internal/checks/release/market"
 
 	// The source of these programs is that of the release.
 	cli    = "cmd/daybook"
 	ledger = "examples/ledger"
 )
-
-// unoptimized halves the time needed to compile a release, whose own packages are not in the build cache.
-const unoptimized = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
 
 // compilerFlags are those of `make test`, so that the dependencies and the working tree come from the build cache.
 var compilerFlags = []string{
@@ -54,8 +51,9 @@ var buildDir string
 var builds = map[string]func() (string, error){
 	release.First:  buildOnce(release.First, bank, cli),
 	release.Second: buildOnce(release.Second, bank, shop, cli),
-	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, ledger),
-	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, ledger, cli),
+	release.Third:  buildOnce(release.Third, bank, shop, fleet, courier, ledger, cli),
+	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, ledger, cli),
+	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, ledger, cli),
 }
 
 func TestMain(m *testing.M) {
@@ -72,9 +70,9 @@ func buildOnce(commit string, packages ...string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		module, flags := root, compilerFlags
 		if commit != workingTree {
-			flags = append(slices.Clip(flags), unoptimized)
+			flags = append(slices.Clip(flags), release.Unoptimized)
 			module = filepath.Join(buildDir, commit, "source")
-			if err := extractWithPrograms(commit, module, packages); err != nil {
+			if err := extractWithPrograms(commit, module); err != nil {
 				return "", err
 			}
 		}
@@ -93,15 +91,12 @@ func buildOnce(commit string, packages ...string) func() (string, error) {
 }
 
 // extractWithPrograms extracts a release into dir, and gives it the working tree's source of the test programs.
-func extractWithPrograms(commit, dir string, packages []string) error {
-	err := release.Extract(context.Background(), root, commit, dir)
-	for _, pkg := range packages {
-		if err == nil && strings.HasPrefix(pkg, "internal/") {
-			target := filepath.Join(dir, pkg)
-			err = errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, pkg))))
-		}
+func extractWithPrograms(commit, dir string) error {
+	if err := release.Extract(context.Background(), root, commit, dir); err != nil {
+		return err
 	}
-	return err
+	target := filepath.Join(dir, "internal/checks/release")
+	return errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(".")))
 }
 
 // program returns the executable of a package, built against the library at commit.

@@ -3,9 +3,7 @@ package release_test
 import (
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"regexp"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -13,22 +11,21 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
-// depot is a store of the program courier, which the latest release has installed.
+// depot is a store of the program courier, which a release has installed.
 type depot struct {
 	*testing.T
 	pool *pgxpool.Pool
 }
 
-func newDepot(t *testing.T) depot {
+func newDepot(t *testing.T, commit string) depot {
 	program(t, workingTree, courier) // a later build would outlast the calls that hang
 	d := depot{t, pgtest.Empty(t)}
-	d.migrate(release.Commit)
+	d.migrate(commit)
 	return d
 }
 
@@ -36,19 +33,23 @@ func (d depot) migrate(commit string) {
 	output(d.T, command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), "migrate"))
 }
 
-// courierProcess is a running courier.
-type courierProcess struct {
+// process is a running courier or market.
+type process struct {
 	t    *testing.T
 	pid  int
 	in   io.Writer
 	out  io.Reader
 	log  livetest.LogBuffer
 	stop func()
+	kill func()
 }
 
-func (d depot) start(commit, name string, flags ...string) *courierProcess {
-	cmd := command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), append(flags, "-name", name)...)
-	p := &courierProcess{t: d.T}
+func (d depot) start(commit, name string, flags ...string) *process {
+	return d.launch(name, command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), append(flags, "-name", name)...))
+}
+
+func (d depot) launch(name string, cmd *exec.Cmd) *process {
+	p := &process{t: d.T}
 	cmd.Stderr = &p.log
 	in, err := cmd.StdinPipe()
 	livetest.Check(d, err)
@@ -62,6 +63,10 @@ func (d depot) start(commit, name string, flags ...string) *courierProcess {
 		_ = in.Close() // wait reports a failure
 		livetest.Check(d, wait())
 	}
+	p.kill = func() {
+		livetest.Check(d, cmd.Process.Kill())
+		_ = wait() // it reports the signal
+	}
 	d.Cleanup(func() {
 		if err := wait(); d.Failed() { // the end of the test's context kills it
 			d.Logf("%s: %v\n%s", name, err, p.log.String())
@@ -71,7 +76,7 @@ func (d depot) start(commit, name string, flags ...string) *courierProcess {
 }
 
 // send enqueues the commands first to last of a target, and returns the ID of the last.
-func (p *courierProcess) send(tenant, kind, target string, first, last int) (id string) {
+func (p *process) send(tenant, kind, target string, first, last int) (id string) {
 	p.t.Helper()
 	for n := first; n <= last; n++ {
 		fmt.Fprintln(p.in, tenant, kind, target, n)
@@ -105,19 +110,14 @@ func (d depot) awaitCalls(prefix, outcome string, targets ...string) {
 		"SELECT count(DISTINCT target) = cardinality($3::text[]) FROM calls WHERE process ^@ $1 AND outcome = $2 AND target = ANY ($3)", prefix, outcome, targets)
 }
 
-func (d depot) awaitLeader(p *courierProcess) {
+func (d depot) awaitLeader(p *process) {
 	d.Helper()
 	d.until("the process leads", "SELECT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'commands' AND split_part(owner, '/', 2) = $1)", fmt.Sprint(p.pid))
 }
 
-func (d depot) awaitReport(p *courierProcess) {
+func (d depot) awaitReport(p *process) {
 	d.Helper()
 	d.until("the process reports its dispatcher", `SELECT EXISTS (SELECT FROM daybook.processes WHERE pid = $1 AND workers @> '[{"name": "commands"}]')`, p.pid)
-}
-
-// forgetOlderProcesses lets the time pass for which an ended process of the release holds the checkpoint.
-func (d depot) forgetOlderProcesses() {
-	livetest.Exec(d, d.pool, "UPDATE daybook.processes SET expires_at = now() - interval '16 minutes' WHERE NOT knows_queue")
 }
 
 func (d depot) cancel(id string) {
@@ -125,20 +125,8 @@ func (d depot) cancel(id string) {
 	livetest.Check(d, err)
 }
 
-// documentedHandBack runs the command that the upgrade guide gives for the way back.
-func (d depot) documentedHandBack() (string, error) {
-	guide, err := os.ReadFile(filepath.Join(root, "docs/operations/upgrades.md"))
-	livetest.Check(d, err)
-	found := regexp.MustCompile("(?s)### Roll back to b12a9cb\n.*?```sh\n *daybook (.*?)\n").FindSubmatch(guide)
-	if found == nil {
-		d.Fatal("the upgrade guide has no command for the way back")
-	}
-	out, err := command(d.T, pgtest.URL(d.pool), program(d.T, workingTree, cli), strings.Fields(string(found[1]))...).CombinedOutput()
-	return string(out), err
-}
-
 // checkCalls compares the calls with want, which has a line for each target. The calls that the provider was too busy
-// for are left out, but must keep the order too.
+// for are left out, but must keep the order and the idempotency key too.
 func (d depot) checkCalls(want string) {
 	d.Helper()
 	got := livetest.QueryValue[string](d, d.pool, `
@@ -149,4 +137,5 @@ SELECT string_agg(target || ': ' || calls || E'\n', '' ORDER BY target COLLATE "
 		d.Errorf("got the calls:\n%swant:\n%s", got, want)
 	}
 	d.require("no call precedes that of an earlier command", "SELECT NOT EXISTS (SELECT FROM calls a JOIN calls b USING (target) WHERE a.id < b.id AND a.n > b.n)")
+	d.require("all attempts of a call have one key", "SELECT NOT EXISTS (SELECT FROM calls GROUP BY target, n HAVING count(DISTINCT key) > 1)")
 }

@@ -1,6 +1,7 @@
 package release_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -16,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// In a store without tenants, the workers of the release would repeat the effects of imported history.
-func TestImportWaitsForTheWorkersOfTheRelease(t *testing.T) {
+// The workers of the release know imported history, so they do not hold up an import into a store without tenants.
+func TestImportBesideTheWorkersOfTheRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx, pool := t.Context(), pgtest.New(t)
@@ -32,26 +33,49 @@ func TestImportWaitsForTheWorkersOfTheRelease(t *testing.T) {
 	}
 	livetest.Check(t, load("before", 0, postgres.ImportConfig{}))
 	output(t, command(t, url, released, "migrate"))
-	_, stop := serve(t, command(t, url, released, "serve", "1"))
+	post, stop := serve(t, command(t, url, released, "serve", "1"))
 	defer stop()
 	livetest.Until(t, pool, "the process reports its workers", `SELECT EXISTS (SELECT FROM daybook.processes WHERE workers @> '[{"kind":"consumer"}]')`)
 
 	db := transfer.Database{Pool: pool, Store: store, Schema: "daybook", Progress: func(string, int64, int64) {}}
 	_, dryRun := db.Import(ctx, strings.NewReader(`{"stream":"note-file","type":"noted","data":1}`), transfer.ImportOptions{DryRun: true})
 	for name, err := range map[string]error{
-		"history":       load("refused", 0, postgres.ImportConfig{}),
-		"flagged event": load("refused", eventstore.FlagMoved, postgres.ImportConfig{RunEffects: true}),
+		"history":       load("history", 0, postgres.ImportConfig{}),
+		"flagged event": load("flagged", eventstore.FlagMoved, postgres.ImportConfig{RunEffects: true}),
 		"dry run":       dryRun,
 	} {
-		if err == nil || !strings.Contains(err.Error(), "upgrade or stop them") {
-			t.Errorf("%s: got %v, want a refusal", name, err)
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 	livetest.Check(t, load("before", 0, postgres.ImportConfig{})) // stores nothing
-	livetest.Check(t, load("asked", 0, postgres.ImportConfig{RunEffects: true}))
-	stop()
-	livetest.Check(t, load("after", 0, postgres.ImportConfig{}))
-	if got := livetest.QueryValue[string](t, pool, `SELECT string_agg(stream_id, ' ' ORDER BY position) FROM daybook.events`); got != "note-before note-asked note-after" {
-		t.Errorf("the log has %s", got)
+	post(1, 1)
+	const want = "note-before note-history note-flagged account-checking"
+	if got := livetest.QueryValue[string](t, pool, streamsSQL); got != want {
+		t.Errorf("the log has %s, want %s", got, want)
 	}
 }
+
+func TestImportOfAnOlderReleaseIsFinished(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.Empty(t)
+	importFile := func(commit string, streams ...string) {
+		t.Helper()
+		var lines strings.Builder
+		for _, stream := range streams {
+			fmt.Fprintf(&lines, `{"stream":%q,"type":"noted","data":1}`+"\n", stream)
+		}
+		output(t, command(t, pgtest.URL(pool), program(t, commit, cli), "migrate"))
+		cmd := command(t, pgtest.URL(pool), program(t, commit, cli), "import", "-")
+		cmd.Stdin = strings.NewReader(lines.String())
+		output(t, cmd)
+	}
+	importFile(release.Third, "note-a", "note-b")
+	importFile(workingTree, "note-a", "note-b", "note-a", "note-c")
+	if got, want := livetest.QueryValue[string](t, pool, streamsSQL), "note-a note-b note-a note-c"; got != want {
+		t.Errorf("the log has %s, want %s", got, want)
+	}
+}
+
+const streamsSQL = "SELECT string_agg(stream_id, ' ' ORDER BY position) FROM daybook.events"

@@ -23,11 +23,39 @@ import (
 
 // The ledger example of the latest release imports half of a journal, and that of the working tree imports the rest.
 // The migration between them starts during a pg_dump. It may have to wait for the dump, but the release does not.
-//
-// The journal is the three-year one in DAYBOOK_ACCEPTANCE_DATA if that is set, and otherwise the example's own.
 func TestLedgerImportAcrossAMigrationDuringADump(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	l := newLedgerStore(t)
+	l.importFirst(release.Commit, len(l.entries)/4)
+	finishDump := startDump(t, l.pool)
+	migrated := startMigration(t, l.pool)
+	l.importFirst(release.Commit, len(l.entries)/2)
+	finishDump()
+	livetest.Check(t, <-migrated)
+	l.finish()
+}
+
+func TestLedgerImportOfAnOlderReleaseIsFinished(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	l := newLedgerStore(t)
+	l.importFirst(release.Third, len(l.entries)/2)
+	l.finish()
+}
+
+// ledgerStore is a store of the ledger example, and the journal that it imports. The journal is the three-year one in
+// DAYBOOK_ACCEPTANCE_DATA if that is set, and otherwise the example's own.
+type ledgerStore struct {
+	*testing.T
+	pool     *pgxpool.Pool
+	header   []string
+	entries  []entry
+	imported int
+	balances string // the file of the expected ones
+}
+
+func newLedgerStore(t *testing.T) *ledgerStore {
 	journal := filepath.Join(root, ledger, "testdata", "journal.csv")
 	balances := filepath.Join(root, ledger, "testdata", "balances.csv")
 	if dir := os.Getenv("DAYBOOK_ACCEPTANCE_DATA"); dir != "" {
@@ -35,31 +63,34 @@ func TestLedgerImportAcrossAMigrationDuringADump(t *testing.T) {
 		balances = filepath.Join(dir, "ledger-3years-balances.csv")
 	}
 	header, entries := readJournal(t, journal)
-	pool := pgtest.Empty(t)
-	url := pgtest.URL(pool)
-	imported := 0
-	importFirst := func(commit string, n int) {
-		t.Helper()
-		out := output(t, command(t, url, program(t, commit, ledger), "import", writeJournal(t, header, entries[:n])))
-		if want := fmt.Sprintf("imported: %d new, %d already imported\n", n-imported, imported); !strings.Contains(out, want) {
-			t.Fatalf("%s printed:\n%swant %s", commit, out, want)
-		}
-		imported = n
+	return &ledgerStore{T: t, pool: pgtest.Empty(t), header: header, entries: entries, balances: balances}
+}
+
+func (l *ledgerStore) run(commit string, args ...string) string {
+	l.Helper()
+	return output(l.T, command(l.T, pgtest.URL(l.pool), program(l.T, commit, ledger), args...))
+}
+
+func (l *ledgerStore) importFirst(commit string, n int) {
+	l.Helper()
+	out := l.run(commit, "import", writeJournal(l.T, l.header, l.entries[:n]))
+	want := fmt.Sprintf("imported: %d new, %d already imported\n", n-l.imported, l.imported)
+	if !strings.Contains(out, want) {
+		l.Fatalf("%s printed:\n%swant %s", commit, out, want)
 	}
+	l.Logf("%s %s", commit, want)
+	l.imported = n
+}
 
-	importFirst(release.Commit, len(entries)/4)
-	finishDump := startDump(t, pool)
-	migrated := startMigration(t, pool)
-	importFirst(release.Commit, len(entries)/2)
-	finishDump()
-	livetest.Check(t, <-migrated)
-	importFirst(workingTree, len(entries))
-
-	want, err := os.ReadFile(balances)
-	livetest.Check(t, err)
-	got := output(t, command(t, url, program(t, workingTree, ledger), "balances", "-o", "csv"))
+// finish imports the whole journal with the working tree, and checks the balances.
+func (l *ledgerStore) finish() {
+	l.Helper()
+	l.importFirst(workingTree, len(l.entries))
+	want, err := os.ReadFile(l.balances)
+	livetest.Check(l, err)
+	got := l.run(workingTree, "balances", "-o", "csv")
 	if !slices.Equal(slices.Sorted(strings.Lines(got)), slices.Sorted(strings.Lines(string(want)))) {
-		t.Errorf("got the balances:\n%swant:\n%s", got, want)
+		l.Errorf("got the balances:\n%swant:\n%s", got, want)
 	}
 }
 

@@ -22,20 +22,20 @@ func TestOlderReleasesRefuseToStart(t *testing.T) {
 	url := pgtest.URL(pgtest.New(t))
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
-	both := []string{release.First, release.Second}
-	withApp := []string{release.Second}
+	all := []string{release.First, release.Second, release.Third}
+	withApp := []string{release.Second, release.Third}
 	for _, c := range []struct {
 		name, pkg, subcommand string
 		commits               []string
 	}{
-		{"postgres.Migrate", bank, "migrate", both},
-		{"postgres.New", bank, "drain", both},
+		{"postgres.Migrate", bank, "migrate", all},
+		{"postgres.New", bank, "drain", all},
 		{"App.Migrate", shop, "migrate", withApp},
 		{"App.Open", shop, "open", withApp},
 		{"App.Run", shop, "run", withApp},
-		{"daybook migrate", cli, "migrate", both},
-		{"daybook check", cli, "check", both},
-		{"daybook status", cli, "status", both},
+		{"daybook migrate", cli, "migrate", all},
+		{"daybook check", cli, "check", all},
+		{"daybook status", cli, "status", all},
 	} {
 		for _, commit := range c.commits {
 			cmd := command(t, url, program(t, commit, c.pkg), c.subcommand)
@@ -53,7 +53,7 @@ func TestOlderReleasesRefuseToStart(t *testing.T) {
 func TestOlderProcessLosesNothingInTheMigration(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, commit := range []string{release.First, release.Second} {
+	for _, commit := range []string{release.First, release.Second, release.Third} {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			url := pgtest.URL(pgtest.Empty(t))

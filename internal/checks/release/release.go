@@ -17,10 +17,16 @@ const (
 	First = "5f22733"
 	// Second is the second release. It uses schema version 15.
 	Second = "c481233"
-	// Commit is the latest release. It uses schema version 33. Only its binaries must run beside those of the working
+	// Third is the third release. It uses schema version 33.
+	Third = "b12a9cb"
+	// Commit is the latest release. It uses schema version 55. Only its binaries must run beside those of the working
 	// tree.
-	Commit = "b12a9cb"
+	Commit = "b93cd91c"
 )
+
+// Unoptimized is a flag of the go command that halves the time needed to compile a release. The upgrade tests and the API
+// check both use it, so they share the compiled packages.
+const Unoptimized = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
 
 // Extract writes the files of a commit from the git repository at root into the new or empty directory dir.
 func Extract(ctx context.Context, root, commit, dir string) error {

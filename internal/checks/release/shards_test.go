@@ -42,7 +42,7 @@ func (s twoShards) command(t *testing.T, commit, subcommand string) *exec.Cmd {
 func TestUpgradeOfShards(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, c := range upgradesFrom() {
+	for _, c := range upgradesFrom(release.Third) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			s := newShards(t)
@@ -50,11 +50,32 @@ func TestUpgradeOfShards(t *testing.T) {
 				output(t, s.command(t, c.begins, subcommand))
 			}
 			output(t, s.command(t, workingTree, "migrate"))
-			c.prepare(t, s.east, s.west)
 			if got := output(t, s.command(t, c.finishes, "finish")); got != wantFleetOutput {
 				t.Errorf("got:\n%swant:\n%s", got, wantFleetOutput)
 			}
 		})
+	}
+}
+
+// A move of b12a9cb has no lease. The workers take it over after the upgrade.
+func TestWorkersFinishTheMoveOfAnOlderRelease(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	s := newShards(t)
+	output(t, s.command(t, release.Third, "migrate"))
+	output(t, s.command(t, release.Third, "move"))
+	if state := livetest.QueryValue[string](t, s.east, "SELECT state FROM daybook.tenants WHERE name = 'globex'"); state != "arriving" {
+		t.Fatalf("the tenant is %s on the target, want arriving", state)
+	}
+	post, stop := serve(t, s.command(t, workingTree, "serve")) // it migrates first
+	defer stop()
+	livetest.Until(t, s.east, "the move ends", "SELECT target IS NULL FROM daybook.placements WHERE tenant = 'globex'")
+	if shard := livetest.QueryValue[string](t, s.east, "SELECT shard FROM daybook.placements WHERE tenant = 'globex'"); shard != "east" {
+		t.Errorf("the tenant is on the shard %s, want east", shard)
+	}
+	post(10, 11)
+	if n := livetest.QueryValue[int](t, s.west, "SELECT count(*) FROM daybook.events WHERE type = 'rental.booked'"); n != 0 {
+		t.Errorf("the source still has %d bookings", n)
 	}
 }
 

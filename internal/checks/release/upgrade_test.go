@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/checks/release"
@@ -34,24 +32,6 @@ func upgradesFrom(older ...string) []upgrade {
 	return all
 }
 
-// prepare takes the step that the manual requires before a rollback, if u is one.
-func (u upgrade) prepare(t *testing.T, pools ...*pgxpool.Pool) {
-	t.Helper()
-	if u.begins == workingTree {
-		handBack(t, pools...)
-	}
-}
-
-// handBack returns the waiting commands of stopped or killed workers to the outbox.
-func handBack(t *testing.T, pools ...*pgxpool.Pool) {
-	t.Helper()
-	for _, pool := range pools {
-		// This avoids waiting for the lease and the claims to expire.
-		livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = '' WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()")
-		output(t, command(t, pgtest.URL(pool), program(t, workingTree, cli), "command", "hand-back"))
-	}
-}
-
 const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
 repeated: [true true true]
 at the token: {25 3 [13 7 5]}
@@ -66,15 +46,15 @@ audited: 2624 received: 13
 func TestUpgrade(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, c := range upgradesFrom(release.First, release.Second) {
+	for _, c := range upgradesFrom(release.First, release.Second, release.Third) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			testBankUpgrade(t, c, workingTree)
 		})
 	}
-	t.Run("from "+release.Second+" through "+release.Commit, func(t *testing.T) {
+	t.Run("from "+release.Second+" through each later release", func(t *testing.T) {
 		t.Parallel()
-		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree}, release.Commit, workingTree)
+		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree}, release.Third, release.Commit, workingTree)
 	})
 }
 
@@ -91,7 +71,6 @@ func testBankUpgrade(t *testing.T, c upgrade, migrators ...string) {
 	for _, commit := range migrators {
 		run(commit, "migrate")
 	}
-	c.prepare(t, pool)
 	run(c.finishes, "migrate") // applications commonly migrate at every start
 	if got := run(c.finishes, "finish", token); got != wantBankOutput {
 		t.Errorf("got:\n%swant:\n%s", got, wantBankOutput)
@@ -121,7 +100,8 @@ func TestRollbackAfterACrash(t *testing.T) {
 	current := program(t, workingTree, bank)
 	output(t, command(t, url, current, "migrate"))
 	output(t, command(t, url, current, "crash"))
-	handBack(t, pool)
+	// This avoids waiting for the lease and the claims to expire.
+	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = '' WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()")
 	if got, want := output(t, command(t, url, program(t, release.Commit, bank), "drain")), "a1b2c3d4"; got != want {
 		t.Errorf("got balances %q, want %q", got, want)
 	}
@@ -134,8 +114,8 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	source := t.TempDir()
 	livetest.Check(t, release.Extract(t.Context(), root, release.Commit, source))
 	files, err := filepath.Glob(filepath.Join(source, dir, "*.sql"))
-	if err != nil || len(files) != 33 {
-		t.Fatalf("the release has the migrations %v, %v, want 33", files, err)
+	if err != nil || len(files) != 55 {
+		t.Fatalf("the release has the migrations %v, %v, want 55", files, err)
 	}
 	for _, file := range files {
 		want, err := os.ReadFile(file)

@@ -2,10 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"time"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
@@ -13,48 +9,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/saga"
 )
-
-// provider records every call. The row of a target in the table moods makes its calls hang, fail or be refused.
-type provider struct {
-	pool    *pgxpool.Pool
-	process string
-}
-
-const providerTables = `
-CREATE TABLE IF NOT EXISTS public.moods (target text PRIMARY KEY, mood text);
-CREATE TABLE IF NOT EXISTS public.calls (id serial, target text, n int, process text, outcome text DEFAULT 'running')`
-
-func (p provider) call(ctx context.Context, m mail) error {
-	const (
-		begin = `INSERT INTO public.calls (target, n, process) VALUES ($1, $2, $3) RETURNING id`
-		ask   = `SELECT coalesce((SELECT mood FROM public.moods WHERE target = $1), 'ok')`
-	)
-	steady := context.WithoutCancel(ctx)
-	var id int
-	check(p.pool.QueryRow(steady, begin, m.Target, m.N, p.process).Scan(&id))
-	var outcome string
-	for poll := time.Tick(50 * time.Millisecond); ; <-poll {
-		check(p.pool.QueryRow(steady, ask, m.Target).Scan(&outcome))
-		if outcome != "hang" {
-			break
-		} else if ctx.Err() != nil {
-			outcome = "interrupted"
-			break
-		}
-	}
-	must(p.pool.Exec(steady, `UPDATE public.calls SET outcome = $2 WHERE id = $1`, id, outcome))
-	switch err := errors.New(outcome); outcome {
-	case "interrupted":
-		return ctx.Err()
-	case "busy":
-		return bus.RetryAfter(500*time.Millisecond, err)
-	case "broken":
-		return bus.Permanent(err)
-	case "refuse":
-		return bus.Refuse("refused", err)
-	}
-	return nil
-}
 
 type (
 	mail struct {
@@ -71,14 +25,14 @@ type (
 func handle[C mail | bulk | fax | push](c *courier, name string, opts ...bus.TypeOption) {
 	opts = append(opts, bus.WithoutKey(), bus.Target(func(m C) string { return mail(m).Target }))
 	bus.Handle(c.app.Bus(), bus.TypeOf[C](name, opts...), func(ctx context.Context, m C) (bus.Reply, error) {
-		return bus.Reply{}, c.call(ctx, mail(m))
+		return bus.Reply{}, c.provider.Call(ctx, mail(m).Target, mail(m).N, "")
 	})
 }
 
 // step returns a call to the target PARCEL.name.
 func (c *courier) step(name string) saga.Command[mail] {
-	return saga.Call(func(ctx context.Context, parcel mail, _ saga.Invocation) (struct{}, error) {
-		return struct{}{}, c.call(ctx, mail{parcel.Target + "." + name, 1})
+	return saga.Call(func(ctx context.Context, parcel mail, call saga.Invocation) (struct{}, error) {
+		return struct{}{}, c.provider.Call(ctx, parcel.Target+"."+name, 1, call.Key)
 	}, nil)
 }
 

@@ -1,5 +1,5 @@
-// Command courier is the App of the tests of queued commands, which build it against both the latest release and the
-// working tree. It may use only the released API. DAYBOOK_DATABASE_URL names its database.
+// Command courier is the App of the tests of queued commands, which build it against each release since b12a9cb and the
+// working tree. It may use only the API of b12a9cb. DAYBOOK_DATABASE_URL names its database.
 //
 //	courier migrate  install or upgrade the schema, and add the tenants
 //	courier [FLAGS]  run until standard input ends
@@ -21,12 +21,13 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/checks/release/provider"
 )
 
 type courier struct {
-	provider
-	app     *daybook.App
-	parcels *aggregate.Repository[int, any]
+	provider provider.Provider
+	app      *daybook.App
+	parcels  *aggregate.Repository[int, any]
 }
 
 func main() {
@@ -49,12 +50,12 @@ func main() {
 	defer cancel()
 	pool := must(pgxpool.New(ctx, os.Getenv("DAYBOOK_DATABASE_URL")))
 	defer pool.Close()
-	c := &courier{provider: provider{pool, *name}, app: daybook.New(pool, cfg)}
+	c := &courier{provider: provider.Provider{Pool: pool, Process: *name}, app: daybook.New(pool, cfg)}
 	defer c.app.Close()
 	c.register(*extra)
 	if flag.Arg(0) == "migrate" {
 		check(c.app.Migrate(ctx))
-		must(pool.Exec(ctx, providerTables))
+		must(pool.Exec(ctx, provider.Tables))
 		check(errors.Join(c.app.Tenants().Add(ctx, "acme"), c.app.Tenants().Add(ctx, "globex")))
 		return
 	}

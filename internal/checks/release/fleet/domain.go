@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"os"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
@@ -35,12 +37,20 @@ var rentalType = aggregate.Define("rental", func(n int, _ any) int { return n + 
 // depotTotal sums the bookings with one tag.
 var depotTotal = aggregate.NewBoundary("depot", func(sum int64, e booked) int64 { return sum + e.Cents }, events)
 
+// exitInFold makes the process exit at the next event of the view revenue.
+var exitInFold atomic.Bool
+
 // revenue sums the bookings of each depot.
 var revenue = projection.View[string, int64]{
 	Name: "revenue", Version: 1, Events: events,
 	Folds: []projection.Fold[string, int64]{projection.On(
 		func(e projection.Event[booked]) string { return e.Payload.Depot },
-		func(sum int64, e projection.Event[booked]) int64 { return sum + e.Payload.Cents })},
+		func(sum int64, e projection.Event[booked]) int64 {
+			if exitInFold.Load() {
+				os.Exit(0)
+			}
+			return sum + e.Payload.Cents
+		})},
 }
 
 // pickup is the state of the saga that charges a rental and then unlocks its car.

@@ -1,10 +1,12 @@
-// Command fleet is the sharded App of the upgrade test, which builds it against both the latest release and the working
-// tree. It may use only the released API. DAYBOOK_DATABASE_URL and FLEET_WEST_URL name the databases of its two shards.
+// Command fleet is the sharded App of the upgrade test, which builds it against each release since b12a9cb and the
+// working tree. It may use only the API of b12a9cb. DAYBOOK_DATABASE_URL and FLEET_WEST_URL name the databases of its two
+// shards.
 //
 //	fleet migrate  install or upgrade both shards, and add a tenant to each
 //	fleet begin    close a stream and delete another, and exit while a function step of each tenant is running
 //	fleet delete   start another deletion, without workers
 //	fleet finish   finish that work, move a tenant, and print the results
+//	fleet move     book for both tenants, and exit in the middle of a move
 //	fleet serve    book each amount from standard input for both tenants, and print a tenant's revenue
 package main
 
@@ -59,6 +61,8 @@ func main() {
 		f.startDeletion(ctx)
 	case "finish":
 		check(f.shards.Run(ctx, f.finish))
+	case "move":
+		check(f.shards.Run(ctx, f.crashInMove))
 	case "serve":
 		check(f.shards.Run(ctx, f.serve))
 	}
@@ -113,6 +117,16 @@ SELECT format('%s %s: %s key, called by %s, given %L', tenant, step, count(DISTI
 	check(f.shards.Move(ctx, "globex", "east"))
 	f.report(daybook.WithTenant(ctx, "globex"), "globex", "deleting")
 	return nil
+}
+
+// crashInMove exits when the target's view gets the first event that the move has copied.
+func (f *fleet) crashInMove(ctx context.Context) error {
+	for i, tenant := range tenants {
+		f.book(daybook.WithTenant(ctx, tenant), "moving", "moving", int64(i+1))
+	}
+	check(f.shards.WaitIdle(ctx))
+	exitInFold.Store(true)
+	return errors.Join(f.shards.Move(ctx, "globex", "east"), errors.New("the move has ended before the crash"))
 }
 
 // report prints what a tenant's streams, tags, unique values and view hold. It books the plate of a deleted rental.
