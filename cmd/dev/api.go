@@ -19,46 +19,89 @@ const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 
 // checkAPI rejects changes that break programs written against any release.
 func (d *dev) checkAPI(ctx context.Context) error {
+	scratch, err := os.MkdirTemp("", "daybook-api-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(scratch)
+	check, err := d.newAPICheck(ctx, scratch)
+	if err != nil {
+		return err
+	}
 	var errs []error
-	for _, commit := range []string{release.Commit, release.Second, release.First} {
-		if err := d.checkAPIOf(ctx, commit); err != nil {
+	for _, commit := range []string{release.Commit, release.Third, release.Second, release.First} {
+		if err := check.compareRelease(ctx, commit); err != nil {
 			errs = append(errs, fmt.Errorf("release %s: %w", commit, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (d *dev) checkAPIOf(ctx context.Context, commit string) error {
-	released, err := os.MkdirTemp("", "daybook-release-")
+// apiCheck compares versions of modules. It loads each API once, however many releases it is compared with.
+type apiCheck struct {
+	// tree runs the commands in the working tree, and releases those in a release.
+	tree, releases *dev
+	scratch        string               // a directory for the releases and the exports
+	exports        map[apiSource]string // the files that apidiff has written
+}
+
+// apiSource is a module or a package in a directory. mode is the flag of apidiff that tells which.
+type apiSource struct{ dir, mode, path string }
+
+func (d *dev) newAPICheck(ctx context.Context, scratch string) (*apiCheck, error) {
+	flags, err := d.output(ctx, d.root, "go", "env", "GOFLAGS")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer os.RemoveAll(released)
-	if err := release.Extract(ctx, d.root, commit, released); err != nil {
+	releases := &dev{env: append(slices.Clip(d.env), "GOFLAGS="+flags+" '"+release.Unoptimized+"'")}
+	return &apiCheck{tree: d, releases: releases, scratch: scratch, exports: map[apiSource]string{}}, nil
+}
+
+func (a *apiCheck) compareRelease(ctx context.Context, commit string) error {
+	root := a.tree.root
+	released := filepath.Join(a.scratch, commit)
+	if err := release.Extract(ctx, root, commit, released); err != nil {
 		return err
 	}
 	return errors.Join(
-		d.compareAPI(ctx, released, d.root),
-		d.compareAPI(ctx, filepath.Join(released, "integration"), filepath.Join(d.root, "integration")))
+		a.compare(ctx, released, root),
+		a.compare(ctx, filepath.Join(released, "integration"), filepath.Join(root, "integration")))
 }
 
-// compareAPI compares two versions of a module, given by their directories. It writes a file into the old one.
+// export returns a file with the API of source.
+func (a *apiCheck) export(ctx context.Context, d *dev, source apiSource) (string, error) {
+	if file, ok := a.exports[source]; ok {
+		return file, nil
+	}
+	file := filepath.Join(a.scratch, fmt.Sprint(len(a.exports), ".export"))
+	if _, err := d.output(ctx, source.dir, "go", "run", apidiff, source.mode, "-allow-internal", "-w", file, source.path); err != nil {
+		return "", err
+	}
+	a.exports[source] = file
+	return file, nil
+}
+
+// compare compares two versions of a module, given by their directories.
 //
 // apidiff reports a type that moved to another package behind an alias as changed, and does not look inside it. So the
 // old package is also compared with the type's new package, and changes that only reflect a move are dropped. A moved
 // type must keep its name. The same holds for an exposed type that moves from one internal package to another.
-func (d *dev) compareAPI(ctx context.Context, old, current string) error {
-	module, err := d.output(ctx, old, "go", "list", "-m")
+func (a *apiCheck) compare(ctx context.Context, old, current string) error {
+	module, err := a.releases.output(ctx, old, "go", "list", "-m")
 	if err != nil {
 		return err
 	}
 	diff := func(mode, from, to string) ([]apiChange, error) {
-		api := filepath.Join(old, "api.export")
-		if _, err := d.output(ctx, old, "go", "run", apidiff, mode, "-allow-internal", "-w", api, from); err != nil {
+		oldAPI, err := a.export(ctx, a.releases, apiSource{old, mode, from})
+		if err != nil {
+			return nil, err
+		}
+		newAPI, err := a.export(ctx, a.tree, apiSource{current, mode, to})
+		if err != nil {
 			return nil, err
 		}
 		// apidiff exits with 0 even if it finds incompatible changes.
-		report, err := d.output(ctx, current, "go", "run", apidiff, mode, "-allow-internal", "-incompatible", api, to)
+		report, err := a.tree.output(ctx, current, "go", "run", apidiff, mode, "-allow-internal", "-incompatible", oldAPI, newAPI)
 		return parseChanges(report, from, to), err
 	}
 	changes, err := diff("-m", module, module)
@@ -149,7 +192,8 @@ var (
 		`internal/ctxvalue/tenancy\.(\(\*)?State|` +
 		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
 		`internal/ops/finding\.(\(\*)?Finding|` +
-		`internal/pg/tenantsql\.(\(\*)?Row|` +
-		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason)|` +
+		`internal/ops/rehearsal\.(\(\*)?(Report|Part)|` +
+		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
+		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction)|` +
 		`saga/internal/store\.(\(\*)?Installed)\b`)
 )

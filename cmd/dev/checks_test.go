@@ -43,12 +43,12 @@ func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
 			"internal/flow/flow.go": {Data: []byte("package flow;" + internal)},
 		})
 	}
-	d := &dev{}
+	check := newTestAPICheck(t)
 	old := module("func F() {}; type I interface{ M() }", "type Reply struct{ A int }; func Private() {}")
-	if err := d.compareAPI(t.Context(), old, module("func F() {}; func G() {}; type I interface{ M() }", "type Reply struct{ A, B int }")); err != nil {
+	if err := check.compare(t.Context(), old, module("func F() {}; func G() {}; type I interface{ M() }", "type Reply struct{ A, B int }")); err != nil {
 		t.Errorf("additions and internal changes: %v", err)
 	}
-	err := d.compareAPI(t.Context(), old, module("type I interface{ M(); N() }", "type Reply struct{ B int }"))
+	err := check.compare(t.Context(), old, module("type I interface{ M(); N() }", "type Reply struct{ B int }"))
 	for _, want := range []string{"F: removed", "I.N: added", "Reply.A: removed"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -84,12 +84,13 @@ func TestTypesBehindAliasesAreCompared(t *testing.T) {
 		})
 	}
 	const aliases = `import "example.com/m/p/admin"; type (K = admin.K; T = admin.T; I = admin.I); const C = admin.C;`
-	d, old := &dev{}, module(types, "", "K")
-	if err := d.compareAPI(t.Context(), old, module(aliases, types, "K")); err != nil {
+	check := newTestAPICheck(t)
+	old := module(types, "", "K")
+	if err := check.compare(t.Context(), old, module(aliases, types, "K")); err != nil {
 		t.Errorf("a move: %v", err)
 	}
 	const broken = "type K int; const C K = 2; type T struct{ A int; s []int }; type I interface{ M(); N() }"
-	err := d.compareAPI(t.Context(), old, module(aliases, broken, "I"))
+	err := check.compare(t.Context(), old, module(aliases, broken, "I"))
 	for _, want := range []string{"F: changed", "C: value changed", "T.A: changed", "T.B: removed", "(*T).M: removed", "T: old is comparable", "I.N: added"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
