@@ -184,6 +184,7 @@ var groups = []group{
 	{"status/idle", singleFigure(idleAppFigure)},
 	{"operations/metrics", singleFigure(metricsFigure)},
 	{"operations/pages", pageFigures},
+	{"build", singleFigure(buildFigure)},
 }
 
 // env holds the database resources of a group.
