@@ -119,14 +119,14 @@ func TestRateHoldsAcrossAChangeOfLeader(t *testing.T) {
 	f := newFixture(t)
 	starts := make(chan time.Time, 2)
 	f.handleProvider(func(context.Context, int) error { starts <- time.Now(); return nil }, bus.WithLimit(&bus.Limit{PerSecond: 1}))
-	wantRateAcrossLeaders(t, starts, f, f)
+	wantRateAcrossLeaders(t, starts, f)
 }
 
-// wantRateAcrossLeaders lets each process lead for one call. A handler begins some time after its admission, so the
+// wantRateAcrossLeaders lets two dispatchers lead in turn, each for one call. A handler begins some time after its admission, so the
 // second call is measured from when the first was sent.
-func wantRateAcrossLeaders(t *testing.T, starts <-chan time.Time, first, second *fixture) {
+func wantRateAcrossLeaders(t *testing.T, starts <-chan time.Time, f *fixture) {
 	t.Helper()
-	lead := func(f *fixture) (sent, started time.Time) {
+	lead := func() (sent, started time.Time) {
 		d := f.dispatcher(nil, Config{})
 		stop := f.start(d)
 		livetest.Eventually(t, "the dispatcher leads", func() bool { return d.leaseWorker.Status().State == lease.Running })
@@ -135,8 +135,8 @@ func wantRateAcrossLeaders(t *testing.T, starts <-chan time.Time, first, second 
 		livetest.Check(t, stop())
 		return sent, <-starts
 	}
-	sent, _ := lead(first)
-	if _, started := lead(second); started.Sub(sent) < time.Second {
+	sent, _ := lead()
+	if _, started := lead(); started.Sub(sent) < time.Second {
 		t.Errorf("the second call started %v after the first was sent, want at least 1s", started.Sub(sent))
 	}
 }
@@ -148,18 +148,6 @@ func (f *fixture) otherProcess() *fixture {
 	f.t.Cleanup(other.store.Close)
 	other.t = f.t
 	return other
-}
-
-// The first leader has no limit, so it leaves as few traces as one of release b12a9cb.
-func TestRateHoldsAfterALeaderWithoutKeepers(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	old := newFixture(t)
-	f, starts := old.otherProcess(), make(chan time.Time, 2)
-	handle := func(context.Context, int) error { starts <- time.Now(); return nil }
-	old.handleProvider(handle)
-	f.handleProvider(handle, bus.WithLimit(&bus.Limit{PerSecond: 1}))
-	wantRateAcrossLeaders(t, starts, old, f)
 }
 
 func TestLeaderWaitsForAKeeperThatHasCrashed(t *testing.T) {

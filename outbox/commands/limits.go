@@ -9,7 +9,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
-	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 )
 
@@ -26,16 +25,6 @@ func (s *scheduler) joinLimits(ctx context.Context) *limits.Member {
 			backoff.Wake(s.claims.wake)
 		},
 	})
-}
-
-// paceAndLead runs a lease term. The previous leader may have been of a release that keeps its rates only in memory.
-func (d *Dispatcher) paceAndLead(t *lease.Term) error {
-	if t.Epoch() > 1 {
-		if err := d.scheduler.Load().limits.Pace(t.Held); err != nil {
-			return fmt.Errorf("commands: take over the limits: %w", err)
-		}
-	}
-	return d.lead(t)
 }
 
 // leaveLimits lets other processes keep the limits. Call it after the workers have stopped.

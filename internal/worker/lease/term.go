@@ -106,9 +106,6 @@ func (t *Term) checkRevision(stored int64) error {
 // Ref returns the consumer that the segment belongs to.
 func (t *Term) Ref() registry.Ref { return t.lease.Ref }
 
-// Epoch returns the fencing token. Any goroutine may call it.
-func (t *Term) Epoch() int64 { return t.lease.Epoch }
-
 // Applied returns the committed progress.
 func (t *Term) Applied() Progress { return t.applied }
 

@@ -198,24 +198,6 @@ func (g *Group) leadsAll() bool {
 	return len(g.members) >= len(g.Shards) && !slices.ContainsFunc(g.members, func(m *Member) bool { return !m.leading })
 }
 
-// Pace delays the next attempt under each rate by one interval. A leader calls it when it follows another, which may
-// have been of a release that runs limited commands without a keeper.
-func (m *Member) Pace(ctx context.Context) error {
-	intervals := map[string]time.Duration{}
-	for _, name := range m.cfg.Routes.Types() {
-		if s := m.Seat(name); s != nil && s.Interval() > 0 {
-			intervals[name] = s.Interval()
-			m.group.mu.Lock()
-			s.limiter.delayStart(s.Interval())
-			m.group.mu.Unlock()
-		}
-	}
-	if len(intervals) == 0 {
-		return nil
-	}
-	return m.change(ctx, m.cfg.DB, func(b *pgx.Batch) { m.cfg.Table.Pace(b, intervals) })
-}
-
 // Describe stores the bounds of the types, for operators.
 func (m *Member) Describe(ctx context.Context, types []string) error {
 	bounds := map[string]stage.Limit{}

@@ -97,22 +97,6 @@ UPDATE {schema}.command_types SET wanted_by = $1::uuid, wanted_at = clock_timest
  WHERE NOT EXISTS (SELECT FROM {schema}.command_types t WHERE t.type = ANY ($2::text[]) AND ` + wantedSQL + `)
    AND type = ANY (` + lockedTypesSQL("(t.wanted_by = $1::uuid AND t.wanted_at BETWEEN clock_timestamp() - interval '1 second' AND clock_timestamp()) IS NOT TRUE") + `)`
 
-// Pace records that an attempt of each type may just have started without a keeper. It maps types to their intervals.
-func (t Table) Pace(b *pgx.Batch, intervals map[string]time.Duration) {
-	var types []string
-	var micros []int64
-	for commandType, interval := range intervals {
-		types = append(types, commandType)
-		micros = append(micros, interval.Microseconds())
-	}
-	b.Queue(t.sql(paceSQL), types, micros)
-}
-
-var paceSQL = `
-INSERT INTO {schema}.command_types AS t (type, starts_at)
-SELECT u.type, clock_timestamp() + ` + intervalSQL("u.micros") + ` FROM unnest($1::text[], $2::bigint[]) u(type, micros) ORDER BY 1
-    ON CONFLICT (type) DO UPDATE SET starts_at = greatest(t.starts_at, excluded.starts_at)`
-
 // Describe stores the bounds of types for operators, where they have changed. A type without a limit has the zero value.
 func (t Table) Describe(b *pgx.Batch, limits map[string]stage.Limit) {
 	var types []string
