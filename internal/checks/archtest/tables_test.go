@@ -64,6 +64,7 @@ var tableRules = map[string]tableRule{
 	"internal/checks/release/bank":  {reads: "letters operations queued_commands sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/testkit/banktest":     {reads: "events"},
+	"internal/testkit/livetest":     {reads: "members segments"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
