@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -18,15 +19,23 @@ const (
 	startTimeout = 3 * time.Minute
 )
 
-// FreeAddress returns an address on 127.0.0.1 whose port is not in use.
+// returnedAddresses has the results of [FreeAddress]. The kernel may offer a port again before its server listens on it.
+var returnedAddresses sync.Map
+
+// FreeAddress returns an address on 127.0.0.1 whose port is not in use, and that no earlier call has returned.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close() // until then, the kernel must offer another port
+		address := l.Addr().String()
+		if _, returned := returnedAddresses.LoadOrStore(address, true); !returned {
+			return address
+		}
 	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // server is a broker in a child process.
