@@ -68,8 +68,8 @@ precompile: ## fill the build cache for quick-race18
 matrix: ## nightly, and before a release: every check; it goes on after a failure
 	$(MAKE) --keep-going lint long upgrades torture18 integration sweeps newest-go vulncheck
 
-lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility
-	go run ./cmd/dev lint
+lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility; ARGS=--latest-release is quicker
+	go run ./cmd/dev lint $(ARGS)
 
 vulncheck: ## govulncheck on every module; VULNDB=file:///DIRECTORY names a copy of its database
 	go run ./cmd/dev vulncheck -- $(if $(VULNDB),-db "$(VULNDB)")

@@ -17,8 +17,8 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
 
-// checkAPI rejects changes that break programs written against any release.
-func (d *dev) checkAPI(ctx context.Context) error {
+// checkAPI rejects changes that break programs written against one of the releases.
+func (d *dev) checkAPI(ctx context.Context, releases []string) error {
 	scratch, err := os.MkdirTemp("", "daybook-api-")
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func (d *dev) checkAPI(ctx context.Context) error {
 		return err
 	}
 	var errs []error
-	for _, commit := range []string{release.Commit, release.Third, release.Second, release.First} {
+	for _, commit := range releases {
 		if err := check.compareRelease(ctx, commit); err != nil {
 			errs = append(errs, fmt.Errorf("release %s: %w", commit, err))
 		}

@@ -8,22 +8,32 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/internal/checks/release"
 )
 
 // staticcheck is the pinned version that go run fetches.
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 
 func (d *dev) lintCommand() *cobra.Command {
-	return &cobra.Command{
+	var latestOnly bool
+	cmd := &cobra.Command{
 		Use:   "lint",
 		Short: "Check format, build, vet, staticcheck, go.mod, file sizes and API compatibility",
 		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return d.lint(cmd.Context()) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if latestOnly {
+				return d.lint(cmd.Context(), []string{release.Commit})
+			}
+			return d.lint(cmd.Context(), []string{release.Commit, release.Third, release.Second, release.First})
+		},
 	}
+	cmd.Flags().BoolVar(&latestOnly, "latest-release", false, "compare the API only with the latest release, which includes that of the earlier ones")
+	return cmd
 }
 
 // lint runs every check, even after one has failed, so that one run shows all problems.
-func (d *dev) lint(ctx context.Context) error {
+func (d *dev) lint(ctx context.Context, releases []string) error {
 	dirs, err := modules(d.root)
 	if err != nil {
 		return fmt.Errorf("dev: lint: %w", err)
@@ -44,7 +54,7 @@ func (d *dev) lint(ctx context.Context) error {
 	}
 	check("gofmt", d.checkFormat(ctx))
 	check("file sizes", d.checkFileSizes(ctx))
-	check("API compatibility", d.checkAPI(ctx))
+	check("API compatibility", d.checkAPI(ctx, releases))
 	for _, dir := range dirs {
 		for _, argv := range [][]string{
 			{"go", "build", "-o", os.DevNull, "./..."},
