@@ -2,6 +2,7 @@ package codec
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkJSON(p, value, 0); err != nil {
+	if err := (jsonCheck{}).value(p, value, 0); err != nil {
 		return nil, err
 	}
 	if value.CanAddr() {
@@ -58,19 +59,33 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// encoding/json writes the escape \ufffd only in place of invalid UTF-8; a real U+FFFD is written unescaped.
-	// checkJSON has checked all other strings, so the escape must come from a marshal method.
+	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. Go 1.26 replaces
+	// it with the escape \ufffd, and writes a real U+FFFD unescaped. Go 1.27 writes both unescaped.
 	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
-		return nil, &fieldError{
-			reason: "a type that marshals itself wrote text that is not valid UTF-8",
-			remedy: "encode it, for example as base64, or store the type with Msgpack",
+		return nil, invalidMarshaledText()
+	}
+	if bytes.Contains(data, []byte(string(utf8.RuneError))) {
+		if err := (jsonCheck{marshalText: true}).value(p, value, 0); err != nil {
+			return nil, err
 		}
 	}
 	return data, nil
 }
 
-// checkJSON returns an error that names the field if encoding/json would alter a part of v.
-func checkJSON(p *plan, v reflect.Value, depth int) error {
+func invalidMarshaledText() error {
+	return &fieldError{
+		reason: "a type that marshals itself wrote text that is not valid UTF-8",
+		remedy: "encode it, for example as base64, or store the type with Msgpack",
+	}
+}
+
+// jsonCheck finds the parts of a value that encoding/json would alter.
+type jsonCheck struct {
+	marshalText bool // also call MarshalText, and check its result
+}
+
+// value returns an error that names the first such field of v.
+func (c jsonCheck) value(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeString:
 		if !utf8.ValidString(v.String()) {
@@ -88,37 +103,53 @@ func checkJSON(p *plan, v reflect.Value, depth int) error {
 		if year := t.Year(); year < 0 || year > 9999 {
 			return &fieldError{reason: "the year is outside 0 to 9999", remedy: "store the type with Msgpack"}
 		}
+	case shapeMarshaler:
+		if c.marshalText && p.marshaler.kind == marshalerText && !marshalsValidText(v) {
+			return invalidMarshaledText()
+		}
 	case shapeWrapper:
-		return checkJSON(p.elem, v.Field(0), depth)
+		return c.value(p.elem, v.Field(0), depth)
 	case shapePointer:
 		if !v.IsNil() {
-			return checkJSON(p.elem, v.Elem(), depth)
+			return c.value(p.elem, v.Elem(), depth)
 		}
 	case shapeStruct, shapeMap, shapeSlice, shapeArray:
 		if depth >= maxDepth {
 			return &fieldError{reason: "is a cycle or nested too deep", err: errTooDeep}
 		}
-		return checkJSONMembers(p, v, depth+1)
+		return c.members(p, v, depth+1)
 	}
 	return nil
 }
 
-func checkJSONMembers(p *plan, v reflect.Value, depth int) error {
+// marshalsValidText reports whether MarshalText returns valid UTF-8 for v. The encoder reports the method's errors.
+func marshalsValidText(v reflect.Value) bool {
+	pointer := reflect.New(v.Type())
+	pointer.Elem().Set(v)
+	m, ok := reflect.TypeAssert[encoding.TextMarshaler](pointer)
+	if !ok {
+		return true
+	}
+	text, _ := m.MarshalText()
+	return utf8.Valid(text)
+}
+
+func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeStruct:
 		for i := range p.fields {
 			f := &p.fields[i]
-			if err := checkJSON(f.plan, fieldOf(v, f), depth); err != nil {
+			if err := c.value(f.plan, fieldOf(v, f), depth); err != nil {
 				return prependPath("."+f.goName, err)
 			}
 		}
 	case shapeMap:
 		iter := v.MapRange()
 		for iter.Next() {
-			if err := checkJSON(p.key, iter.Key(), depth); err != nil {
+			if err := c.value(p.key, iter.Key(), depth); err != nil {
 				return prependPath("[key]", err)
 			}
-			if err := checkJSON(p.elem, iter.Value(), depth); err != nil {
+			if err := c.value(p.elem, iter.Value(), depth); err != nil {
 				return prependPath("[value]", err)
 			}
 		}
@@ -127,7 +158,7 @@ func checkJSONMembers(p *plan, v reflect.Value, depth int) error {
 			return nil
 		}
 		for i := range v.Len() {
-			if err := checkJSON(p.elem, v.Index(i), depth); err != nil {
+			if err := c.value(p.elem, v.Index(i), depth); err != nil {
 				return prependPath(fmt.Sprintf("[%d]", i), err)
 			}
 		}
