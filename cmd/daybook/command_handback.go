@@ -41,7 +41,7 @@ Exit codes: 0 done, 1 failed, 2 refused because the schema is older.`,
 				case version == 0:
 					return &postgres.SchemaError{Schema: s.schema, Want: handBackUnneededFrom}
 				case version < handBackUnneededFrom:
-					return fmt.Errorf("hand back the waiting commands: %w: schema %q is at version %d, and this release cannot prepare it for release b12a9cb: "+
+					return fmt.Errorf("hand back the waiting commands: %w: schema %q is at version %d: release b93cd91c needs no hand-back; for release b12a9cb, "+
 						"run `daybook command hand-back` with the CLI of release b93cd91c", commandadmin.ErrRefused, s.schema, version)
 				}
 				return printResult(s, handBackResult{}, nil, func(out io.Writer, _ handBackResult, _ time.Time) error {
