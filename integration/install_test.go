@@ -8,14 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // A module without replace directives installs the broker packages from an untagged commit of the working tree. It has a
 // module cache of its own, which is filled from the real one.
 func TestInstallFromOutside(t *testing.T) {
-	testscale.Long(t)
 	const module = "github.com/daybook-go/daybook"
 	run := func(dir string, argv ...string) string {
 		t.Helper()
@@ -58,7 +55,7 @@ func TestInstallFromOutside(t *testing.T) {
 		}
 		run(dir, goCommand, "mod", "init", "example.com/install")
 		run(dir, get...)
-		if got := run(dir, goCommand, "run", "-gcflags=github.com/...=-N -l -dwarf=false", "."); got != strings.Join(want, "\n") {
+		if got := run(dir, goCommand, "run", "."); got != strings.Join(want, "\n") {
 			t.Errorf("the program printed:\n%s", got)
 		}
 		return run(dir, goCommand, "list", "-m", "-f", "{{.Version}}", module)

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -59,7 +58,6 @@ func TestRelaySendsOneMessageOfEachPartitionAtOnce(t *testing.T) {
 
 func TestRelayKeepsOrderThroughFaults(t *testing.T) {
 	t.Parallel()
-	testscale.Long(t)
 	const first, second = 1920, 128
 	for _, c := range []struct {
 		name, reason string
