@@ -83,7 +83,6 @@ type Reading struct {
 	noRelay        bool
 	projections    []admin.Status
 	windows        []lateEvents
-	retrying       []retryingCommands
 	waiting        []typeWait
 	pauses         []pausedType
 	findings       []findingstore.Stored // not accepted

@@ -73,7 +73,7 @@ func isTimeout(err error) bool {
 func (r *reader) readAll(ctx context.Context) {
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{"tenants", r.readTenants}, {"tenants", r.readMoves}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
-		{PartCommands, r.readWaiting}, {PartCommands, r.readRetrying}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes}} {
+		{PartCommands, r.readWaiting}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
 	steps := []step{{PartSagas, r.readSagas}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},

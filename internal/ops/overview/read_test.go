@@ -108,10 +108,7 @@ func TestProblems(t *testing.T) {
 	active, relay := build(1, "active", "auto"), consumer("outbox-relay", "relay", 1)
 	subscriber := consumer("mail", "projection", 1) + `; UPDATE consumers SET source = 'topic mail'`
 	dispatcher := consumer("commands", "dispatcher", 1) + `; UPDATE consumers SET source = 'topic commands'`
-	retried := func(sentAgo string) string {
-		return `UPDATE outbox SET id = gen_random_uuid(); INSERT INTO operations (id, type, reason, accepted_at, failing_since)
-SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - interval '1 minute' FROM outbox LIMIT 2`
-	}
+	retried := waiting("charge", "", 2) + ";" + failedTwice
 	manager := consumer("saga-checkout", "saga", 1) + ";" + consumer("saga-checkout-replies", "saga", 1)
 	failing := func(key, step string) string {
 		return instance(key, `retries_since = now(), progress = convert_to(format('{"steps": [{"name": "pay", "text": "secret", %s, "failedAt": %s, "sentAt": %2$s}]}',
@@ -182,9 +179,9 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 		{"retired relay with work", sql{relay, died("true"), retire, messages("mail", 1)}, "critical no_worker, critical outbox_stale", ""},
 		{"retired dispatcher with work", sql{consumer("commands", "dispatcher", 1), `UPDATE consumers SET source = 'topic commands'`, died("true"), retire, messages("commands", 1)},
 			"critical no_worker, critical lag", ""},
-		{"retried commands", sql{dispatcher, messages("commands", 2), retried("1 hour")}, "warning commands_retrying",
-			"The command dispatcher is retrying 2 commands of type charge, the oldest for 1m."},
-		{"lag that retries do not explain", sql{dispatcher, messages("commands", 3), retried("2 minutes")}, "critical lag, warning commands_retrying", ""},
+		{"retried commands", sql{dispatcher, retried}, "warning commands_retrying",
+			"The command dispatcher is retrying 2 commands of type charge, the oldest for 2m."},
+		{"lag that retries do not explain", sql{dispatcher, messages("commands", 3), retried}, "critical lag, warning commands_retrying", ""},
 		{"failed command", sql{`INSERT INTO failed_commands VALUES (gen_random_uuid(), 1, '', '', false, 5, now(), now(), '', 'charge', '', '', '', '', '', '', 'secret')`},
 			"warning commands_failed", "An asynchronous command of type charge has failed for good."},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
@@ -223,7 +220,7 @@ VALUES ('saga:checkout', '1:7:1:remind', now() - interval '1 hour', now() + inte
 			"warning schedule_late, warning schedule_failed", "Schedule report is 1h late."},
 	} {
 		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules; DELETE FROM operations;
-DELETE FROM failed_commands; DELETE FROM suspects`}, c.setup...)...)
+DELETE FROM failed_commands; DELETE FROM suspects; DELETE FROM queued_commands; DELETE FROM command_lanes`}, c.setup...)...)
 		r := s.read()
 		var found []string
 		for _, p := range r.Attention() {

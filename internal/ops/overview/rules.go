@@ -222,9 +222,7 @@ func (r *Reading) checkProgress(c Consumer) {
 func (r *Reading) checkLag(c Consumer) {
 	if c.Kind == registry.Dispatcher && c.State == Running {
 		r.checkWaiting(c)
-		if c.Lag.Count > 0 && r.checkRetrying(c) {
-			return
-		}
+		r.checkRetrying(c)
 		c.Lag = c.unexplained
 	}
 	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)

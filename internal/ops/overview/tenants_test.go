@@ -36,13 +36,13 @@ func TestTenantProblems(t *testing.T) {
 		{state("leaving", "1 hour"), "critical tenant_stuck", "`daybook tenant move acme`"},
 		{state("arriving", "1 hour"), "warning tenant_stuck", "Tenants.Adopt"},
 		{state("deleting", "1 hour"), "warning tenant_stuck", "`daybook erasure list --tenant acme`"},
-		{state("active", "0") + ";" + commands("acme", 2) + ";" + job("report", "-1 hour", "0") + `; UPDATE schedules SET tenant = 'acme';
-INSERT INTO operations (id, type, accepted_at, failing_since) SELECT id, 'charge', recorded_at, recorded_at FROM outbox;
+		{state("active", "0") + ";" + waiting("charge", "acme", 2) + ";" + failedTwice + ";" + job("report", "-1 hour", "0") + `; UPDATE schedules SET tenant = 'acme';
+UPDATE queued_commands SET failing_since = recorded_at;
 INSERT INTO saga_names (saga) VALUES ('checkout');
 INSERT INTO timers (queue, name, tenant, due_at, visible_at, attempts) VALUES ('saga:checkout', 't', 'acme', now() - interval '1 hour', now() + interval '1 hour', 3);
 INSERT INTO schedule_firings (job, tenant, slot, state, failures) VALUES ('report', 'acme', now() - interval '1 hour', 'retrying', 9)`,
 			"critical commands_retrying, warning retrying, warning retrying, warning schedule_late", ""},
-		{state("suspended", "1 hour"), "info paused", "`daybook tenant resume acme --reason WHY`"},
+		{state("suspended", "1 hour") + ";" + commands("acme", 2), "info paused", "`daybook tenant resume acme --reason WHY`"},
 		{commands("bolt", 3), "critical lag, info paused", "(3 events)"},
 		{commands("bolt", 5100) + ";" + finish, "info paused", ""},
 		{commands("bolt", 500), "critical lag, info paused", ""}, // beyond the rows that are counted
