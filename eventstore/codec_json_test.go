@@ -1,6 +1,7 @@
 package eventstore_test
 
 import (
+	"encoding/json"
 	"math"
 	"reflect"
 	"strings"
@@ -15,6 +16,53 @@ type rawText struct{ Text string }
 
 func (l rawText) MarshalText() ([]byte, error)  { return []byte(l.Text), nil }
 func (l *rawText) UnmarshalText(b []byte) error { l.Text = string(b); return nil }
+
+// ownJSON passes its text to encoding/json. Its field cached is meant to be lost, and binary is stored as base64.
+type ownJSON struct {
+	cached int
+	binary string
+	text   string
+	raw    []byte
+	keys   map[string]bool
+}
+
+type ownJSONFields struct {
+	Binary    []byte
+	Text, Raw string
+	Keys      map[string]bool
+}
+
+func (o ownJSON) MarshalJSON() ([]byte, error) {
+	return json.Marshal(ownJSONFields{[]byte(o.binary), o.text, string(o.raw), o.keys})
+}
+
+func (o *ownJSON) UnmarshalJSON(data []byte) error {
+	var f ownJSONFields
+	err := json.Unmarshal(data, &f)
+	*o = ownJSON{binary: string(f.Binary), text: f.Text, raw: []byte(f.Raw), keys: f.Keys}
+	return err
+}
+
+// Go 1.26 and Go 1.27 mark replaced text differently, so `make newest-go` takes another path through this test.
+func TestJSONRefusesTextThatMarshalJSONAlters(t *testing.T) {
+	type event struct{ Own []ownJSON }
+	for name, own := range map[string]ownJSON{
+		"string":  {cached: 1, text: "caf\xe9"},
+		"bytes":   {cached: 1, raw: []byte("caf\xe9")},
+		"map key": {cached: 1, keys: map[string]bool{"caf\xe9": true}},
+	} {
+		data, err := eventstore.JSON.Marshal(event{[]ownJSON{own}})
+		if err == nil {
+			t.Errorf("%s: encoded as %s, want an error", name, data)
+			continue
+		}
+		wantText(t, err.Error(), "marshals itself", "UTF-8", "Msgpack")
+	}
+	valid := ownJSON{cached: 1, binary: "\xff", text: "caf\ufffd"}
+	if got := roundTrip(t, eventstore.JSON, event{[]ownJSON{valid}}).Own[0]; got.binary != valid.binary || got.text != valid.text {
+		t.Errorf("got %+v, want the texts of %+v", got, valid)
+	}
+}
 
 // Valid strings round-trip exactly. A string that JSON would alter is rejected with an error that names the field.
 func TestJSONEncodesOnlyValidStrings(t *testing.T) {

@@ -3,6 +3,7 @@ package roundtrip
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"math"
 	"math/big"
 	"reflect"
@@ -73,6 +74,30 @@ func LostInJSON(value any) error {
 	return (&comparer{trusted: WriteJSON}).diffViaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
+// ReplacesText reports whether invalid UTF-8 inside m reads back with U+FFFD. It ignores every other difference.
+func ReplacesText(m json.Marshaler) (replaced bool) {
+	defer func() { _ = recover() }() // as in LostInJSON
+	c := comparer{each: func(a, b reflect.Value) {
+		back := textOf(b)
+		replaced = replaced || !utf8.ValidString(textOf(a)) && utf8.ValidString(back) && strings.Contains(back, "\ufffd")
+	}}
+	c.diffViaJSON(reflect.ValueOf(m))
+	return replaced
+}
+
+// textOf returns the content of a string or of bytes, or the keys of a map.
+func textOf(v reflect.Value) string {
+	switch kind := v.Kind(); {
+	case kind == reflect.String:
+		return v.String()
+	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
+		return string(v.Bytes())
+	case kind == reflect.Map:
+		return fmt.Sprint(v.MapKeys())
+	}
+	return ""
+}
+
 // Difference names the first part of a state in which *a and *b differ, without any value or map key. Unless strict is
 // set, it compares as [Lost] does.
 func Difference(a, b any, strict bool) (part string, differs bool) {
@@ -91,6 +116,8 @@ type comparer struct {
 	strict  bool
 	trusted Methods
 	seen    map[visit]bool // the pairs of references already compared, so that cycles end
+	// each, if set, receives every pair of parts that differ, and the comparison goes on.
+	each func(a, b reflect.Value)
 }
 
 type visit struct {
@@ -108,6 +135,15 @@ func (c *comparer) diffViaJSON(v reflect.Value) *loss {
 }
 
 func (c *comparer) diff(a, b reflect.Value) *loss {
+	found := c.diffValues(a, b)
+	if found != nil && c.each != nil {
+		c.each(a, b)
+		return nil
+	}
+	return found
+}
+
+func (c *comparer) diffValues(a, b reflect.Value) *loss {
 	t := a.Type()
 	if t == timeType {
 		return c.diffTimes(*pointer[time.Time](a), *pointer[time.Time](b))

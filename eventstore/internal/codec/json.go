@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // JSON is an eventstore.Codec that wraps encoding/json. Before encoding, it rejects values that JSON would alter. After
@@ -64,12 +65,17 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
 		return nil, invalidMarshaledText()
 	}
-	if bytes.Contains(data, []byte(string(utf8.RuneError))) {
-		if err := (jsonCheck{marshalText: true}).value(p, value, 0); err != nil {
+	if bytes.Contains(data, []byte(string(utf8.RuneError))) && !escapesInvalidText() {
+		if err := (jsonCheck{marshalers: true}).value(p, value, 0); err != nil {
 			return nil, err
 		}
 	}
 	return data, nil
+}
+
+func escapesInvalidText() bool {
+	data, _ := json.Marshal("\xff") // a string always encodes
+	return string(data) == `"\ufffd"`
 }
 
 func invalidMarshaledText() error {
@@ -81,7 +87,7 @@ func invalidMarshaledText() error {
 
 // jsonCheck finds the parts of a value that encoding/json would alter.
 type jsonCheck struct {
-	marshalText bool // also call MarshalText, and check its result
+	marshalers bool // also call marshal methods, and check their results
 }
 
 // value returns an error that names the first such field of v.
@@ -104,7 +110,7 @@ func (c jsonCheck) value(p *plan, v reflect.Value, depth int) error {
 			return &fieldError{reason: "the year is outside 0 to 9999", remedy: "store the type with Msgpack"}
 		}
 	case shapeMarshaler:
-		if c.marshalText && p.marshaler.kind == marshalerText && !marshalsValidText(v) {
+		if c.marshalers && !marshalsValidText(v) {
 			return invalidMarshaledText()
 		}
 	case shapeWrapper:
@@ -122,16 +128,16 @@ func (c jsonCheck) value(p *plan, v reflect.Value, depth int) error {
 	return nil
 }
 
-// marshalsValidText reports whether MarshalText returns valid UTF-8 for v. The encoder reports the method's errors.
+// marshalsValidText reports whether the marshal method of v keeps its text. The encoder reports the method's errors.
 func marshalsValidText(v reflect.Value) bool {
-	pointer := reflect.New(v.Type())
-	pointer.Elem().Set(v)
-	m, ok := reflect.TypeAssert[encoding.TextMarshaler](pointer)
-	if !ok {
-		return true
+	switch m := roundtrip.Copy(v).Addr().Interface().(type) {
+	case json.Marshaler:
+		return !roundtrip.ReplacesText(m)
+	case encoding.TextMarshaler:
+		text, _ := m.MarshalText()
+		return utf8.Valid(text)
 	}
-	text, _ := m.MarshalText()
-	return utf8.Valid(text)
+	return true
 }
 
 func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
