@@ -25,7 +25,7 @@ import (
 )
 
 // releasedVersions are the schema versions of the releases.
-var releasedVersions = []int{8, 15, 33}
+var releasedVersions = []int{8, 15, 33, 55}
 
 // Every migration after the first release runs beside traffic and an open transaction that has locked all tables. New
 // migrations are covered without a change here.

@@ -64,7 +64,7 @@ func TestGrantsApplyBeforeTheMigration(t *testing.T) {
 	t.Parallel()
 	const privilegesSQL = `
 SELECT concat_ws(' ', table_name, privilege_type) FROM information_schema.role_table_grants WHERE grantee = current_user ORDER BY 1`
-	owner := storeAtVersion(t, releasedVersions[len(releasedVersions)-1])
+	owner := storeAtVersion(t, 33) // the oldest schema to which they apply
 	before := livetest.RuntimeRole(t, owner, "")
 	livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))
 	after := livetest.RuntimeRole(t, owner, "")
