@@ -5,9 +5,12 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestCatchUpStopsExactlyAtTheToken(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	view := counts("catchup")
 	w := newFixture(t, view)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
@@ -40,6 +41,7 @@ func putRow[K, S comparable](w *fixture, name string, key K, state S) error {
 }
 
 func TestWideKeys(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type orderID uuid.UUID
 	type key struct {

@@ -56,6 +56,7 @@ func TestAttachmentsFollowANewVersionAndItsRollback(t *testing.T) {
 }
 
 func TestAttachmentsFollowARebuildOfHandlers(t *testing.T) {
+	testscale.Long(t)
 	d := ownTally(t)
 	d.activate(tallyHandlers(1))
 	d.exec(strings.ReplaceAll(attachSQL, "{table}", "tally_v1.tally") + "; DELETE FROM tally_v1.tally WHERE key = 'b'")

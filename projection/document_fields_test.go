@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 type inDocument[D any] struct{ Doc D }
@@ -14,6 +15,7 @@ func documentView[D any](version int, doc D) View[string, inDocument[D]] {
 }
 
 func TestChangedDocumentFields(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type renamed struct{ Total, Extra int64 }
 	type extended struct{ Sum, Extra, Tax int64 }

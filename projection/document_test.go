@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // foldNumbers replays added{0} to added{n-1} into one row.
@@ -121,6 +122,7 @@ func editItems(s []docItem, r *rand.Rand) []docItem {
 }
 
 func TestFoldsSeeNormalizedState(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for seed := range uint64(25) {
 		var want []docItem // stored and read after every event

@@ -17,6 +17,7 @@ import (
 
 // The checkpoint advances over unhandled events even if the role's default isolation level is not READ COMMITTED.
 func TestRunnerIgnoresDefaultIsolation(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, level := range []string{"repeatable read", "serializable"} {
 		pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {

@@ -31,6 +31,7 @@ func awaitStopped(t *testing.T, r *Runner, part int) string {
 // The events before the failing one are applied once, and the checkpoint stays just before it. Other projections
 // continue, and a runner with fixed code resumes from the checkpoint.
 func TestStopsJustBeforeTheFailingEvent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	var broken atomic.Bool
 	broken.Store(true)
@@ -191,6 +192,7 @@ func TestHandlerTransactionMisuseStopsProjection(t *testing.T) {
 
 // A panicking fold or an unstorable value stops the view, and the reason names the event and the cause.
 func TestViewFailuresNameTheEvent(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type text struct{ Text string }
 	v := View[string, text]{

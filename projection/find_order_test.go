@@ -19,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
@@ -104,6 +105,7 @@ func ascendingAt(n int64) ascending {
 }
 
 func TestFindSortsByGoValues(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := View[invoiceNumber, ascending]{
 		Name: "ascending", Version: 1, Events: testEvents, Indexes: [][]string{{"cents"}, {"stock"}, {"seen", "due", "naive"}},

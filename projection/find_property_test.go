@@ -14,6 +14,7 @@ import (
 	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 type (
@@ -108,6 +109,7 @@ func (c modelColumn) randomCondition(r *rand.Rand) (any, func(any) bool) {
 
 // Find returns the same rows as a filter and a sort in Go, for random conditions, orders and page sizes.
 func TestFindMatchesAModel(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	texts := []string{"", "a", "a%", "a_b", "ab", `a\`, `a\b`, "B", "é", "éa", "\U0010FFFF", "\U0010FFFFx", `"{,NULL}'`, "NULL", "NaN"}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
@@ -135,6 +136,7 @@ func TestLargeValuesAreFound(t *testing.T) {
 
 // A cursor's checksum is no signature, so a client can put any text in it.
 func TestCursorValuesAreChecked(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := successor(1, func(int64) extremeRow { return extremeRow{} })
 	w := newFixture(t, v)

@@ -321,6 +321,7 @@ func TestInlineFailedBuildResumes(t *testing.T) {
 }
 
 func TestInlineQueuedFailureDoesNotRejectAppends(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newInlineFixture(t, inlineTally(1))
 	w.install(failingTally(2))

@@ -63,6 +63,7 @@ func TestNotInstalled(t *testing.T) {
 }
 
 func TestChangedColumnsNeedNewVersion(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("shaped")
 	w := newFixture(t, v)

@@ -74,6 +74,7 @@ func loggedValues(w *fixture, name string) []int64 {
 
 // Unhandled events advance the checkpoint, so a restart does not read them again.
 func TestUnhandledEventsAdvanceCheckpoint(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("ignoring")
 	w := newFixture(t, v)
@@ -201,6 +202,7 @@ func TestHandlersRunInOrder(t *testing.T) {
 
 // A batch may end in the middle of an append, and the filter may skip some of the append's events.
 func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	p := loggingProjection("middle")
 	w := newFixture(t, p)
@@ -258,6 +260,7 @@ func TestGapsDoNotGrowCheckpoint(t *testing.T) {
 
 // An unrelated open transaction does not delay projections.
 func TestUnrelatedTransactionDoesNotStallView(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("unstalled")
 	w := newFixture(t, v)
@@ -278,6 +281,7 @@ func TestUnrelatedTransactionDoesNotStallView(t *testing.T) {
 }
 
 func TestRunnerLogsOnlyStateChanges(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v := counts("quiet")
 	w := newFixture(t, v)

@@ -116,6 +116,7 @@ func TestFailingEventBlocksOnlyItsKey(t *testing.T) {
 // An event gets exactly the configured number of attempts, and leaves no open dead letter if one of them succeeds. A
 // context error from the handler is an ordinary failure.
 func TestAttemptsAreCounted(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type counted struct {
 		name   string

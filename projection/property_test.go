@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // mixed has the fields whose values could depend on batch boundaries: times and jsonb documents. Its rows are also
@@ -91,6 +92,7 @@ func TestRowsDoNotDependOnBatches(t *testing.T) {
 
 // Replay, the reference of the test above, is checked against directly computed rows.
 func TestReplay(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	seed := rand.Uint64()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -30,6 +31,7 @@ func (q beforeTableRead) Query(ctx context.Context, sql string, args ...any) (pg
 // An erasure empties a retired version, which then replays the log. A read that has just chosen that version must
 // return neither its empty table nor its half-built rows.
 func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := sameColumns(1), sameColumns(2)
 	reads := map[string]func(Querier, ...ReadOption) (sumOnly, error){
@@ -74,6 +76,7 @@ func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
 
 // A read has chosen the active version. Before it reads the table, a switch retires that version and an erasure empties it.
 func TestReadAvoidsAnActiveVersionThatIsEmptiedMeanwhile(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := sameColumns(1), sameColumns(2)
 	for _, withToken := range []bool{false, true} {
@@ -117,6 +120,7 @@ func (p withinBatch) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResul
 
 // Get and Watch check the version and read its table in one round trip, but each statement has its own snapshot.
 func TestReadAvoidsAVersionThatIsEmptiedWithinItsRoundTrip(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := sameColumns(1), sameColumns(2)
 	for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {

@@ -19,6 +19,7 @@ func tallyWithAddedFold() View[string, tallyRow] {
 }
 
 func TestDefinitionGainsAFoldWhileOldCodeRuns(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	changed := tallyWithAddedFold()
 	d.owner.install(changed)
@@ -119,6 +120,7 @@ func TestDefinitionMustKeepAnAdoptedInlinePredecessor(t *testing.T) {
 }
 
 func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newFixture(t, inlineTally(1))
 	d, old := deployment{fixture: w}, w.withHook(Inline(inlineTally(1)))

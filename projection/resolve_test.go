@@ -150,6 +150,7 @@ func TestTokenWaitsThroughTheSwitch(t *testing.T) {
 }
 
 func TestWaiterAwaitsTheSuccessorOfAnIdleVersion(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := counts("read"), sameColumns(2)
 	w := newFixture(t, v1)

@@ -155,6 +155,7 @@ func TestChangesByHandFollowAfterARestore(t *testing.T) {
 
 // A copy of an object is printed like a restored one, and so differently from its original.
 func TestCopiesOfObjectsMatchTheirOriginals(t *testing.T) {
+	testscale.Long(t)
 	d := ownTally(t)
 	d.install(tallyWith(1, sizeColumn))
 	d.exec(byHand + "CREATE PUBLICATION sized FOR TABLE tally_v1.tally WHERE (sum BETWEEN 0 AND 50 AND id > 0) WITH (publish = 'insert')")

@@ -13,6 +13,7 @@ import (
 )
 
 func TestRenamedDocumentFieldAwaitsTheSwitch(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, inline := range []bool{false, true} {
 		v1, v2 := documentView(1, sumOnly{1}), documentView(2, struct{ Total int64 }{2})

@@ -238,6 +238,7 @@ func TestSwitchToOtherColumnsMovesDependentViews(t *testing.T) {
 }
 
 func TestSwitchFromAnAdoptedVersion(t *testing.T) {
+	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	d.stop()
 	d.owner.exec(`DELETE FROM daybook.projection_versions; DROP FUNCTION readmodels."tally_v1$ddl";

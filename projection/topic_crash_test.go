@@ -116,6 +116,7 @@ func (f *traffic) appendUntilLine(p *livetest.Process, line string) {
 // A frozen process resumes before the server has aborted its transaction, and before it notices the takeover. Only the
 // fencing token can reject its batch.
 func TestTopicOvertakenOwnerIsFenced(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newTopicFixture(t, crashCounts)
 	w.registerGroup(crashCounts.Name, crashCounts)

@@ -296,6 +296,7 @@ func TestAnInterruptedCheckIsTakenOver(t *testing.T) {
 }
 
 func TestRepairRejectsABatchThatLoadedTheWrongRow(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	loaded, announce := context.WithCancel(t.Context())
 	repaired, proceed := context.WithCancel(t.Context())

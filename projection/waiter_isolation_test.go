@@ -8,11 +8,13 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // A serializable read fails if it passes over the write of a transaction that has itself missed an earlier commit. The
 // workers of an earlier release write like that behind a pooler.
 func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		table, column string

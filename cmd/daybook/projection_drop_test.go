@@ -65,6 +65,7 @@ func TestDropAndReinstallProjection(t *testing.T) {
 }
 
 func TestDropRefusesAnActiveVersionThatIsNeeded(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	w := newTillFixture(t)
 	w.install(1)

@@ -11,9 +11,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestTagsFromInstallationToRemoval(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	type issued struct{ Number string }
 	pool := pgtest.New(t)

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // withTenants calls f with the migrated App and its store, and closes the App.
@@ -41,6 +42,7 @@ func (s transferStore) wantColumn(query string, want ...string) {
 }
 
 func TestTransferWithTenants(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx, source, keyset := t.Context(), newTransferStore(t), newKeyset(t)
 	source.withTenants(keyset, func(app *daybook.App, store *postgres.Store) {

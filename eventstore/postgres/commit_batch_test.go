@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // prepareSegment registers a consumer with one segment. Its fencing token is 1, and partition 3 has its own checkpoint
@@ -30,6 +31,7 @@ const commitBatchSQL = `SELECT daybook.commit_batch('view', 1, 0, $1, $2, $3, $4
 
 // commit_batch rejects the batch of a replaced worker, even when the COMMIT is already in the same pipeline.
 func TestCommitBatch(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE TABLE effects (i int)`)

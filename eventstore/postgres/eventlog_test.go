@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func ordinals(events []eventstore.RecordedEvent) (positions []int64) {
@@ -39,6 +40,7 @@ func scanPages(t *testing.T, r eventlog.Reader, q eventlog.Query) string {
 }
 
 func TestEventlogPagesAndFilters(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx, pool := t.Context(), smallRanges(t)
 	store := openStore(t, pool, postgres.Config{})

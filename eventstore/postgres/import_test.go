@@ -86,6 +86,7 @@ func wantImported(t *testing.T, store *postgres.Store, want []eventstore.Recorde
 }
 
 func TestImportStoresEveryField(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	for _, pooler := range []bool{false, true} {
 		const schema = "Day-Book"
@@ -217,6 +218,7 @@ func TestImportWithConcurrentWriters(t *testing.T) {
 }
 
 func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	appended, _ := freshStore(t, postgres.Config{Routes: routes()})
 	imported, pool := freshStore(t, postgres.Config{Routes: routes()})

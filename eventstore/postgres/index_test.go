@@ -29,6 +29,7 @@ var (
 )
 
 func TestIndexEventsServesSelectiveFilters(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{})
 	mustExec(t, pool, `

@@ -277,6 +277,7 @@ func TestAppendOnceDistinguishesViolations(t *testing.T) {
 
 // Requests are stored as hashes that depend on the store and the key. The hashes stay valid after an epoch change.
 func TestRequestsAreHashedWithASecret(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	a, pool := freshStore(t, postgres.Config{})
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: "other"}); err != nil { // A new schema, because a copied database has the same secret.

@@ -119,6 +119,7 @@ func TestOutboxPageOfLargeAppendsFetchesFewEvents(t *testing.T) {
 
 // A query by partition key returns exactly the topic's messages with that key, across streams and for any page size.
 func TestOutboxFiltersByPartitionKey(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	store, pool := freshStore(t, postgres.Config{Routes: routes()})
 	keys := []string{"order-1", "tenant", "order-2"}

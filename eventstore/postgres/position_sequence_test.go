@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // laggingStore returns a running store whose log ends at 110 and whose next position is the gap at 11.
@@ -155,6 +156,7 @@ SELECT ARRAY(SELECT table_name::text FROM information_schema.columns WHERE table
 }
 
 func TestSetEpochAndMigrateOnSchema8(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 8); err != nil {

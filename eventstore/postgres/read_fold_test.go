@@ -86,6 +86,7 @@ func openCountedStore(t *testing.T, pool *pgxpool.Pool, cfg postgres.Config) (*p
 }
 
 func TestFoldReadsAgreeInEveryQueryMode(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	ctx, id := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "t", Actor: "a"}), newStream("s")
 	writer, pool := freshStore(t, postgres.Config{})

@@ -19,6 +19,7 @@ import (
 var rolePool = livetest.RuntimeRole
 
 func TestRoleWithoutDDLRights(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
 	owner := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
@@ -183,6 +184,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 
 // The grants must cover every table, including those of later migrations.
 func TestReadersNeedNoGrantsForDeletions(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	script, err := postgres.MigrationScript(postgres.MigrateConfig{})
 	livetest.Check(t, err)
