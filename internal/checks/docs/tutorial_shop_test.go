@@ -26,17 +26,16 @@ type shop struct {
 	env      []string
 }
 
-// newShop creates the module with the requirements of this repository, so that it builds from the module cache. It
+// newShop creates the module in a workspace with this repository, so that the two share their compiled packages. It
 // builds the CLI in the repository, because `go tool` ignores GOFLAGS and would compile every package again.
 func newShop(t *testing.T) *shop {
 	t.Helper()
 	s := &shop{dir: t.TempDir(), database: pgtest.URL(pgtest.Empty(t)), address: freeAddress(t)}
-	s.env = append(os.Environ(), "GOWORK=off", "GOPROXY=off", "REPOSITORY="+root(t), "DATABASE="+s.database,
+	s.env = append(os.Environ(), "GOWORK="+filepath.Join(s.dir, "go.work"), "GOPROXY=off", "REPOSITORY="+root(t), "DATABASE="+s.database,
 		"CLI="+filepath.Join(t.TempDir(), "daybook"), "DAYBOOK_DATABASE_URL=", "DAYBOOK_SERVER_DIR="+t.TempDir())
-	const script = `daybook=github.com/daybook-go/daybook
-		go build -C "$REPOSITORY" -buildvcs=false -o "$CLI" ./cmd/daybook &&
-		cp "$REPOSITORY/go.mod" "$REPOSITORY/go.sum" . &&
-		go mod edit -module example.com/shop -require $daybook@v0.0.0 -replace $daybook="$REPOSITORY"`
+	const script = `GOWORK=off go build -C "$REPOSITORY" -buildvcs=false -o "$CLI" ./cmd/daybook &&
+		go mod init example.com/shop &&
+		go work init . "$REPOSITORY"`
 	if _, stderr, err := s.run(t, script); err != nil {
 		t.Fatalf("create the module: %v\n%s", err, stderr)
 	}
