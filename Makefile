@@ -27,7 +27,7 @@ run-orders: ## import a small order log, rebuild its read models and print the r
 test: ## the quick tests of every package, on real PostgreSQL; ARGS="-run X ./eventstore/..."
 	GOGC=400 go run ./cmd/dev test $(if $(SKIPPED),--skipped "$(SKIPPED)") -- $(ARGS)
 
-long: ## the long tests too, without the race detector; after `make test SKIPPED=FILE`, the same variable runs only the rest
+long: ## the long tests too, without the race detector; after `make test SKIPPED=FILE`, the same variable runs only the rest, as the gate does
 	go run ./cmd/dev long $(if $(SKIPPED),"$(SKIPPED)")
 
 upgrades: ## the upgrades from earlier releases; needs the git history

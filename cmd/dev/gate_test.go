@@ -8,8 +8,8 @@ import (
 	"testing/fstest"
 )
 
-// Between them, the quick run and the run of what it skipped execute every test, and repeat only a test that was
-// skipped in part.
+// Between them, the quick run and the run of what it skipped execute every test function, and repeat only one that
+// was skipped in part. A sweep runs its sample.
 func TestGateRunsEveryTest(t *testing.T) {
 	t.Parallel()
 	const header = `package p; import "testing"
@@ -21,10 +21,15 @@ func long(test *testing.T) { if testing.Short() { test.Skip() } }
 		"a/a_test.go": {Data: []byte(header + `
 func TestLong(t *testing.T) { long(t) }
 func TestLongAgo(t *testing.T) {}
-func TestTable(t *testing.T) { t.Run("a long case", long) }`)},
+func TestTable(t *testing.T) { t.Run("a long case", long) }
+func TestSweep(t *testing.T) {
+	long(t)
+	for _, name := range []string{"point (1)", "point (1) again", "other"} { t.Run(name, func(*testing.T) {}) }
+}`)},
+		"c/c_test.go": {Data: []byte(header + "func TestLeftOut(t *testing.T) {}\nfunc Example() {\n// Output:\n}")},
 		"b/b_test.go": {Data: []byte(header + "func TestQuick(t *testing.T) {}")},
 	})}
-	if err := d.executeTests(t.Context(), ".", nil, []string{"go", "test", "-vet=off", "-short", "./..."}); err != nil {
+	if err := d.executeTests(t.Context(), ".", nil, []string{"go", "test", "-vet=off", "-short", "./a", "./b"}); err != nil {
 		t.Fatalf("%v:\n%s", err, &out)
 	}
 	file := filepath.Join(t.TempDir(), "skipped")
@@ -35,10 +40,32 @@ func TestTable(t *testing.T) { t.Run("a long case", long) }`)},
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := skippedRuns([]string{"m/b", upgradeTests, "m/a"}, skipped)
-	want := [][]string{{"-run=^(TestLong|TestTable)$", "m/a"}, longPackages}
-	if !slices.EqualFunc(got, want, slices.Equal) {
+	sweep := testName{"m/a", "TestSweep"}
+	sweeps := samples{sweep: {"point_(1)"}}
+	args, err := d.skippedArgs(t.Context(), skipped, []string{"m/c"}, sweeps)
+	if err != nil || !slices.Equal(args[1:], []string{"m/a", "m/c"}) {
+		t.Fatalf("got %q, %v; want the packages m/a and m/c", args, err)
+	}
+	if err := d.executeTests(t.Context(), ".", nil, append([]string{"go", "test", "-vet=off"}, args...)); err != nil {
+		t.Fatalf("%v:\n%s", err, &out)
+	}
+	var got []string
+	for _, name := range d.passed {
+		got = append(got, name.test)
+	}
+	slices.Sort(got)
+	want := []string{
+		"Example", "TestLeftOut", "TestLong", "TestLongAgo", "TestQuick", "TestSweep", "TestSweep/point_(1)",
+		"TestTable", "TestTable", "TestTable/a_long_case",
+	}
+	if !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
+	}
+	if err := sweeps.checkPassed(d.passed); err != nil {
+		t.Error(err)
+	}
+	if err := (samples{sweep: {"renamed"}}).checkPassed(d.passed); err == nil || !strings.Contains(err.Error(), "TestSweep/renamed of m/a") {
+		t.Errorf("got %v, want an error that names the missing subtest", err)
 	}
 }
 

@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,7 +22,8 @@ func (d *dev) longCommand() *cobra.Command {
 is as for "dev test". The upgrades and the integration tests are left out.
 
 With the FILE that "dev test --skipped FILE" has written, run only the test
-functions that it skipped, as a whole or in part.`,
+functions that it skipped, as a whole or in part. They then run at 1 % of their
+full size, and the sweeps at a fixed sample.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -47,46 +49,77 @@ func (d *dev) allTests(ctx context.Context) error {
 	return d.runLong(ctx, slices.DeleteFunc(packages, func(pkg string) bool { return pkg == upgradeTests }))
 }
 
+// skippedTests makes up for the quick tests, at their size.
 func (d *dev) skippedTests(ctx context.Context, skipped []testName) error {
-	packages, err := d.testedPackages(ctx)
+	args, err := d.skippedArgs(ctx, skipped, longPackages, gateSamples)
 	if err != nil {
 		return err
 	}
-	return d.runLong(ctx, skippedRuns(packages, skipped)...)
+	d.env = append(d.env, quickScale())
+	if err := d.runLong(ctx, args); err != nil {
+		return err
+	}
+	return gateSamples.checkPassed(d.passed)
 }
 
-// runLong runs go test with each list of arguments, and then the tests of the benchmarks' own module.
-func (d *dev) runLong(ctx context.Context, runs ...[]string) error {
-	return d.withTestServer(ctx, func(env []string) (err error) {
+// runLong runs go test with args, and then the tests of the benchmarks' own module.
+func (d *dev) runLong(ctx context.Context, args []string) error {
+	return d.withTestServer(ctx, func(env []string) error {
 		env, flags := withFastBuild(env, longFlags)
-		for _, args := range runs {
-			err = errors.Join(err, d.executeTests(ctx, ".", env, testArgs(false, packageTimeout, slices.Concat(flags, args))))
-		}
-		return errors.Join(err, d.executeTests(ctx, "bench", env, testArgs(false, packageTimeout, flags)))
+		return errors.Join(
+			d.executeTests(ctx, ".", env, testArgs(false, packageTimeout, slices.Concat(flags, args))),
+			d.executeTests(ctx, "bench", env, testArgs(false, packageTimeout, flags)))
 	})
 }
 
-// skippedRuns returns the arguments of the go test runs that make up for the quick tests: one for the skipped test
-// functions, and one for the packages that the quick tests leave out. The packages keep their order.
-//
-// go test has one pattern for all packages, so a quick test that shares its name with a long one runs again.
-func skippedRuns(packages []string, skipped []testName) [][]string {
-	functions := map[string]bool{}
-	incomplete := map[string]bool{}
+// skippedArgs returns the arguments of go test for the functions that were skipped as a whole or in part, and for all
+// functions of the packages that were left out. They share one run, so that no large package runs alone.
+func (d *dev) skippedArgs(ctx context.Context, skipped []testName, leftOut []string, sweeps samples) ([]string, error) {
+	var functions []testName
 	for _, name := range skipped {
 		if name.pkg != upgradeTests {
 			function, _, _ := strings.Cut(name.test, "/")
-			functions[regexp.QuoteMeta(function)] = true
-			incomplete[name.pkg] = true
+			functions = append(functions, testName{name.pkg, function})
 		}
 	}
-	args := []string{"-run=^(" + strings.Join(slices.Sorted(maps.Keys(functions)), "|") + ")$"}
-	for _, pkg := range packages {
-		if incomplete[pkg] {
-			args = append(args, pkg)
+	for _, pkg := range leftOut {
+		all, err := d.testFunctions(ctx, pkg)
+		if err != nil {
+			return nil, err
+		}
+		functions = append(functions, all...)
+	}
+	packages, err := d.testedPackages(ctx)
+	packages = slices.DeleteFunc(packages, func(pkg string) bool {
+		return !slices.ContainsFunc(functions, func(f testName) bool { return f.pkg == pkg })
+	})
+	return append([]string{sweeps.runFlag(functions)}, packages...), err
+}
+
+// testDeclaration matches the functions that go test runs, in formatted source.
+var testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)[^(]*)\(`)
+
+// testFunctions lists the tests of a package from its source, because go test -list would link them.
+func (d *dev) testFunctions(ctx context.Context, pkg string) ([]testName, error) {
+	dir, err := d.output(ctx, d.root, "go", "list", "-find", "-f={{.Dir}}", pkg)
+	if err != nil {
+		return nil, err
+	}
+	files, err := fs.Glob(os.DirFS(dir), "*_test.go")
+	if err != nil {
+		return nil, err
+	}
+	var functions []testName
+	for _, file := range files {
+		source, err := os.ReadFile(filepath.Join(dir, file))
+		if err != nil {
+			return nil, err
+		}
+		for _, match := range testDeclaration.FindAllSubmatch(source, -1) {
+			functions = append(functions, testName{pkg, string(match[1])})
 		}
 	}
-	return [][]string{args, longPackages}
+	return functions, nil
 }
 
 // writeSkipped writes one line per test: its package, a space and its name, which go test keeps free of spaces.

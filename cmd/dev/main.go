@@ -90,5 +90,6 @@ type dev struct {
 	env         []string   // added to the environment of every program that is started
 	postgres18  bool       // tests use PostgreSQL 18 instead of the first server found
 	skipped     []testName // the tests and subtests that have been skipped
+	passed      []testName // those that have passed
 	out, errOut io.Writer
 }

@@ -63,8 +63,14 @@ func quickScale() string {
 	return "DAYBOOK_TEST_SCALE=" + cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01")
 }
 
-// longPackages take far longer to compile than to test, so they count as long tests.
-var longPackages = []string{"github.com/daybook-go/daybook/internal/checks/valuetest"}
+// longPackages count as long tests as a whole. They hold only tests and are slow to compile. In the first three, nearly
+// every test starts an App.
+var longPackages = []string{
+	modulePath + "/internal/checks/e2e",
+	modulePath + "/internal/checks/operations",
+	modulePath + "/internal/checks/tenants",
+	modulePath + "/internal/checks/valuetest",
+}
 
 // upgradeTests build earlier releases. make upgrades runs them, so runs of all packages on PostgreSQL 18 leave them out.
 const upgradeTests = "github.com/daybook-go/daybook/internal/checks/release"
