@@ -6,6 +6,10 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 # The go command fetches this version itself. The nightly workflow sets it to the latest release.
 NEWEST_GO ?= go1.27.3
 
+# Tests start thousands of short PostgreSQL sessions, which take fewer page faults if malloc keeps its freed memory.
+KEEP_MEMORY := glibc.malloc.trim_threshold=67108864:glibc.malloc.mmap_threshold=33554432
+test long upgrades postgres18 long18 quick-race18 torture torture18: export GLIBC_TUNABLES ?= $(KEEP_MEMORY)
+
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: run demo run-checkout run-orders test long upgrades torture race integration sweeps postgres18 long18 quick-race18 torture18 newest-go precompile matrix lint vulncheck fuzz figures stop help
