@@ -140,29 +140,30 @@ func (c *statementCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.Trace
 func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 func (*statementCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
 
+// However many commands wait, the leader reads its source, polls and surveys once a second.
 func TestWaitingCommandsCostNoStatements(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var idle, waiting statementCounter
-	start := func(c *statementCounter) *fixture {
-		f := newFixture(t, pgtest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = c }))
-		f.failWith(bus.RetryAfter(time.Hour, errDown))
-		f.handleProvider(func(context.Context, int) error { return nil }, bus.WithLimit(&bus.Limit{PerSecond: 0.001}))
-		f.run(Config{RetryClock: new(testClock).now})
-		f.awaitState(f.send(charge{}), bus.OperationDone)
-		return f
+	const read, poll, survey = 4, 8, 13 // statements, with BEGIN and COMMIT
+	var statements statementCounter
+	f := newFixture(t, pgtest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = &statements }))
+	f.failWith(bus.RetryAfter(time.Hour, errDown))
+	f.handleProvider(func(context.Context, int) error { return nil }, bus.WithLimit(&bus.Limit{PerSecond: 0.001}))
+	f.run(Config{RetryClock: new(testClock).now})
+	f.awaitState(f.send(charge{}), bus.OperationDone)
+	sent := 0
+	for _, pairs := range []int{1, 15} {
+		for ; sent < pairs; sent++ {
+			f.send(charge{sent})
+			f.awaitFailures(f.send(anything{fmt.Sprint(sent)}), 1)
+		}
+		// Polling slows down after the last activity, and some seconds also have a clean-up or the renewal of the lease.
+		livetest.Eventually(t, "a second has only one read, one poll and one survey", func() bool {
+			statements.Store(0)
+			time.Sleep(time.Second) // the period that is measured
+			n := statements.Load()
+			t.Logf("%d statements with %d waiting commands", n, 2*sent)
+			return n >= survey && n <= read+poll+survey
+		})
 	}
-	start(&idle)
-	f := start(&waiting)
-	for n := range 5 {
-		f.send(charge{n})
-		f.awaitFailures(f.send(anything{fmt.Sprint(n)}), 1)
-	}
-	livetest.Eventually(t, "the waiting commands add no statement for a second", func() bool { // polling slows down after the last activity
-		idle.Store(0)
-		waiting.Store(0)
-		time.Sleep(time.Second) // the period that is measured
-		t.Logf("%d statements when idle, %d with waiting commands", idle.Load(), waiting.Load())
-		return idle.Load() > 0 && waiting.Load() <= idle.Load()+16 // the leader makes one poll and one survey
-	})
 }
