@@ -2,6 +2,7 @@ package eventstore_test
 
 import (
 	"encoding/json"
+	"errors"
 	"math"
 	"reflect"
 	"strings"
@@ -24,34 +25,73 @@ type ownJSON struct {
 	text   string
 	raw    []byte
 	keys   map[string]bool
+	array  [4]byte
 }
 
 type ownJSONFields struct {
 	Binary    []byte
 	Text, Raw string
 	Keys      map[string]bool
+	Array     string
 }
 
 func (o ownJSON) MarshalJSON() ([]byte, error) {
-	return json.Marshal(ownJSONFields{[]byte(o.binary), o.text, string(o.raw), o.keys})
+	return json.Marshal(ownJSONFields{[]byte(o.binary), o.text, string(o.raw), o.keys, string(o.array[:])})
 }
 
 func (o *ownJSON) UnmarshalJSON(data []byte) error {
 	var f ownJSONFields
 	err := json.Unmarshal(data, &f)
 	*o = ownJSON{binary: string(f.Binary), text: f.Text, raw: []byte(f.Raw), keys: f.Keys}
+	copy(o.array[:], f.Array)
+	return err
+}
+
+// currencyCode refuses to read a text of another length.
+type currencyCode [3]byte
+
+func (c currencyCode) MarshalJSON() ([]byte, error) { return json.Marshal(string(c[:])) }
+
+func (c *currencyCode) UnmarshalJSON(data []byte) error {
+	var text string
+	if json.Unmarshal(data, &text) != nil || len(text) != len(c) {
+		return errors.New("want three bytes")
+	}
+	copy(c[:], text)
+	return nil
+}
+
+// twoForms is stored as base64, except in a map key, for which encoding/json calls MarshalText.
+type twoForms struct{ text string }
+
+func (f twoForms) MarshalText() ([]byte, error) { return []byte(f.text), nil }
+func (f twoForms) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(f.text)) }
+
+func (f *twoForms) UnmarshalText(text []byte) error {
+	f.text = string(text)
+	return nil
+}
+
+func (f *twoForms) UnmarshalJSON(data []byte) error {
+	var text []byte
+	err := json.Unmarshal(data, &text)
+	f.text = string(text)
 	return err
 }
 
 // Go 1.26 and Go 1.27 mark replaced text differently, so `make newest-go` takes another path through this test.
 func TestJSONRefusesTextThatMarshalJSONAlters(t *testing.T) {
 	type event struct{ Own []ownJSON }
-	for name, own := range map[string]ownJSON{
-		"string":  {cached: 1, text: "caf\xe9"},
-		"bytes":   {cached: 1, raw: []byte("caf\xe9")},
-		"map key": {cached: 1, keys: map[string]bool{"caf\xe9": true}},
+	for name, value := range map[string]any{
+		"string":             event{[]ownJSON{{cached: 1, text: "caf\xe9"}}},
+		"bytes":              event{[]ownJSON{{cached: 1, raw: []byte("caf\xe9")}}},
+		"map key":            event{[]ownJSON{{cached: 1, keys: map[string]bool{"caf\xe9": true}}}},
+		"padded array":       event{[]ownJSON{{array: [4]byte{0xe9}}}},
+		"full array":         event{[]ownJSON{{array: [4]byte{'c', 'a', 'f', 0xe9}}}},
+		"checked length":     struct{ Code currencyCode }{currencyCode{'E', 'U', 0xe9}},
+		"key with two forms": struct{ By map[twoForms]int }{map[twoForms]int{{"caf\xe9"}: 1}},
 	} {
-		data, err := eventstore.JSON.Marshal(event{[]ownJSON{own}})
+		data, err := eventstore.JSON.Marshal(value)
 		if err == nil {
 			t.Errorf("%s: encoded as %s, want an error", name, data)
 			continue

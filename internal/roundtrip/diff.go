@@ -74,14 +74,22 @@ func LostInJSON(value any) error {
 	return (&comparer{trusted: WriteJSON}).diffViaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
-// ReplacesText reports whether invalid UTF-8 inside m reads back with U+FFFD. It ignores every other difference.
+// ReplacesText reports whether m, a pointer, writes U+FFFD for invalid UTF-8 inside it. It ignores every other difference.
 func ReplacesText(m json.Marshaler) (replaced bool) {
 	defer func() { _ = recover() }() // as in LostInJSON
-	c := comparer{each: func(a, b reflect.Value) {
-		back := textOf(b)
-		replaced = replaced || !utf8.ValidString(textOf(a)) && utf8.ValidString(back) && strings.Contains(back, "\ufffd")
+	const replacement = string(utf8.RuneError)
+	data, _ := m.MarshalJSON() // the caller has encoded it before
+	if !bytes.Contains(data, []byte(replacement)) {
+		return false
+	}
+	back := reflect.New(reflect.TypeOf(m).Elem())
+	if json.Unmarshal(data, back.Interface()) != nil {
+		return true
+	}
+	c := comparer{each: func(a, b reflect.Value) { // an array may have room for only the first byte
+		replaced = replaced || !utf8.ValidString(textOf(a)) && strings.Contains(textOf(b), replacement[:1])
 	}}
-	c.diffViaJSON(reflect.ValueOf(m))
+	c.diff(reflect.ValueOf(m).Elem(), back.Elem())
 	return replaced
 }
 
@@ -92,6 +100,8 @@ func textOf(v reflect.Value) string {
 		return v.String()
 	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
 		return string(v.Bytes())
+	case kind == reflect.Uint8: // arrays are compared byte by byte
+		return string([]byte{byte(v.Uint())})
 	case kind == reflect.Map:
 		return fmt.Sprint(v.MapKeys())
 	}

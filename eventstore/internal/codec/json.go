@@ -140,6 +140,16 @@ func marshalsValidText(v reflect.Value) bool {
 	return true
 }
 
+// key checks a map key, for which encoding/json never calls MarshalJSON.
+func (c jsonCheck) key(p *plan, v reflect.Value) error {
+	if c.marshalers && p.shape == shapeMarshaler {
+		if text, _ := roundtrip.Copy(v).Addr().Interface().(encoding.TextMarshaler).MarshalText(); !utf8.Valid(text) {
+			return invalidMarshaledText()
+		}
+	}
+	return jsonCheck{}.value(p, v, 0)
+}
+
 func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeStruct:
@@ -152,7 +162,7 @@ func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 	case shapeMap:
 		iter := v.MapRange()
 		for iter.Next() {
-			if err := c.value(p.key, iter.Key(), depth); err != nil {
+			if err := c.key(p.key, iter.Key()); err != nil {
 				return prependPath("[key]", err)
 			}
 			if err := c.value(p.elem, iter.Value(), depth); err != nil {
