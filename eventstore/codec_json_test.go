@@ -4,10 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"net"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -26,6 +28,7 @@ type ownJSON struct {
 	raw    []byte
 	keys   map[string]bool
 	array  [4]byte
+	ip     net.IP // reads back with 16 bytes
 }
 
 type ownJSONFields struct {
@@ -33,16 +36,17 @@ type ownJSONFields struct {
 	Text, Raw string
 	Keys      map[string]bool
 	Array     string
+	IP        net.IP
 }
 
 func (o ownJSON) MarshalJSON() ([]byte, error) {
-	return json.Marshal(ownJSONFields{[]byte(o.binary), o.text, string(o.raw), o.keys, string(o.array[:])})
+	return json.Marshal(ownJSONFields{[]byte(o.binary), o.text, string(o.raw), o.keys, string(o.array[:]), o.ip})
 }
 
 func (o *ownJSON) UnmarshalJSON(data []byte) error {
 	var f ownJSONFields
 	err := json.Unmarshal(data, &f)
-	*o = ownJSON{binary: string(f.Binary), text: f.Text, raw: []byte(f.Raw), keys: f.Keys}
+	*o = ownJSON{binary: string(f.Binary), text: f.Text, raw: []byte(f.Raw), keys: f.Keys, ip: f.IP}
 	copy(o.array[:], f.Array)
 	return err
 }
@@ -98,9 +102,26 @@ func TestJSONRefusesTextThatMarshalJSONAlters(t *testing.T) {
 		}
 		wantText(t, err.Error(), "marshals itself", "UTF-8", "Msgpack")
 	}
-	valid := ownJSON{cached: 1, binary: "\xff", text: "caf\ufffd"}
+	valid := ownJSON{cached: 1, binary: "\xff", text: "caf\ufffd", ip: net.IP{0xef, 0, 0, 0xef}}
 	if got := roundTrip(t, eventstore.JSON, event{[]ownJSON{valid}}).Own[0]; got.binary != valid.binary || got.text != valid.text {
 		t.Errorf("got %+v, want the texts of %+v", got, valid)
+	}
+}
+
+// U+FFFD begins with 0xef, and the end of an array can cut it off.
+func TestJSONAltersNoByteOfAnArray(t *testing.T) {
+	type event struct{ Own ownJSON }
+	for position := range 4 {
+		for b := range 256 {
+			own := ownJSON{array: [4]byte{'a', 'b', 'c', 'd'}}
+			own.array[position] = byte(b)
+			if _, err := eventstore.JSON.Marshal(event{own}); err != nil && b >= utf8.RuneSelf {
+				continue
+			}
+			if got := roundTrip(t, eventstore.JSON, event{own}).Own.array; got != own.array {
+				t.Errorf("%q became %q", own.array, got)
+			}
+		}
 	}
 }
 

@@ -86,8 +86,10 @@ func ReplacesText(m json.Marshaler) (replaced bool) {
 	if json.Unmarshal(data, back.Interface()) != nil {
 		return true
 	}
-	c := comparer{each: func(a, b reflect.Value) { // an array may have room for only the first byte
-		replaced = replaced || !utf8.ValidString(textOf(a)) && strings.Contains(textOf(b), replacement[:1])
+	c := comparer{each: func(a, b reflect.Value) {
+		text := textOf(b)
+		cutOff := b.Kind() == reflect.Array && (strings.HasSuffix(text, replacement[:1]) || strings.HasSuffix(text, replacement[:2]))
+		replaced = replaced || !utf8.ValidString(textOf(a)) && (cutOff || strings.Contains(text, replacement))
 	}}
 	c.diff(reflect.ValueOf(m).Elem(), back.Elem())
 	return replaced
@@ -98,10 +100,8 @@ func textOf(v reflect.Value) string {
 	switch kind := v.Kind(); {
 	case kind == reflect.String:
 		return v.String()
-	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
+	case (kind == reflect.Slice || kind == reflect.Array) && v.Type().Elem().Kind() == reflect.Uint8:
 		return string(v.Bytes())
-	case kind == reflect.Uint8: // arrays are compared byte by byte
-		return string([]byte{byte(v.Uint())})
 	case kind == reflect.Map:
 		return fmt.Sprint(v.MapKeys())
 	}
@@ -165,6 +165,9 @@ func (c *comparer) diffValues(a, b reflect.Value) *loss {
 	case reflect.Struct:
 		return c.diffStructs(a, b)
 	case reflect.Array:
+		if c.each != nil && t.Elem().Kind() == reflect.Uint8 { // each needs the whole text
+			return lossUnless(a.Equal(b), valueChanged)
+		}
 		return c.diffElements(a, b)
 	case reflect.Slice, reflect.Map:
 		switch {
