@@ -182,18 +182,21 @@ func TestRemovedTimersCostNothing(t *testing.T) {
 		text = explain(t, pool, "(ANALYZE, BUFFERS)", timers.Statements(schema)["claim"], args...)
 		return rowsScanned(t, text, "timers_visible"), pagesTouched(t, text), text
 	}
+	execute(t, pool, `ALTER TABLE daybook.timers SET (autovacuum_enabled = false)`) // the claims must be cheap without it
 	herd("a-")
 	execute(t, pool, `DELETE FROM daybook.timers WHERE name LIKE 'a-%'`)
 	_, first, _ := explainClaim(claimArgs(at(2000), 500))
 	var next int
 	eventually(t, "claims skip the dead rows", func() bool { // PostgreSQL marks index entries dead once no snapshot sees them
-		var rows int
-		if rows, next, _ = explainClaim(claimArgs(at(2000), 500)); rows != 10 {
+		rows, _, text := explainClaim(claimArgs(at(2000), 500))
+		if rows != 10 {
 			t.Fatalf("the claim read %d rows, want 10", rows)
 		}
-		return next < 100+n/100 // only index pages, which hold about 160 entries each
+		_, scan, _ := strings.Cut(text, "using timers_visible") // TestIdleTimersCostNothing bounds the update too
+		next = pagesTouched(t, scan)
+		return next < rows+n/100 // otherwise only index pages, which hold about 160 entries each
 	})
-	t.Logf("a claim touches %d pages after %d deletions; the first touched %d", next, n, first)
+	t.Logf("a scan touches %d pages after %d deletions; the first claim touched %d", next, n, first)
 	execute(t, pool, `DELETE FROM daybook.timers`)
 	herd("b-")
 	old, err := pool.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
