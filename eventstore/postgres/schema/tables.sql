@@ -827,6 +827,18 @@ CREATE INDEX saga_commands_of ON {schema}.saga_commands (saga, key, run, sent_at
 CREATE TRIGGER refuse_other_key AFTER INSERT ON {schema}.saga_commands
   FOR EACH ROW WHEN (current_setting('daybook.keeps_keys'::text, true) IS DISTINCT FROM 'on'::text AND starts_with(new.type, 'saga.'::text)) EXECUTE FUNCTION {schema}.refuse_other_key();
 
+-- How many events of a type a saga has dropped for one cause. Findings derive from these rows.
+CREATE TABLE {schema}.saga_drops (
+  saga       text COLLATE "C" NOT NULL,
+  cause      text COLLATE "C" NOT NULL,  -- start, delayed, target, early or unmatched
+  type       text COLLATE "C" NOT NULL,  -- of the events
+  routing    text NOT NULL,  -- how the definition routed them; a definition that does it differently removes the row
+  count      bigint NOT NULL,
+  accepted   boolean NOT NULL,
+  dropped_at timestamptz NOT NULL DEFAULT clock_timestamp(),  -- the last time
+  PRIMARY KEY (saga, cause, type)
+);
+
 -- The timeline of an instance. Rows are removed with it. There are no foreign keys: managers alone write here, and looking up
 -- the instance for each line would cost more than the line.
 CREATE TABLE {schema}.saga_history (
@@ -993,20 +1005,21 @@ CREATE INDEX schedule_firings_open ON {schema}.schedule_firings (job, tenant, sl
 -- A job, or a job of one tenant, as the program that registered it last defines it. What is due when is decided by these
 -- rows, so that any program does it, also one that does not know the job; a timer of queue 'schedules' tells it when to look.
 CREATE TABLE {schema}.schedules (
-  job        text COLLATE "C" NOT NULL,
-  tenant     text COLLATE "C" NOT NULL,  -- '' for a job without tenants
-  expression text NOT NULL,  -- cron, as it was written
-  zone       text NOT NULL,
-  missed     text NOT NULL,  -- 'once', 'skip', 'all'
-  overlap    text NOT NULL,  -- 'forbid', 'allow', 'replace'
-  too_late   interval NOT NULL,  -- 0: never
-  next_slot  timestamptz NOT NULL,  -- the first that nothing has been decided about
-  last_slot  timestamptz,  -- the last that something has
-  seen_at    timestamptz NOT NULL,  -- when a program said last that it knows the job
-  created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-  paused_at  timestamptz,  -- NULL unless an operator has paused the job for this tenant alone
-  held_slot  timestamptz,  -- the next slot of a paused schedule, whose next_slot is in the year 9000; otherwise NULL
-  listed     boolean,  -- true if a program had the tenant when it last refreshed the job; seen_at then is that of the job's first listed rows
+  job              text COLLATE "C" NOT NULL,
+  tenant           text COLLATE "C" NOT NULL,  -- '' for a job without tenants
+  expression       text NOT NULL,  -- cron, as it was written
+  zone             text NOT NULL,
+  missed           text NOT NULL,  -- 'once', 'skip', 'all'
+  overlap          text NOT NULL,  -- 'forbid', 'allow', 'replace'
+  too_late         interval NOT NULL,  -- 0: never
+  next_slot        timestamptz NOT NULL,  -- the first that nothing has been decided about
+  last_slot        timestamptz,  -- the last that something has
+  seen_at          timestamptz NOT NULL,  -- when a program said last that it knows the job
+  created_at       timestamptz NOT NULL DEFAULT clock_timestamp(),
+  paused_at        timestamptz,  -- NULL unless an operator has paused the job for this tenant alone
+  held_slot        timestamptz,  -- the next slot of a paused schedule, whose next_slot is in the year 9000; otherwise NULL
+  listed           boolean,  -- true if a program had the tenant when it last refreshed the job; seen_at then is that of the job's first listed rows
+  former_calendars jsonb,
   PRIMARY KEY (job, tenant)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
 CREATE TRIGGER hold_paused_schedule BEFORE INSERT OR UPDATE OF next_slot, paused_at ON {schema}.schedules

@@ -66,11 +66,16 @@ var sagaTables = []Table{
 		NotSearched: "an input is a reply, a timer or a copy of an event",
 		Treatments: Treatments{
 			Forget:       {Redacted, "the reasons and results in replies"},
-			DeleteStream: sagaCopies,
+			DeleteStream: {Reported, "the status names each saga whose instances have buffered the stream's events; early events are deleted"},
 			DeleteTenant: deleted,
 			Move:         {Copied, "events get their positions in the target"},
 			Adoption:     {Action: Awaited},
 		},
+	},
+	{
+		Name: "saga_drops", Since: 57, Owner: sagaOwner, Worker: readWrite,
+		Shared:  aboutCode,
+		Columns: Columns{Label: "saga cause type routing"},
 	},
 	{
 		Name: "saga_names", Owner: sagaOwner, Worker: readWrite,
@@ -115,7 +120,7 @@ var sagaTables = []Table{
 	{
 		Name: "schedules", Owner: "saga/schedule", Worker: readWrite,
 		TenantRows: inTenantColumn,
-		Columns:    Columns{Identifier: "tenant", Label: "job expression zone missed overlap"},
+		Columns:    Columns{Identifier: "tenant", Label: "job expression zone missed overlap former_calendars"},
 		Treatments: Treatments{
 			Forget:       noValues,
 			DeleteStream: noValues,

@@ -36,6 +36,10 @@ BEGIN
   PERFORM set_config('daybook.deleting_{tag}', '', true), {schema}.require_history(); -- a detached table partition may hide events
 
   DELETE FROM {schema}.event_tags t WHERE t.position = ANY (ARRAY(SELECT d.position FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams)));
+  -- An early event has run 0, and its position as its number.
+  DELETE FROM {schema}.saga_inputs i
+   WHERE i.run = 0 AND i.saga = ANY (ARRAY(SELECT n.saga FROM {schema}.saga_names n))
+     AND i.input = ANY (ARRAY(SELECT d.position FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams)));
   DELETE FROM {schema}.stream_snapshots WHERE stream_id = ANY (p_streams);
   DELETE FROM {schema}.snapshots WHERE stream_id = ANY (p_streams);
 

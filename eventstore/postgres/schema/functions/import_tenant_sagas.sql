@@ -18,7 +18,8 @@ AS $function$
   jobs AS (
     INSERT INTO {schema}.schedules SELECT x.* FROM i, jsonb_populate_record(NULL::{schema}.schedules, i.data) x WHERE i.name = 'schedules'
         ON CONFLICT (job, tenant) DO UPDATE SET next_slot = excluded.next_slot, last_slot = excluded.last_slot,
-                                                paused_at = excluded.paused_at, held_slot = excluded.held_slot RETURNING job, next_slot),
+                                                paused_at = excluded.paused_at, held_slot = excluded.held_slot,
+                                                former_calendars = excluded.former_calendars RETURNING job, next_slot),
   firings AS (
     INSERT INTO {schema}.schedule_firings SELECT x.* FROM i, jsonb_populate_record(NULL::{schema}.schedule_firings, i.data) x WHERE i.name = 'schedule_firings'
         ON CONFLICT DO NOTHING RETURNING job, slot, ended_at)
