@@ -439,6 +439,8 @@ CREATE TABLE {schema}.operations (
   failures      integer NOT NULL DEFAULT 0,
   failing_since timestamptz,  -- the first failure
   retry_at      timestamptz,  -- the next attempt
+  pauses        integer,  -- the failures that asked for a pause, and used no attempt
+  paused        interval,  -- the pauses that do not count toward the time for retries
   PRIMARY KEY (id),
   CONSTRAINT operations_progress_check CHECK (progress >= 0::double precision AND progress <= 1::double precision),
   CONSTRAINT operations_state_check CHECK (state = ANY (ARRAY['accepted'::text, 'running'::text, 'done'::text, 'refused'::text, 'expired'::text, 'failed'::text]))

@@ -11,7 +11,9 @@ AS $function$
 BEGIN
   RETURN QUERY SELECT c.stream_id, c.position FROM {schema}.event_tags c
    WHERE c.key = p_key AND c.kind = 'claim'
-     AND (SELECT true FROM {schema}.event_tags r WHERE r.key = c.key AND r.position > c.position AND r.stream_id = c.stream_id LIMIT 1) IS NULL
+     -- The redundant ranges keep the primary key cheaper than the index of positions, even if the statistics show few keys.
      AND (SELECT true FROM {schema}.event_tags r
-           WHERE r.key = {schema}.release_all_key(c.name, c.stream_id) AND r.position > c.position LIMIT 1) IS NULL;
+           WHERE r.key = c.key AND r.key BETWEEN c.key AND c.key AND r.position > c.position AND r.stream_id = c.stream_id LIMIT 1) IS NULL
+     AND (SELECT (SELECT true FROM {schema}.event_tags r WHERE r.key = a.key AND r.key BETWEEN a.key AND a.key AND r.position > c.position LIMIT 1)
+            FROM (SELECT {schema}.release_all_key(c.name, c.stream_id) AS key OFFSET 0) a) IS NULL;
 END $function$;
