@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,8 +30,8 @@ const schedulesPerTx = 1000
 // Config.Refresh.
 func (r *Runner) Refresh(ctx context.Context) error { return r.refresh(ctx, false) }
 
-// refresh reloads the tenants, and ensures that each local schedule has a row and a tick. Only the first refresh
-// overwrites stored definitions, so that processes with different definitions do not keep overwriting each other.
+// refresh reloads the tenants, and ensures that each local schedule has a row and a tick. A process overwrites the
+// stored definition of a schedule only once, so that processes with different definitions do not keep overwriting each other.
 func (r *Runner) refresh(ctx context.Context, first bool) error {
 	r.refreshing.Lock()
 	defer r.refreshing.Unlock()
@@ -40,6 +41,13 @@ func (r *Runner) refresh(ctx context.Context, first bool) error {
 	}
 	all := r.localSchedules(ctx, served)
 	errs := []error{r.markSeen(ctx)}
+	for _, w := range r.jobs {
+		if first {
+			w.defined = w.tenants
+		} else {
+			errs = append(errs, r.defineNewTenants(ctx, w))
+		}
+	}
 	for list := range slices.Chunk(all, schedulesPerTx) {
 		need := list
 		if !first {
@@ -102,6 +110,7 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner, served []string)
 		return
 	}
 	set := make(map[string]bool, len(tenants))
+	var absent []string
 	for _, tenant := range tenants {
 		if err := checkTenant(tenant); err != nil {
 			r.cfg.Logger.Error("skipping an invalid tenant", "job", w.Name, "error", err.Error())
@@ -109,8 +118,14 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner, served []string)
 		}
 		if _, found := slices.BinarySearch(served, tenant); found || served == nil {
 			set[tenant] = true
+		} else {
+			absent = append(absent, tenant)
 		}
 	}
+	if len(absent) > w.absent { // no warning, because they may be on another shard
+		r.cfg.Logger.Info("the job does not fire here for tenants that this store does not serve", "job", w.Name, "tenants", len(absent), "first", absent[0])
+	}
+	w.absent = len(absent)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.tenants = set
@@ -169,8 +184,8 @@ func (r *Runner) markListed(ctx context.Context, list []localSchedule) ([]localS
 	return need, nil
 }
 
-// define writes the rows and ticks of schedules. It overwrites existing rows only if redefine is set. A schedule that
-// is new, or whose expression or zone has changed, starts at its first slot after both now and its last decided slot.
+// define writes the rows and ticks of schedules. It overwrites existing rows only if redefine is set. A new schedule
+// starts at its first slot after now.
 func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool) error {
 	if len(list) == 0 {
 		return nil
@@ -186,22 +201,33 @@ func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool
 		if err != nil {
 			return err
 		}
+		open, err := r.openSlots(ctx, tx, jobs, tenants)
+		if err != nil {
+			return err
+		}
 		b := &pgx.Batch{}
 		var settings []timers.Setting
 		for _, s := range list {
 			old, exists := stored[s.key]
-			next, zone := old.next, s.job.calendar.zone.String()
-			if !exists || redefine && (old.expression != s.job.Cron || old.zone != zone) {
-				from := now
-				if old.last != nil && old.last.After(from) {
-					from = *old.last
-				}
-				if next, err = s.job.calendar.forTenant(s.job.Name, s.tenant).next(from); err != nil {
-					return err
-				}
+			c := s.job.calendar.forTenant(s.job.Name, s.tenant)
+			zone := c.zone.String()
+			next := old.next
+			former := old.former
+			switch {
+			case !exists:
+				next, err = c.next(now)
+			case redefine && (old.expression != s.job.Cron || old.zone != zone):
+				next, former, err = r.changeCalendar(old, c, now, open[s.key])
+			}
+			if err != nil {
+				return err
 			}
 			if !exists || redefine {
-				b.Queue(r.sql(defineSQL), s.job.Name, s.tenant, s.job.Cron, zone, string(s.job.Missed), string(s.job.Overlap), s.job.TooLate, next, now)
+				encoded, err := json.Marshal(former)
+				if err != nil {
+					return err
+				}
+				b.Queue(r.sql(defineSQL), s.job.Name, s.tenant, s.job.Cron, zone, string(s.job.Missed), string(s.job.Overlap), s.job.TooLate, next, now, string(encoded))
 			}
 			settings = append(settings, tickTimer(s.key, next))
 		}
@@ -220,9 +246,10 @@ func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string
 	rows, _ := tx.Query(ctx, r.sql(lockSQL), jobs, tenants)
 	all := map[key]scheduleRow{}
 	var s scheduleRow
-	_, err := pgx.ForEachRow(rows, []any{&s.job, &s.tenant, &s.expression, &s.zone, &s.missed, &s.overlap, &s.tooLate, &s.next, &s.last, &s.seen}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&s.job, &s.tenant, &s.expression, &s.zone, &s.missed, &s.overlap, &s.tooLate, &s.next, &s.last, &s.seen, &s.held, &s.former}, func() error {
 		s.next = s.next.UTC()
 		all[key{s.job, s.tenant}] = s
+		s.former = nil // the next row must not share the slice
 		return nil
 	})
 	if err != nil {
@@ -239,15 +266,15 @@ SELECT CASE WHEN ` + tenantsql.HasTenantsSQL + `
        THEN ARRAY(` + tenantsql.InStateSQL(tenancy.Active, tenancy.Suspended, tenancy.Draining) + ` ORDER BY name) END`
 
 	lockSQL = `
-SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.too_late, s.next_slot, s.last_slot, ` + seenAtSQL + `
+SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.too_late, s.next_slot, s.last_slot, ` + seenAtSQL + `, s.held_slot, s.former_calendars
   FROM unnest($1::text[], $2::text[]) AS k(job, tenant) JOIN {schema}.schedules s ON s.job = k.job AND s.tenant = k.tenant
  ORDER BY s.job, s.tenant FOR UPDATE OF s`
 
 	defineSQL = `
-INSERT INTO {schema}.schedules AS s (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at, listed)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, true)
+INSERT INTO {schema}.schedules AS s (job, tenant, expression, zone, missed, overlap, too_late, next_slot, seen_at, listed, former_calendars)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, true, nullif($10::text, 'null')::jsonb)
 ON CONFLICT (job, tenant) DO UPDATE SET expression = excluded.expression, zone = excluded.zone, missed = excluded.missed, overlap = excluded.overlap,
-       too_late = excluded.too_late, seen_at = greatest(s.seen_at, excluded.seen_at), listed = true,
+       too_late = excluded.too_late, seen_at = greatest(s.seen_at, excluded.seen_at), listed = true, former_calendars = excluded.former_calendars,
        next_slot = CASE WHEN s.expression = excluded.expression AND s.zone = excluded.zone THEN s.next_slot ELSE excluded.next_slot END`
 
 	seenAtSQL = jobtimer.SeenSQL("{schema}.schedules")

@@ -47,6 +47,10 @@ type worker struct {
 	checkedJob
 	firings *timers.Runner
 
+	// Runner.refreshing guards these fields. Its holder is the only writer of tenants, and may read that without mu.
+	defined map[string]bool // the tenants whose schedules this process has registered
+	absent  int             // how many results of Job.Tenants the store does not serve
+
 	mu      sync.Mutex
 	tenants map[string]bool // the last result of Job.Tenants, or the store's tenants
 }
@@ -113,7 +117,7 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 // Run registers the jobs and runs their firings until ctx ends. It waits out database outages.
 //
 // If processes define a job differently, as during a rolling deployment, the last one to start wins. A changed Cron or
-// Zone applies from that moment.
+// Zone applies from that moment. Slots that were already due keep their times, and the new policies apply to them.
 //
 // Shutdown takes at most two seconds, or longer if the database is slow. The contexts of running jobs end one second
 // after ctx. Unfinished firings are released with their progress, and another process resumes them at once.

@@ -44,11 +44,11 @@ func (r *Runner) decideDue(ctx context.Context, due []timers.Timer) error {
 				t.obsolete = append(t.obsolete, due[i])
 				continue
 			}
-			c, err := r.cachedCalendar(row.expression, row.zone)
+			slots, err := r.slotsOf(row)
 			if err != nil {
 				return fmt.Errorf("schedule: parse the stored definition of %s: %w", jobtimer.Title(k.job, k.tenant), err)
 			}
-			d, err := row.decide(c.forTenant(k.job, k.tenant), now, len(open[k]) > 0)
+			d, err := row.decide(slots, now, len(open[k]) > 0)
 			if err != nil {
 				return err
 			}
@@ -265,6 +265,8 @@ type scheduleRow struct {
 	next             time.Time
 	last             *time.Time // the last slot that was started or missed
 	seen             time.Time
+	held             *time.Time // the next slot of a paused schedule, whose next is never due
+	former           []formerCalendar
 }
 
 // decision says which due slots of a schedule start and which are missed.
@@ -285,7 +287,7 @@ type missedSlot struct {
 
 // decide applies the schedule's policies to the slots that are due at now. open says whether the schedule has an
 // unfinished firing. decide is a pure function, and derives each slot from the previous one, never from now.
-func (r scheduleRow) decide(c calendar, now time.Time, open bool) (decision, error) {
+func (r scheduleRow) decide(c slotSequence, now time.Time, open bool) (decision, error) {
 	d := decision{next: r.next, recheckAt: r.next}
 	if r.next.After(now) {
 		return d, nil
