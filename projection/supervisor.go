@@ -180,7 +180,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 			return d.maintain(ctx, s.conns.Work, b)
 		})
 	}
-	if b.HasCheck && !s.bounded {
+	if b.HasCheck && s.bound == nil {
 		s.tasks.Go(ctx, "projection: verifying", func() error { return s.runCheck(ctx, b, viewcheck.Worker.Serve) })
 	}
 }
@@ -215,7 +215,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Ordered && !spec.ByTenant {
 		cfg.OnFailure = Stop
 	}
-	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}
+	g := &workerGroup{b, consumer.NewSegments(spec, s.bound.limit(s.source, b), cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {
 		defer close(g.done)

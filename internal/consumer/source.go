@@ -3,10 +3,12 @@ package consumer
 import (
 	"context"
 	"sort"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // Source is a log of events that a consumer can read. The logs of all engines implement it.
@@ -75,22 +77,36 @@ type KeyReader interface {
 
 // UpTo returns s as a log that ends at a position.
 func UpTo(s Source, end eventstore.Position) Source {
-	bounded := boundedSource{s, end}
-	if keys, ok := s.(KeyReader); ok { // needs no bound, because it reads only up to the checkpoint
+	return boundedSource{Source: s, end: end}.withKeys()
+}
+
+// UpToRising is [UpTo] for an end that can rise. A reader that has reached it polls end, which must be cheap.
+func UpToRising(s Source, end func() eventstore.Position) Source {
+	return boundedSource{Source: s, rising: end}.withKeys()
+}
+
+const risingPoll = 20 * time.Millisecond
+
+func (s boundedSource) withKeys() Source {
+	if keys, ok := s.Source.(KeyReader); ok { // needs no bound, because it reads only up to the checkpoint
 		return struct {
 			boundedSource
 			KeyReader
-		}{bounded, keys}
+		}{s, keys}
 	}
-	return bounded
+	return s
 }
 
 type boundedSource struct {
 	Source
-	end eventstore.Position
+	end    eventstore.Position
+	rising func() eventstore.Position // replaces end unless it is nil
 }
 
 func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+	if s.rising != nil {
+		s.end = s.rising()
+	}
 	if !after.Before(s.end) {
 		return eventstore.Page{Through: after}, nil
 	}
@@ -104,6 +120,12 @@ func (s boundedSource) ReadPage(ctx context.Context, after eventstore.Position, 
 }
 
 func (s boundedSource) Wait(ctx context.Context, after eventstore.Position) error {
+	for s.rising != nil {
+		s.end = s.rising()
+		if after.Before(s.end) || !backoff.Sleep(ctx, risingPoll) {
+			break
+		}
+	}
 	if after.Before(s.end) {
 		return s.Source.Wait(ctx, after)
 	}

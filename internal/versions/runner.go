@@ -80,7 +80,7 @@ func EndAt(ctx context.Context, db pgsql.DB, deployed []registry.Ref, position i
 	all, err := List(ctx, db, deployed[0].Store)
 	done = true
 	for _, b := range all {
-		if err != nil || !slices.Contains(deployed, b.Ref) {
+		if err != nil || b.IsInline() || !slices.Contains(deployed, b.Ref) {
 			continue
 		}
 		if b.Segments > 1 && b.Checkpoint < position && b.State == "running" { // CatchUp has waited only for the partitions in its token
@@ -98,6 +98,38 @@ func EndAt(ctx context.Context, db pgsql.DB, deployed []registry.Ref, position i
 		done = done && !(due && b.Complete)
 	}
 	return done, err
+}
+
+// DueShadow returns the shadow of the active version. It returns nil if there is none, or if the shadow is paused, waits
+// for an erasure, or gives way to another version.
+func DueShadow(ctx context.Context, db pgsql.DB, builds []Build) (*Build, error) {
+	shadow, found := findBuild(builds, Build.IsShadow)
+	if !found || !shadow.Automatic() || shadow.State == "paused" {
+		return nil, nil
+	}
+	active, _ := ActiveOf(builds)
+	if next, found := candidate(builds, active, false); found && !next.IsShadow() {
+		return nil, nil
+	}
+	if !shadow.Prepared {
+		if waits, err := AwaitsSources(ctx, db, shadow.Store, shadow.Name); waits || err != nil {
+			return nil, err
+		}
+	}
+	return &shadow, nil
+}
+
+// EndShadow lowers the target of a shadow, so that it can replace an active version that is behind the log. It returns
+// the position up to which the shadow must read for that.
+func EndShadow(ctx context.Context, db pgsql.DB, active, shadow Build) (end int64, err error) {
+	cut, err := Ceiling(ctx, db, []Build{active})
+	if err != nil {
+		return 0, err
+	}
+	if shadow.Target > active.Checkpoint {
+		err = SetTarget(ctx, db, shadow.Ref, active.Checkpoint)
+	}
+	return slices.Max(cut.Applied), err
 }
 
 // switchIsDue reports whether b would become active if it had reached its target.
