@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -25,12 +26,12 @@ func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
 	return func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		tenant := tenancy.Of(&m.EventData)
 		if _, listed := a.deletedTenants.Load(tenant); listed && a.isDeleted(ctx, tenant) { // a restore can undo a deletion
-			return nil
+			return sentinel.ErrDeletedElsewhere
 		}
 		var watched txWatcher
 		err := handler(ctx, &pgsql.Intercepted{Tx: tx, By: &watched}, m)
 		if err != nil && tenant != "" && !watched.used.Load() && a.isDeleted(ctx, tenant) {
-			return nil
+			return sentinel.ErrDeletedElsewhere
 		}
 		if err != nil || tenant == "" || !watched.used.Load() || a.serves(ctx, tenant) {
 			return err

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // applier implements [consumer.Applier] by calling the inbox's handler.
@@ -82,6 +83,7 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	case tenancy.Suspended, tenancy.Leaving, tenancy.Arriving:
 		return state.Refusal(tenant)
 	case tenancy.Deleting, tenancy.Deleted:
+		p.in.state.dropDeleted(tenant)
 		return nil
 	}
 	if p.states != nil { // for each message, because an inline projection of the last one may have ended it
@@ -90,7 +92,10 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 		}
 	}
 	defer consumer.Recover(&err, "inbox: the handler of ", p.in.ref.Name)
-	if err := p.in.handler(tenancy.AsWorker(p.EventContext(ctx, i), tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic}); err != nil {
+	err = p.in.handler(tenancy.AsWorker(p.EventContext(ctx, i), tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic})
+	if errors.Is(err, sentinel.ErrDeletedElsewhere) {
+		p.in.state.dropDeleted(tenant)
+	} else if err != nil {
 		return err
 	}
 	return consumer.CheckOpen(tx)

@@ -78,7 +78,7 @@ func (f *feed) screen(ctx context.Context, s *step, it *item) (bool, error) {
 		return false, nil
 	case it.Epoch == in.epochs.current:
 	case slices.Contains(in.epochs.earlier, it.Epoch):
-		in.state.refused.Add(1)
+		in.state.dropEarlierEpoch(it.Epoch)
 		return false, nil
 	case in.epochs.current == uuid.Nil:
 		if err := f.adoptEpoch(ctx, it.Epoch); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -221,7 +222,10 @@ func TestNewEpochStopsInboxUntilRebase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	in = fx.inbox(fx.config(), recordMessage)
+	var log livetest.LogBuffer
+	cfg := fx.config()
+	cfg.Logger = log.Logger()
+	in = fx.inbox(cfg, recordMessage)
 	fx.start(in)
 	late := old.next(1)
 	fx.broker.send(late.event())
@@ -229,6 +233,9 @@ func TestNewEpochStopsInboxUntilRebase(t *testing.T) {
 	fx.wantExactly(append(first[:10:10], second...))
 	if n := in.Stats().Refused; n != 1 {
 		t.Errorf("Stats().Refused = %d, want 1", n)
+	}
+	if got := log.String(); !strings.Contains(got, "epoch="+old.epoch.String()+" refused=1") {
+		t.Errorf("got the log %q, want a warning about the earlier epoch", got)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -17,8 +19,8 @@ import (
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
-// unreadableLogInterval is the minimum time between two log records about unreadable messages.
-const unreadableLogInterval = time.Minute
+// refusalLogInterval is the minimum time between two log records about messages that are refused for the same reason.
+const refusalLogInterval = time.Minute
 
 // state holds the values that Stats, Lag and Health report.
 type state struct {
@@ -34,6 +36,8 @@ type state struct {
 	lag              time.Duration
 	lagAt            time.Time
 	loggedUnreadable time.Time
+	loggedEpoch      time.Time
+	loggedDeleted    time.Time
 }
 
 // Stats are the message counts of this process since [New].
@@ -42,7 +46,7 @@ type Stats struct {
 	Received int64
 	// Repeated counts duplicates, and outdated versions in mode [Latest].
 	Repeated int64
-	// Refused counts unreadable messages and messages of an earlier epoch.
+	// Refused counts unreadable messages, and those of an earlier epoch or a deleted tenant.
 	Refused int64
 	// Stored counts the early messages that were written to the database.
 	Stored int64
@@ -126,14 +130,33 @@ func (s *state) recordLag(recorded, now time.Time) {
 	s.lag, s.lagAt = max(now.Sub(recorded), 0), now
 }
 
-func (s *state) logUnreadable(now time.Time, err error) {
+// mayLog reports whether refusalLogInterval has passed since *last, and if so sets it to now.
+func (s *state) mayLog(last *time.Time, now time.Time) bool {
 	s.mu.Lock()
-	quiet := !s.loggedUnreadable.IsZero() && now.Sub(s.loggedUnreadable) < unreadableLogInterval
-	if !quiet {
-		s.loggedUnreadable = now
+	defer s.mu.Unlock()
+	if !last.IsZero() && now.Sub(*last) < refusalLogInterval {
+		return false
 	}
-	s.mu.Unlock()
-	if !quiet {
+	*last = now
+	return true
+}
+
+func (s *state) dropEarlierEpoch(epoch uuid.UUID) {
+	refused := s.refused.Add(1)
+	if s.mayLog(&s.loggedEpoch, time.Now()) {
+		s.log.Warn("dropped a message of an earlier epoch; if this continues, stop the relay of the replaced database", "epoch", epoch, "refused", refused)
+	}
+}
+
+func (s *state) dropDeleted(tenant string) {
+	refused := s.refused.Add(1)
+	if s.mayLog(&s.loggedDeleted, time.Now()) {
+		s.log.Warn("dropped a message of a deleted tenant; delete the tenant at the publisher too", "tenant", tenant, "refused", refused)
+	}
+}
+
+func (s *state) logUnreadable(now time.Time, err error) {
+	if s.mayLog(&s.loggedUnreadable, now) {
 		s.log.Warn("unreadable message parked as a dead letter; check its sender", "error", err.Error(), "refused", s.refused.Load())
 	}
 }

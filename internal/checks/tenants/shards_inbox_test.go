@@ -43,12 +43,14 @@ func TestDeletionReachesTheInboxOfAnotherShard(t *testing.T) {
 	ctx, pools := t.Context(), shardsPools{"s1": newDatabase(t), "s2": newDatabase(t)}
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
+	var log livetest.LogBuffer
+	var in *inbox.Inbox
 	start := func() (s *daybook.Shards) {
 		s = shardsNew(t, pools, func(app *daybook.App) {
 			if shardsOrders(app); app.Shard() != "s1" {
 				return
 			}
-			app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail", Attempts: 1}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			in = app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail", Attempts: 1, Logger: log.Logger()}, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 				if m.Type == "store" {
 					_, err := tx.Exec(ctx, "SELECT")
 					return err
@@ -107,6 +109,9 @@ INSERT INTO daybook.letter_actions (actor, what, consumer, version, tenant) VALU
 	publish("unknown", "send")
 	livetest.Until(t, pools["s1"], "the inbox has passed all three", `SELECT count(*) = 3 FROM daybook.checkpoints WHERE consumer = 'mail' AND applied > 8`)
 	wantOwners("acme2", "missed", "unknown")
+	if n := in.Stats().Refused; n < 2 || !strings.Contains(log.String(), "tenant=acme refused=1") {
+		t.Errorf("got %d refused messages and the log %q, want both counted and a warning", n, log.String())
+	}
 
 	// A shard that fails does not hold up the deletion, and catches up by itself.
 	livetest.Exec(t, pools["s1"], `ALTER FUNCTION daybook.purge_inboxes RENAME TO broken`)
