@@ -99,7 +99,9 @@ func (s *scheduler) finish(e *entry, res result, recorded bool) {
 		s.trouble.noteResult(e)
 	}
 	e.budget = e.budget.after(res, time.Since(e.chain.since))
-	if res.stored { // any other result could change in a rerun, so its key waits for the commit
+	// A result that is not stored could change in a rerun, so its key waits for the commit. So does that of a call that its
+	// saga lacks, because an undo looks for it in the operation.
+	if res.stored && (recorded || !e.fromSaga || res.contentType == "" || !s.bus.RouteInfo(e.command.Type).Call) {
 		s.advance(e)
 	}
 	if recorded && res.stored && !e.claimed() && !e.toClaim {
