@@ -178,6 +178,7 @@ func (c *Config) setDefaults() {
 	} else {
 		inherit(c.sharedConns(), &c.Store.MaxConns)
 	}
+	c.Sagas.Accept = slices.Concat(c.Sagas.Accept, c.Accept)
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
 	if !slices.ContainsFunc(c.Middleware, actsOnLocalSteps) {
 		inherit(defaultLocalBudget, &c.Sagas.LocalBudget)

@@ -65,7 +65,11 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 	if _, err := a.open(ctx); err != nil {
 		return nil, err
 	}
-	return a.refreshFindings(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
+	found, err := a.refreshFindings(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
+	drops, dropsErr := findingstore.CheckDrops(ctx, a.pool, a.cfg.Schema)
+	drops = slices.DeleteFunc(drops, func(f Finding) bool { return !a.wiring.hasSaga(f.Subject) })
+	finding.Accept(drops, a.cfg.Sagas.Accept)
+	return append(found, drops...), errors.Join(err, dropsErr)
 }
 
 // checkFindings runs the start-up checks, and logs and stores their findings. With Config.Strict, it fails on any

@@ -61,6 +61,10 @@ func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []
 	return saga.ReadProgress[S](ctx, r.sagas, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)})
 }
 
+func (w *wiring) hasSaga(name string) bool {
+	return slices.ContainsFunc(w.sagas, func(d saga.Definition) bool { return d.Name() == name })
+}
+
 func (w *wiring) checkSagaHasState(name string) error {
 	n := slices.IndexFunc(w.sagas, func(d saga.Definition) bool { return d.Name() == name })
 	if n < 0 {

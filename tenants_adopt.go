@@ -53,5 +53,6 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 	if err != nil {
 		return errors.Join(err, from.Reopen(ctx))
 	}
+	mover.LogEarlyAnswers(ctx, from.Pool, old.cfg.Schema, t.app.cfg.Logger)
 	return nil
 }

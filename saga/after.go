@@ -11,44 +11,19 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Trigger maps an event type to the commands that a saga sends for it. Create one with [When] or [WhenEach].
-type Trigger struct {
-	event    reflect.Type
-	payload  reflect.Type // nil for WhenEach, whose commands may have any type
-	multiple bool
-	build    func(payload any, r *eventstore.RecordedEvent, send func(to string, command any)) error
+// AfterOption is an option of [After]. Create one with [KeyedBy] or [Spread].
+type AfterOption struct {
+	spread time.Duration
+	key    *untypedKey
 }
 
-// When returns a trigger that sends one command for each event of type E. The function f returns the command and its
-// target, and must be pure.
-func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
-	t := Trigger{event: reflect.TypeFor[E](), payload: reflect.TypeFor[C]()}
-	if f != nil {
-		t.build = WhenEach(func(e Event[E], send func(string, any)) { send(f(e)) }).build
-	}
-	return t
-}
-
-// WhenEach returns a trigger that sends any number of commands for each event of type E. The function f calls send once
-// per command, and must be pure. Only [NewReactor] accepts this trigger.
-func WhenEach[E any](f func(e Event[E], send func(to string, command any))) Trigger {
-	t := Trigger{event: reflect.TypeFor[E](), multiple: true}
-	if f != nil {
-		t.build = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
-			e, err := typedEvent[E](payload, r)
-			if err == nil {
-				f(e, send)
-			}
-			return err
-		}
-	}
-	return t
-}
-
-// AfterOption is an option of [After]. Create one with [Spread].
-type AfterOption struct{ spread time.Duration }
+// KeyedBy gives each delayed command the key of its start event, so that several can wait for one target, such as the
+// releases of an account's holds. The keys of [Unless] then return that key instead of the target. It must be unique
+// across all targets. An event with an empty key starts no instance.
+func KeyedBy[E any](key Key[E]) AfterOption { return AfterOption{key: new(key.key())} }
 
 // Spread adds jitter of up to window to the delay, so that a burst of events does not cause a burst of commands. The
 // jitter is a hash of the instance key: it is uniform over the window, and always the same for one run. A zero window
@@ -68,7 +43,8 @@ type Cancel struct{ keys []AnyKey }
 //		saga.Unless(payment))
 //
 // The delay counts from the time the event was recorded, by the store's clock. The instance key is the command's
-// target. Further start events for that key are ignored until the command has been executed.
+// target, unless you pass [KeyedBy]. Further start events for that key are dropped until the command has been executed.
+// The finding saga-start-dropped reports that, unless an equal command is still waiting.
 //
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
 // backoff of up to 60 s. An error that is marked with bus.Permanent makes the instance stuck instead.
@@ -77,8 +53,13 @@ type Cancel struct{ keys []AnyKey }
 // event of that type is appended.
 func After(name string, d time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel, options ...AfterOption) Definition {
 	var spread time.Duration
+	start := startPlan{source: flow.KeyFromTarget}
 	for _, o := range options {
-		spread = o.spread
+		if o.key != nil {
+			start = startPlan{source: flow.KeyFromFunction, key: o.key}
+		} else {
+			spread = o.spread
+		}
 	}
 	c := &validator{saga: name, version: 1, catalog: events}
 	c.checkCommon()
@@ -90,10 +71,14 @@ func After(name string, d time.Duration, events *eventstore.Catalog, when Trigge
 		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", d)
 	}
 	checkDuration(c, "", "Spread", spread)
+	c.checkKey("", "KeyedBy", when.event, start.key)
+	if start.key != nil && when.event != nil && start.key.event != when.event {
+		c.addError("", "use a key of the event of When", "KeyedBy has a key of %s, but the start event is %s", start.key.event, when.event)
+	}
 	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: d, spread: spread, when: when}
 	m.state = stateChain[delayed](c, nil)
 	if eventType, ok := m.typeName(when.event); ok {
-		m.starts[eventType] = startPlan{}
+		m.starts[eventType] = start
 	}
 	for _, k := range unless.keys {
 		if k == nil {
@@ -141,26 +126,14 @@ func (d delayed) WithCommandData(data []byte) flow.DelayedCommand {
 	return d
 }
 
-func (c *validator) checkTrigger(field string, t Trigger) {
-	if !c.checkEvent("", field, t.event) {
-		return
-	}
-	if t.build == nil {
-		c.addError("", "pass a function", "field %s: the trigger of %s has no function", field, t.event)
-	}
-	if t.payload != nil {
-		checkCommand(c, "", field, Command[struct{}]{payload: t.payload, build: func(struct{}, string) (string, any) { return "", nil }})
-	}
-}
-
 func (m *afterMachine) buildCommand(e *eventstore.RecordedEvent, payload any) (to string, command any, err error) {
 	err = m.when.build(payload, e, func(t string, c any) { to, command = t, c })
 	return to, command, err
 }
 
 func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
-	if _, ok := m.starts[e.Type]; !ok {
-		return "", false, nil
+	if m.starts[e.Type].source != flow.KeyFromTarget {
+		return m.baseMachine.Starts(e, payload)
 	}
 	to, _, err := m.buildCommand(e, payload)
 	if err != nil || to == "" {
@@ -169,26 +142,53 @@ func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string,
 	return to, true, flow.CheckKey(to)
 }
 
+// LacksTarget implements [flow.TargetChecker]. A function that returns the zero command skips the event on purpose.
+func (m *afterMachine) LacksTarget(e *eventstore.RecordedEvent, payload any) bool {
+	if m.starts[e.Type].source != flow.KeyFromTarget {
+		return false
+	}
+	to, command, err := m.buildCommand(e, payload)
+	return err == nil && to == "" && command != nil && !reflect.ValueOf(command).IsZero()
+}
+
+// prepare builds and encodes the command for a start event.
+func (m *afterMachine) prepare(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (delayed, error) {
+	to, payload, err := m.buildCommand(in.Event, in.Payload)
+	if err != nil {
+		return delayed{}, err
+	}
+	c, err := prep.Prepare(ctx, to, payload)
+	if err != nil {
+		return delayed{}, fmt.Errorf("saga: %s: prepare %T: %w", ref, payload, err)
+	}
+	return delayed{To: to, Name: payloadName(payload), Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data}, nil
+}
+
+// repeatsCommand reports whether the input is a start event whose command is known to equal the instance's.
+func (m *afterMachine) repeatsCommand(r *recorder) bool {
+	next, err := m.prepare(r.ctx, r.prep, r.i.Ref, r.in)
+	waiting := r.i.Data.(delayed)
+	if err != nil || next.To != waiting.To || next.Type != waiting.Type {
+		return false
+	}
+	equal, err := personal.Equal(waiting.Data, next.Data)
+	return err == nil && equal
+}
+
 func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
 	if in.Event == nil {
 		return nil, flow.Effects{}, errors.New("saga: begin: there is no event")
 	}
-	to, payload, err := m.buildCommand(in.Event, in.Payload)
+	d, err := m.prepare(ctx, prep, ref, in)
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	prepared, err := prep.Prepare(ctx, to, payload)
-	if err != nil {
-		return nil, flow.Effects{}, fmt.Errorf("saga: %s: prepare %T: %w", ref, payload, err)
-	}
-	i := newInstance(m.version, ref, in, delayed{
-		To: to, Name: payloadName(payload), Type: prepared.Type, Target: prepared.Target, ContentType: prepared.ContentType, Data: prepared.Data,
-	})
+	i := newInstance(m.version, ref, in, d)
 	r := newRecorder(ctx, prep, i, in)
 	r.note("started", "", in.Event.Type)
 	r.setTimer(flow.Timer{
 		Name: dueTimer, After: m.delay, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
-		Description: "sends " + describeCommand(payloadName(payload), to),
+		Description: "sends " + describeCommand(d.Name, d.To),
 	})
 	return i, r.fx, nil
 }
@@ -206,6 +206,7 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 	case in.Event != nil && len(m.keys[in.Event.Type]) > 0 && s == nil:
 		m.end(r, "not sent: "+in.Event.Type)
 	case in.Event != nil:
+		r.fx.Duplicate = s == nil && m.repeatsCommand(r)
 		r.ignore("", "late or duplicate event: "+in.Event.Type)
 	case in.Reply != nil:
 		m.onReply(r, s)

@@ -72,6 +72,9 @@ type Config struct {
 	// field inside a slice or map, or one that may have become an omitempty field of another type. daybook.App sets it.
 	// By default, such a field counts as removed.
 	StrictFields bool
+	// Accept lists the findings of sagas whose risk you accept, each as "code" or "code:saga". They are neither logged nor
+	// shown by `daybook status`. A daybook.App adds its own Config.Accept.
+	Accept []string
 	// Clock returns the current time for definitions, due times and stored timestamps. It is meant for tests. The
 	// default is the database's clock.
 	Clock func() time.Time
@@ -122,6 +125,6 @@ func (c Config) resolve(errs *service.ConfigErrors) runtime.Config {
 	}
 	return runtime.Config{
 		Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake,
-		StrictFields: c.StrictFields, LocalBudget: c.LocalBudget,
+		StrictFields: c.StrictFields, LocalBudget: c.LocalBudget, Accept: c.Accept,
 	}
 }

@@ -14,9 +14,12 @@ type Event[E any] = eventstore.Event[E]
 // Key maps an event of type E to the key of a saga instance. Create one with [KeyOf]. It is immutable and safe for
 // concurrent use.
 //
-// A run receives by key only the events that follow its start event in the log. If the start event is blocked, or a
+// A run receives by key the events that follow its start event in the log. If the start event is blocked, or a
 // broker delivers it late, those events are stored until the run starts. For the same two reasons, events with
 // different partition keys may arrive out of log order.
+//
+// The first run of a key also receives the success of a [Wait] that another stream has recorded up to an hour before the
+// start event. A finding reports the other events that precede a start, and those whose key gets no instance.
 type Key[E any] struct{ of func(Event[E]) string }
 
 // KeyOf returns a Key for events that the saga's commands did not cause, such as webhooks and user actions. The

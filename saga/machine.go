@@ -34,8 +34,9 @@ type baseMachine struct {
 }
 
 type startPlan struct {
-	key   *untypedKey
-	begin func(any, *eventstore.RecordedEvent) (any, error)
+	source flow.KeySource
+	key    *untypedKey
+	begin  func(any, *eventstore.RecordedEvent) (any, error)
 }
 
 func (m *reader) Name() string      { return m.name }
@@ -142,7 +143,7 @@ func newBaseMachine[S any](name string, version int, kind string, catalog *event
 	}
 	for _, on := range start.on {
 		if eventType, ok := m.typeName(on.event); ok {
-			m.starts[eventType] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
+			m.starts[eventType] = startPlan{source: on.source, key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
 				return on.begin(payload, e)
 			}}
 		}

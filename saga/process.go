@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 const (
@@ -61,24 +62,25 @@ type Process[S any] struct {
 	StateUpcasters []eventstore.TypeOption
 }
 
-// Start declares the events that start an instance, and its initial state. Create one with [StartOn], [StartOnKey] or
-// [StartOnAny].
+// Start declares the events that start an instance, and its initial state. Create one with [StartOn], [StartOnEach],
+// [StartOnKey] or [StartOnAny].
 type Start[S any] struct{ on []starter[S] }
 
 type starter[S any] struct {
-	event reflect.Type
-	key   *untypedKey // nil to use the ID of the event's stream
-	begin func(any, *eventstore.RecordedEvent) (S, error)
+	event  reflect.Type
+	source flow.KeySource
+	key    *untypedKey // nil to use the ID of the event's stream
+	begin  func(any, *eventstore.RecordedEvent) (S, error)
 }
 
-// StartOn starts an instance for each event of type E. The function begin returns its initial state. The instance key
-// is the ID of the event's stream.
+// StartOn starts an instance for the stream of an event of type E. The function begin returns its initial state. The
+// instance key is the ID of that stream. If one stream can ask for several instances at a time, use [StartOnEach].
 //
-// A key has at most one active run. A start event that arrives during that run is only noted in its history, unless
-// a [ReactKey] routes it to the run. After the run ends, the next start event begins a new run with a new state, and the
-// old history is retained. The same event never starts two runs.
+// A key has at most one active run. A start event that arrives during that run is dropped, unless a [ReactKey] routes it
+// to the run. The finding saga-start-dropped reports that. After the run ends, the next start event begins a new run
+// with a new state, and the old history is retained. The same event never starts two runs.
 func StartOn[S, E any](begin func(Event[E]) S) Start[S] {
-	s := starter[S]{event: reflect.TypeFor[E]()}
+	s := starter[S]{event: reflect.TypeFor[E](), source: flow.KeyFromStream}
 	if begin != nil {
 		s.begin = func(payload any, r *eventstore.RecordedEvent) (S, error) {
 			e, err := typedEvent[E](payload, r)
@@ -97,6 +99,16 @@ func StartOnKey[S, E any](begin func(Event[E]) S, key Key[E]) Start[S] {
 	s := StartOn(begin)
 	k := key.key()
 	s.on[0].key = &k
+	s.on[0].source = flow.KeyFromFunction
+	return s
+}
+
+// StartOnEach gives each event of type E an instance of its own, such as each payout of an account. The instances of one
+// stream run concurrently. The instance key is the event's ID as text. If answers name the work by another ID, use
+// [StartOnKey] with that.
+func StartOnEach[S, E any](begin func(Event[E]) S) Start[S] {
+	s := StartOnKey(begin, KeyOf(func(e Event[E]) string { return e.ID.String() }))
+	s.on[0].source = flow.KeyFromEvent
 	return s
 }
 

@@ -37,6 +37,9 @@ func (c *validator) addError(step, remedy, reason string, args ...any) {
 func (c *validator) definition(parts flow.Parts, diagram func() string) *definition {
 	parts.Events, parts.Sends = c.catalog, c.sends
 	parts.StartTypes = parts.StoredTypes(parts.StartTypes)
+	if m, ok := parts.Machine.(router); ok {
+		parts.Routing = m.routing()
+	}
 	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.errs...), diagram: diagram}
 }
 

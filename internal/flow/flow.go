@@ -305,6 +305,8 @@ type Effects struct {
 	Closed []uuid.UUID
 	// Ignored counts inputs that changed nothing.
 	Ignored int
+	// Duplicate is set if an ignored start event asks only for what the instance will do anyway.
+	Duplicate bool
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
 	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].

@@ -104,6 +104,9 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at
 	if err == nil {
 		list, err = withCurrentPrivileges(ctx, db, schema, list)
 	}
+	if err == nil {
+		list, err = withDrops(ctx, db, schema, list)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list findings: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -165,10 +166,10 @@ func (r *reader) readFindings(ctx context.Context) error {
 	return err
 }
 
-// isHarmful reports whether readers get wrong results now, or can change the store. Other findings are risks.
+// isHarmful reports whether readers get wrong results now or can change the store, or work was lost. Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
 	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
-		f.Code == findingstore.PrivilegeExcess
+		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == flow.CodeAnswerEarly
 }
 
 func (r *Reading) checkFindings() {

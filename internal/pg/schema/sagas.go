@@ -69,7 +69,7 @@ var sagaTables = []Table{
 			DeleteStream: {Reported, "the status names each saga whose instances have buffered the stream's events; early events are deleted"},
 			DeleteTenant: deleted,
 			Move:         {Copied, "events get their positions in the target"},
-			Adoption:     {Action: Awaited},
+			Adoption:     {Awaited, "early events stay behind, and are logged"},
 		},
 	},
 	{

@@ -18,10 +18,11 @@ import (
 
 // earlyEvents tracks early events within one transaction. Its maps hold log positions by instance key.
 type earlyEvents struct {
-	last        map[string]int64   // the latest stored early event
-	used        map[string][]int64 // the early events that were delivered and must be deleted
-	activeUntil map[string]int64   // a run was active up to this position, so an earlier start event is a duplicate
-	started     []*instance        // the runs that the current event started
+	last        map[string]int64         // the latest stored early event
+	added       map[string][]store.Input // the early events of this batch, in order
+	used        map[string][]int64       // the early events that were delivered and must be deleted
+	activeUntil map[string]int64         // a run was active up to this position, so an earlier start event is a duplicate
+	started     []startedRun             // the runs that the current event started
 }
 
 // errEarlyFailed reports that a new run failed while reacting to an early event.
@@ -34,11 +35,14 @@ func (p *eventPlan) ExpectReordering() {
 	slices.SortStableFunc(p.events, func(a, b routedEvent) int { return a.event.Position.Compare(b.event.Position) })
 }
 
+// answersMayPrecede reports whether an event can have the key of a run whose start event follows it in the log.
+func (sg *Saga) answersMayPrecede() bool { return sg.routing.ByKey && !sg.routing.OnlyEventIDs() }
+
 // keysWithoutRun returns the keys for which the event may be early. Each maps to its last run, which has ended, or to
 // nil.
 func (p *eventPlan) keysWithoutRun(routed *routedEvent, seen map[store.Delivery]bool) map[string]*instance {
 	rt := routed.routeFor(p.newest) // only this version starts runs
-	if !p.reordered || rt == nil {
+	if rt == nil || !p.reordered && (!p.routing.ByKey || routed.event.Position.Ordinal() <= p.Cleaned) {
 		return nil
 	}
 	keys := map[string]*instance{}
@@ -58,13 +62,39 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 		if p.latest[key] != last || last != nil && p.hadEffect(last, sent) {
 			continue
 		}
+		if !p.reordered && (!p.answersMayPrecede() || last != nil && !p.doubtsLateEvents()) {
+			if last == nil {
+				p.drop(flow.AnswerUnmatched, key, routed.event)
+			}
+			continue
+		}
 		encoded, err := store.EncodeInput(flow.Input{Event: routed.event, ByKey: true}, routed.event.ID.String())
 		if err != nil {
 			return fmt.Errorf("saga: store an early event for key %q of %q: %w", key, p.name, err)
 		}
-		p.changes.AddEarly(key, routed.event.Position.Ordinal(), encoded)
+		encoded.Number = routed.event.Position.Ordinal()
+		if last != nil {
+			encoded.Kind = store.InputLate
+		}
+		p.early.added[key] = append(p.early.added[key], encoded)
 	}
 	return nil
+}
+
+// saveEarly stores the batch's early events, and removes those that runs have taken.
+func (p *eventPlan) saveEarly(b *pgx.Batch) {
+	for key, events := range p.early.added {
+		for _, e := range events {
+			if !slices.Contains(p.early.used[key], e.Number) {
+				p.changes.AddEarly(key, e.Number, e)
+			}
+		}
+	}
+	for key, positions := range p.early.used {
+		if p.early.last[key] > 0 {
+			p.Store.RemoveInputs(b, store.ID{Key: key}, positions)
+		}
+	}
 }
 
 // hadEffect reports whether an input reopened an ended run, was buffered by it, or made it send a command. sent is the
@@ -74,29 +104,48 @@ func (p *eventPlan) hadEffect(inst *instance, sent int) bool {
 	return reopened || len(inst.buffer) > 0 || slices.ContainsFunc(p.sends[sent:], func(s store.Command) bool { return s.From == inst.ID })
 }
 
-// deliverEarly delivers stored early events to the runs that the event at index started. A run receives only those that
-// follow its start event in the log.
+// deliverEarly delivers early events to the runs that the event at index started.
 func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen map[store.Delivery]bool) error {
-	for _, inst := range p.early.started {
-		for after := inst.Began; after < p.early.last[inst.Key]; {
-			page, err := p.Store.Early(ctx, tx, inst.Key, after)
+	for _, run := range p.early.started {
+		for after := int64(0); after < p.early.last[run.Key]; {
+			page, err := p.Store.Early(ctx, tx, run.Key, after)
 			if err != nil {
 				return err
 			}
 			if len(page) == 0 {
 				break
 			}
-			for _, stored := range page {
-				if err := p.applyEarly(ctx, inst, stored, index, seen); service.Marked(err) {
-					return inputError(index, err)
-				} else if err != nil {
-					return errEarlyFailed
-				}
+			if err := p.offerEarly(ctx, run, page, index, seen); err != nil {
+				return err
 			}
 			after = page[len(page)-1].Number
 		}
+		if err := p.offerEarly(ctx, run, p.early.added[run.Key], index, seen); err != nil {
+			return err
+		}
 	}
 	p.early.started = nil
+	return nil
+}
+
+// offerEarly passes early events to a new run, unless another has taken them.
+func (p *eventPlan) offerEarly(ctx context.Context, run startedRun, events []store.Input, index int, seen map[store.Delivery]bool) error {
+	for _, stored := range events {
+		if stored.Number == run.Began || slices.Contains(p.early.used[run.Key], stored.Number) {
+			continue
+		}
+		var err error
+		if stored.Number < run.Began {
+			err = p.applyPreceding(ctx, run, stored, index, seen)
+		} else {
+			err = p.applyEarly(ctx, run.instance, stored, index, seen)
+		}
+		if service.Marked(err) {
+			return inputError(index, err)
+		} else if err != nil {
+			return errEarlyFailed
+		}
+	}
 	return nil
 }
 
@@ -106,11 +155,9 @@ func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen
 // Once an early event has failed, the batch is repeated and such events are buffered instead. The poller then retries
 // the event and marks the instance as stuck, so that an operator can skip it without discarding the start event.
 func (p *eventPlan) applyEarly(ctx context.Context, inst *instance, stored store.Input, index int, seen map[store.Delivery]bool) error {
-	if slices.Contains(p.early.used[inst.Key], stored.Number) {
-		return nil
-	}
 	active, sent := !inst.ended(), len(p.sends)
 	if p.bufferEarly {
+		stored.Kind = store.InputEvent
 		inst.buffer = append(inst.buffer, stored)
 		p.counts[Held]++
 	} else {
@@ -124,7 +171,7 @@ func (p *eventPlan) applyEarly(ctx context.Context, inst *instance, stored store
 		}
 	}
 	if active {
-		p.early.activeUntil[inst.Key] = stored.Number
+		p.early.activeUntil[inst.Key] = max(p.early.activeUntil[inst.Key], stored.Number)
 	}
 	if active || p.hadEffect(inst, sent) {
 		p.early.used[inst.Key] = append(p.early.used[inst.Key], stored.Number)

@@ -60,7 +60,8 @@ type route struct {
 	keys     []string // the keys that it is routed to
 	answers  bool     // it may answer a command
 
-	streamKeys []string // for a watched event, the keys of the instances that its stream may have started
+	lacksTarget bool     // see [flow.TargetChecker]
+	streamKeys  []string // for a watched event, the keys of the instances that its stream may have started
 }
 
 // route computes an event's route in each version that reads it, and returns the event's parts in order.
@@ -110,6 +111,8 @@ func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err erro
 				return rt, fmt.Errorf("saga: start an instance of %q: %w", sg.name, err)
 			}
 			rt.startKey = tenancy.Prefix(tenant, rt.startKey)
+		} else if checker, ok := m.(flow.TargetChecker); ok {
+			rt.lacksTarget = checker.LacksTarget(rt.Event, rt.Payload)
 		}
 	}
 	if rt.keys, err = m.Keys(rt.Event, rt.Payload); err != nil {
@@ -175,8 +178,8 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 	}
 	p.loadGone(b, len(p.events), func(n int) string { return p.events[n].event.Metadata.Tenant })
 	p.load(b, distinct(append(keys, starts...)), distinct(causes))
-	p.early = earlyEvents{last: map[string]int64{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
-	if p.reordered && len(starts) > 0 {
+	p.early = earlyEvents{last: map[string]int64{}, added: map[string][]store.Input{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
+	if (p.reordered || p.answersMayPrecede()) && len(starts) > 0 {
 		p.Store.LastEarly(b, distinct(starts), p.early.last)
 	}
 }
@@ -205,9 +208,7 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		}
 	}
 	p.cfg.Probe("reacted")
-	for key, positions := range p.early.used {
-		p.Store.RemoveInputs(b, store.ID{Key: key}, positions)
-	}
+	p.saveEarly(b)
 	return p.write(ctx, tx, b)
 }
 
@@ -221,6 +222,9 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 	for i := range events {
 		routed := &events[i]
 		if err := p.checkLateStart(ctx, tx, routed, seen); err != nil {
+			return err
+		}
+		if err := p.deliverOvertaken(ctx, tx, routed, seen); err != nil {
 			return err
 		}
 		keys, sent := p.keysWithoutRun(routed, seen), len(p.sends)
@@ -269,6 +273,9 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 	}
 	for n := range routed.routes {
 		rt := &routed.routes[n]
+		if rt.lacksTarget && routed.event.Position.Ordinal() > p.Cleaned {
+			p.drop(flow.TargetMissing, "", rt.Event)
+		}
 		if rt.starts {
 			if seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
 				continue // a duplicate: it already started a run, or a run recorded it
@@ -322,9 +329,11 @@ func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, i
 	case last != nil && (!last.freesKey() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
 		own := rt
 		if last.machine != nil && last.machine != rt.machine {
-			if own = routed.routeFor(last.machine); own == nil {
-				return nil // the run's version does not read the event
+			if own = routed.routeFor(last.machine); own == nil { // the run's version does not read the event
+				p.drop(flow.StartDropped, last.Key, rt.Event)
+				return nil
 			}
+			in.startsNewer = true
 		}
 		in.ByKey = routed.hasKey(own, last.Key)
 		return deliver(last, own, in)
@@ -337,7 +346,7 @@ func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, i
 		return err
 	}
 	delivered[p.latest[rt.startKey]] = true
-	p.early.started = append(p.early.started, p.latest[rt.startKey])
+	p.early.started = append(p.early.started, startedRun{p.latest[rt.startKey], routed.event, last == nil})
 	return nil
 }
 

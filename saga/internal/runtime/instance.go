@@ -38,6 +38,8 @@ type input struct {
 	index     int    // within the batch
 	causation string // causation ID of the resulting commands
 
+	startsNewer bool // the event would start a run of a newer version, if the instance did not have its key
+
 	// A reply's message and a timer's payload hold the trace context of their cause. Buffering drops both.
 	message      *eventstore.RecordedEvent
 	timerPayload []byte
@@ -188,6 +190,9 @@ func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 			return nil
 		}
 		fx, err = inst.machine.React(ctx, t.sender, inst.state, in.Input)
+		if err == nil && (flow.IgnoredStart(inst.machine, inst.state, in.Input, fx) || in.startsNewer && fx.Ignored > 0) {
+			t.drop(flow.StartDropCause(inst.machine), inst.Key, in.Event)
+		}
 		return err
 	})
 	defer span.End(&err)

@@ -319,6 +319,7 @@ func (a *stepAppend) adopt() {
 		t.counts[c] += n
 	}
 	t.results = append(t.results, a.applied.results...)
+	t.drops = append(t.drops, a.applied.drops...)
 	maps.Copy(t.closed, a.applied.closed)
 	executed := map[uuid.UUID]bool{}
 	for _, s := range a.steps {

@@ -283,6 +283,9 @@ func (t *txn) ignoreUnread(inst *instance, in input) error {
 	if err := t.clearFailure(inst); err != nil {
 		return err
 	}
+	if slices.Contains(t.startKeys(t.newest, in.Event), inst.Key) {
+		t.drop(flow.StartDropped, inst.Key, in.Event)
+	}
 	fx := flow.Effects{Ignored: 1}
 	if !inst.Ended {
 		fx.History = []flow.Entry{{Kind: "ignored", Text: fmt.Sprintf("%s was buffered, but version %d does not read it", in.Event.Type, inst.Header.Version)}}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -34,6 +33,7 @@ type Config struct {
 	KeepEnded, Poll, LocalBudget time.Duration
 	Wake                         func()
 	StrictFields                 bool
+	Accept                       []string
 }
 
 // Sender has the methods of saga.Sender, which this package cannot import.
@@ -60,6 +60,7 @@ type Saga struct {
 	versions []flow.Parts
 	machines map[int]flow.Machine // by version
 	newest   flow.Machine         // starts new instances
+	routing  flow.Routing         // of newest
 	reactor  flow.Reactor         // set instead of machines for a reactor
 	types    []string             // the event types that any version reads
 
@@ -78,6 +79,8 @@ type Saga struct {
 	versionWatch  versionWatch
 	stuckLog      logLimiter
 	unmatchedLog  logLimiter
+	dropLog       dropLog
+	refusals      refusalWatch
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool
@@ -100,6 +103,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	}
 	for _, v := range versions {
 		sg.newest, sg.reactor = v.Machine, v.Reactor
+		sg.routing = v.Routing
 		if v.Machine != nil {
 			sg.machines[v.Machine.Version()] = v.Machine
 		}
@@ -149,27 +153,6 @@ func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 	tasks.Go(func() { sg.poller.run(ctx) })
 	tasks.Go(func() { sg.receiveResults(ctx) })
 	return sg.timers.RunShared(ctx, pool)
-}
-
-const (
-	cleanEvery = time.Minute
-	cleanLimit = 500 // rows per transaction
-)
-
-// clean removes the instances that ended more than Config.KeepEnded ago, and the early events that no run can receive.
-func (sg *Saga) clean(ctx context.Context) error {
-	for removed, early := cleanLimit, 0; removed == cleanLimit || early == cleanLimit; {
-		b := sg.begin()
-		sg.Store.Clean(b, sg.reactor != nil, sg.cfg.KeepEnded, cleanLimit, &removed, &early)
-		b.Queue("commit")
-		// Acquire the connection explicitly: the pool's SendBatch would not release it after a batch that begins a transaction.
-		err := sg.pool.Load().Background.AcquireFunc(ctx, func(c *pgxpool.Conn) error { return c.SendBatch(ctx, b).Close() })
-		if err != nil {
-			return err
-		}
-		sg.totals[Cleaned].Add(int64(removed))
-	}
-	return nil
 }
 
 // Wake makes the saga poll and look for due timers at once. It does not block.

@@ -39,6 +39,7 @@ type txn struct {
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
+	drops   []drop
 	results []flow.StepEnd
 	removed int // the number of buffered inputs removed
 	sent    announcement
@@ -132,6 +133,7 @@ func (t *txn) Committed() {
 	for c, n := range t.counts {
 		t.totals[c].Add(n)
 	}
+	t.logDrops(t.drops)
 	t.logStuck(t.stuck)
 	t.countSteps(t.results)
 	if t.appended != nil {
@@ -212,6 +214,7 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		t.changes.Close(id)
 	}
 	t.refuseFrozen(b)
+	t.saveDrops()
 	t.Store.Write(b, &t.changes)
 	t.writeTimers(b)
 	if err := t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx); err != nil {

@@ -63,7 +63,10 @@ func (sg *Saga) filter() eventstore.Filter {
 // Announce records the newest version of this process in the store.
 func (sg *Saga) Announce(ctx context.Context, db pgsql.Conn) error {
 	return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		return sg.Store.Announce(ctx, tx, sg.versions)
+		if err := sg.Store.Announce(ctx, tx, sg.versions); err != nil || sg.reactor != nil {
+			return err
+		}
+		return sg.Store.ReviewDrops(ctx, tx, sg.newest.Version(), sg.dropKind)
 	})
 }
 

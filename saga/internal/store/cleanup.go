@@ -11,15 +11,14 @@ import (
 )
 
 // Clean removes up to limit instances that ended more than retention ago, and have no open command. For a reactor, it
-// removes up to limit old commands instead. It also removes up to limit early events whose start event can no longer
-// arrive. The counts are stored in removed and early.
-func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed, early *int) {
+// removes up to limit old commands instead. The count is stored in removed.
+func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed *int) {
 	sql := cleanSQL
 	if reactor {
 		sql = cleanReactorSQL
 	}
 	b.Queue(OrderedPlans)
-	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed, early))
+	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed))
 }
 
 // safeSQL finds the position up to which no event is unprocessed or blocked. Rows of later events must stay, to detect
@@ -46,12 +45,8 @@ sent AS (
 kept AS (
   DELETE FROM {schema}.saga_inputs WHERE ctid = ANY (ARRAY(
     SELECT r.at FROM old CROSS JOIN LATERAL (SELECT x.ctid AS at FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.key = old.key AND x.run = old.run OFFSET 0) r))),
-early AS (
-  DELETE FROM {schema}.saga_inputs WHERE ctid = ANY (ARRAY(
-    SELECT x.ctid FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe)
-     ORDER BY x.input LIMIT $4 FOR UPDATE SKIP LOCKED)) RETURNING 1),
 gone AS (DELETE FROM {schema}.sagas WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
-SELECT count(*)::int, (SELECT count(*)::int FROM early) FROM gone`
+SELECT count(*)::int FROM gone`
 
 // cleanReactorSQL retains commands without a result, because a dispatcher does not execute a command that has no row.
 var cleanReactorSQL = `
@@ -64,4 +59,37 @@ known AS (
   UPDATE {schema}.saga_names n SET cleaned = greatest(n.cleaned, (SELECT max(position) FROM old))
    WHERE n.saga = $1 AND EXISTS (SELECT FROM old)),
 gone AS (DELETE FROM {schema}.saga_commands WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
-SELECT count(*)::int, 0 FROM gone`
+SELECT count(*)::int FROM gone`
+
+// Expired is an early event that no run has taken.
+type Expired struct {
+	Input
+	Key       string
+	Unmatched bool // the key has had no run
+}
+
+// ExpireEarly removes up to limit early events, and passes each to expired. It spares those whose start event may be
+// unprocessed, and the last kept ones unless they are older than retention. Call it after [Store.Clean].
+func (s Store) ExpireEarly(b *pgx.Batch, retention time.Duration, kept, limit int, expired func(Expired)) {
+	b.Queue(s.sql(expireEarlySQL), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga), kept).Query(func(rows pgx.Rows) error {
+		var e Expired
+		_, err := pgx.ForEachRow(rows, []any{&e.Key, &e.Body, &e.Unmatched}, func() error {
+			expired(e)
+			return nil
+		})
+		return err
+	})
+}
+
+var expireEarlySQL = `
+WITH safe AS MATERIALIZED (` + safeSQL + `),
+oldest AS MATERIALIZED (
+  SELECT x.ctid AS at, x.input, x.arrived_at FROM {schema}.saga_inputs x
+   WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe) ORDER BY x.input LIMIT $4),
+due AS MATERIALIZED (
+  SELECT at FROM oldest
+   WHERE arrived_at < coalesce($2::timestamptz, clock_timestamp()) - $3::interval
+      OR input <= (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 ORDER BY x.input DESC OFFSET $6 LIMIT 1))
+DELETE FROM {schema}.saga_inputs i
+ WHERE i.ctid = ANY (ARRAY(SELECT x.ctid FROM {schema}.saga_inputs x WHERE x.ctid = ANY (ARRAY(TABLE due)) FOR UPDATE SKIP LOCKED))
+RETURNING i.key, i.body, i.kind = 'event' AND NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = i.key OFFSET 0)`

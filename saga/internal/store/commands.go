@@ -74,13 +74,15 @@ type Origin struct {
 	flow.Origin
 	From  ID
 	State string // "sent", or the state of the command's reply
+
+	Type, Target string
 }
 
 // Origins looks up the commands with the given IDs, and adds those of this saga to found.
 func (s Store) Origins(b *pgx.Batch, ids []string, found map[uuid.UUID]Origin) {
 	b.Queue(s.sql(originsSQL), s.Saga, ids).Query(func(rows pgx.Rows) error {
 		var o Origin
-		_, err := pgx.ForEachRow(rows, []any{&o.ID, &o.From.Key, &o.From.Run, &o.Step, &o.Direction, &o.Intent, &o.State}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&o.ID, &o.From.Key, &o.From.Run, &o.Step, &o.Direction, &o.Intent, &o.State, &o.Type, &o.Target}, func() error {
 			found[o.ID] = o
 			return nil
 		})
@@ -150,7 +152,7 @@ UPDATE {schema}.saga_commands c SET state = u.state, code = u.code, reason = u.r
  WHERE c.ctid = r.place`
 
 const originsSQL = `
-SELECT c.command::text, c.key, c.run, c.step, c.direction, c.intent, c.state
+SELECT c.command::text, c.key, c.run, c.step, c.direction, c.intent, c.state, c.type, c.target
   FROM unnest($2::text[]) u(id)
   CROSS JOIN LATERAL (SELECT x.* FROM {schema}.saga_commands x WHERE x.command = u.id::uuid OFFSET 0) c
  WHERE c.saga = $1`

@@ -80,8 +80,8 @@ UPDATE {schema}.sagas SET held = greatest(held - $5, 0),
        stuck_since = CASE stuck WHEN 'handler_missing' THEN NULL ELSE stuck_since END
  WHERE saga = $1 AND key = $2 AND run = $3`
 
-// An early event names a key that has no active run, and may have overtaken the start event. It is stored as an input of
-// run 0, with its log position as the input number.
+// An early event names a key that has no active run, and may have come before the start event. It is stored as an input
+// of run 0, with its log position as the input number.
 
 // AddEarly stores an early event, unless it is already stored.
 func (c *Changes) AddEarly(key string, position int64, in Input) {

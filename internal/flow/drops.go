@@ -1,0 +1,89 @@
+package flow
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+)
+
+// DropCause says why an event that a saga reads has had no effect. Its values are stored.
+type DropCause string
+
+// The causes of drops.
+const (
+	StartDropped    DropCause = "start"     // a run of its key was active
+	DelayedDropped  DropCause = "delayed"   // another delayed command had its key
+	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
+	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
+	AnswerUnmatched DropCause = "unmatched" // its key has no run
+)
+
+// The codes of the findings that drops cause.
+const (
+	CodeStartDropped    = "saga-start-dropped"
+	CodeAnswerEarly     = "saga-answer-early"
+	CodeAnswerUnmatched = "saga-answer-unmatched"
+)
+
+// KeepDrops is how long the count of drops is kept after the last one.
+const KeepDrops = 30 * 24 * time.Hour
+
+// OfStart reports whether the dropped event is a start event.
+func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched }
+
+// Finding describes count drops of events of the given types.
+func (c DropCause) Finding(saga string, count int64, types ...string) finding.Finding {
+	f := finding.Finding{Code: CodeStartDropped, Subject: saga}
+	var noun, reason string
+	switch c {
+	case StartDropped:
+		noun = "start event"
+		reason = "an instance with the same key was running"
+		f.Remedy = "give each event its own instance with saga.StartOnEach, or with saga.StartOnKey and a key of its own"
+	case DelayedDropped:
+		noun = "delayed command"
+		reason = "another one had the same key"
+		f.Remedy = "give each command a key of its own with saga.KeyedBy, and let Unless return that key"
+	case TargetMissing:
+		noun = "delayed command"
+		reason = "saga.When returned no target"
+		f.Remedy = "return a target, or pass saga.KeyedBy; to skip an event, return the zero command"
+	case AnswerEarly:
+		f.Code = CodeAnswerEarly
+		noun = "answer"
+		reason = "the start event was recorded later"
+		f.Remedy = "record the start event first, or let it carry what is already known; `daybook saga answer` delivers an answer to a running instance"
+	default:
+		f.Code = CodeAnswerUnmatched
+		noun = "answer"
+		reason = "no instance had the key"
+		f.Remedy = `let saga.KeyOf return the key with which the instance starts, or "" for an event that concerns none`
+	}
+	if count != 1 {
+		noun += "s"
+	}
+	f.Cause = fmt.Sprintf("saga %q has dropped %d %s (%s), because %s", saga, count, noun, strings.Join(types, ", "), reason)
+	f.Remedy += fmt.Sprintf("; if this is intended, add %q to Config.Accept", f.ID())
+	return f
+}
+
+// StartDropCause returns the cause with which m drops a start event whose key is taken.
+func StartDropCause(m Machine) DropCause {
+	if m.Kind() == "after" {
+		return DelayedDropped
+	}
+	return StartDropped
+}
+
+// IgnoredStart reports whether a reaction has ignored a start event of the instance's own key.
+func IgnoredStart(m Machine, i *Instance, in Input, fx Effects) bool {
+	// An event that reaches an ended run by its cause goes on to start the next run.
+	if in.Event == nil || fx.Ignored == 0 || fx.Duplicate || in.Origin != (Origin{}) && i.HasEnded() {
+		return false
+	}
+	key, starts, err := m.Starts(in.Event, in.Payload)
+	return err == nil && starts && tenancy.Prefix(i.KeyTenant, key) == i.Key
+}

@@ -1,0 +1,92 @@
+package runtime
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// For each cause, a process logs the first dropLines drops of a saga, and then at most one in dropLogInterval.
+const (
+	dropLines       = 10
+	dropLogInterval = time.Minute
+)
+
+// drop is an event that has had no effect, although it is no duplicate.
+type drop struct {
+	store.DropKind
+	key   string
+	event uuid.UUID
+}
+
+// drop counts an event with the transaction, and logs it after the commit.
+func (t *txn) drop(cause flow.DropCause, key string, e *eventstore.RecordedEvent) {
+	t.drops = append(t.drops, drop{t.dropKind(cause, e.Type), key, e.ID})
+}
+
+func (t *txn) saveDrops() {
+	for _, d := range t.drops {
+		t.changes.Drop(d.DropKind)
+	}
+}
+
+// dropKind says how this process's definition treats dropped events of a type. A new version may correct a key function,
+// but not a key that has another source.
+func (sg *Saga) dropKind(cause flow.DropCause, eventType string) store.DropKind {
+	kind := store.DropKind{Cause: cause, Type: eventType, Accepted: sg.accepts(cause.Finding(sg.name, 0))}
+	kind.Routing = fmt.Sprint("version ", sg.newest.Version())
+	if source := sg.routing.KeySources[eventType]; cause.OfStart() && source != flow.KeyFromFunction {
+		kind.Routing = string(source)
+	}
+	return kind
+}
+
+func (sg *Saga) accepts(f finding.Finding) bool {
+	found := []finding.Finding{f}
+	finding.Accept(found, sg.cfg.Accept)
+	return found[0].Accepted
+}
+
+// dropLog limits the log lines about drops.
+type dropLog struct {
+	mu      sync.Mutex
+	byCause map[flow.DropCause]dropTally
+}
+
+type dropTally struct {
+	count    int64
+	loggedAt time.Time
+}
+
+// add counts a drop. It returns the count of this process, and whether the drop is to be logged.
+func (l *dropLog) add(cause flow.DropCause, now time.Time) (count int64, due bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byCause == nil {
+		l.byCause = map[flow.DropCause]dropTally{}
+	}
+	tally := l.byCause[cause]
+	tally.count++
+	due = tally.count <= dropLines || now.Sub(tally.loggedAt) >= dropLogInterval
+	if due {
+		tally.loggedAt = now
+	}
+	l.byCause[cause] = tally
+	return tally.count, due
+}
+
+// logDrops logs the drops of a committed transaction.
+func (sg *Saga) logDrops(drops []drop) {
+	for _, d := range drops {
+		if count, due := sg.dropLog.add(d.Cause, time.Now()); due && !d.Accepted {
+			finding.Log(sg.log.With("key", d.key, "event", d.event), d.Cause.Finding(sg.name, count, d.Type))
+		}
+	}
+}
