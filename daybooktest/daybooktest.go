@@ -55,7 +55,8 @@ type App struct {
 // then raised by the connections that the keys need.
 func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Helper()
-	if cfg.Logger == nil {
+	ownLogger := cfg.Logger != nil
+	if !ownLogger {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
 	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
@@ -99,7 +100,11 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 			t.Error(err)
 		}
 	})
-	return &App{App: app, Pool: pool, cfg: &cfg}
+	running := &App{App: app, Pool: pool, cfg: &cfg}
+	if ownLogger {
+		running.logDrops(t)
+	}
+	return running
 }
 
 // Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test, naming the cause, if a handler

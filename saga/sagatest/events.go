@@ -31,9 +31,11 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 	e := s.route(method, in)
 	if s.instance == nil {
 		if !e.starts {
-			s.fatalf("%s: %T is not a start event, and no instance has started: deliver a start event first", method, event)
+			s.keepPreceding(method, e)
+			return
 		}
 		s.begin(method, e.startKey, in)
+		s.deliverPreceding(method)
 		return
 	}
 	key := s.instance.Key
@@ -54,8 +56,11 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 	case byCause:
 	case starts, e.ByKey:
 		s.react(method, e.Input)
+	case e.starts && s.instance.HasEnded() && s.parts.Routing.OnlyEventIDs():
+		s.begin(method, e.startKey, in)
 	case e.starts:
-		s.fatalf("%s: %T starts instance %q, want %q: a scenario follows only one key", method, event, e.startKey, key)
+		s.fatalf("%s: %T starts instance %q, want %q: a scenario follows only one key, so test overlapping instances with package daybooktest",
+			method, event, e.startKey, key)
 	case len(e.keys) > 0:
 		s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, event, e.keys[0], key)
 	default:

@@ -45,6 +45,9 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded
 	s.applyEffects(fx)
+	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
+		s.reportDrop(method, flow.StartDropCause(s.parts.Machine), in)
+	}
 	s.endElapsedPauses(method, fx.Timers)
 	return nil
 }

@@ -35,7 +35,10 @@ type Scenario struct {
 	timers       map[string]time.Time // due times by timer name
 	timerActions map[string]string    // by timer name, a description of its effect
 
-	startEvent *eventstore.RecordedEvent // of the instance
+	startEvent   *eventstore.RecordedEvent // of the instance
+	startPayload any
+	preceding    []routedEvent // the answers that were delivered before the first start
+	failOnDrops  bool
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
 	commandsByID map[uuid.UUID]*sentCommand
@@ -177,13 +180,14 @@ func (s *Scenario) record(method string, event any) (*eventstore.RecordedEvent, 
 func (s *Scenario) begin(method, key string, in flow.Input) {
 	s.t.Helper()
 	ref := flow.Ref{Saga: s.def.Name(), Key: key, Run: 1}
-	if s.instance != nil {
+	if s.instance != nil && s.instance.Key == key {
 		ref.Run = s.instance.Run + 1
 	}
 	if len(s.timers) > 0 { // a manager would continue both runs
 		s.fatalf("%s: %T starts a new run, but the last was reopened and still has timers (%s): a scenario follows only one run, so finish that first",
 			method, in.Payload, s.timerNames())
 	}
+	s.startPayload = in.Payload
 	s.startEvent = in.Event
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)

@@ -1,0 +1,296 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+type prepaid struct{ Order string }
+
+func newPrepaid(e saga.Event[apptest.Placed]) prepaid { return prepaid{e.Stream.ID} }
+
+// paidFor maps a payment in the stream "1" or "for-1" to order 1.
+func paidFor(e saga.Event[apptest.Paid]) string { return strings.TrimPrefix(e.Stream.ID, "for-") }
+
+func awaitPayment(name string, version int, start saga.Start[prepaid], key func(saga.Event[apptest.Paid]) string) saga.Definition {
+	return saga.Define(saga.Process[prepaid]{
+		Name: name, Version: version, Events: apptest.Events, Start: start,
+		Steps: []saga.Step[prepaid]{{
+			Name: "payment", Do: saga.Wait[prepaid](), Deadline: 1000 * time.Hour,
+			Succeeded: []saga.Answer[prepaid]{saga.OnKey(saga.KeyOf(key), func(s prepaid, _ saga.Event[apptest.Paid]) prepaid { return s })},
+			Undo:      saga.Send(func(s prepaid) (string, apptest.Ship) { return "refund-" + s.Order, apptest.Ship{} }),
+		}},
+	})
+}
+
+func sendEach(t *testing.T, ctx context.Context, app *daybook.App, id string, commands ...any) {
+	t.Helper()
+	for _, c := range commands {
+		_, err := app.Send(ctx, id, c)
+		livetest.Check(t, err)
+	}
+}
+
+const (
+	dropCountsSQL = "SELECT concat_ws(' ', saga, cause, count) FROM daybook.saga_drops ORDER BY saga, cause"
+	runStatesSQL  = "SELECT key || ' ' || state FROM daybook.sagas WHERE saga = 'prepay' ORDER BY key, run"
+)
+
+func wantColumn(t *testing.T, pool *pgxpool.Pool, sql string, want ...string) {
+	t.Helper()
+	if got := livetest.QueryColumn[string](t, pool, sql); !slices.Equal(got, want) {
+		t.Errorf("%s:\n got %q\nwant %q", sql, got, want)
+	}
+}
+
+// runSagaRelease runs a release until stop is called.
+func runSagaRelease(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, definitions ...saga.Definition) (app *daybook.App, stop func()) {
+	t.Helper()
+	cfg.MaxConns = apptest.FewConns
+	app = daybook.New(pool, cfg)
+	t.Cleanup(app.Close)
+	apptest.RegisterOrders(app)
+	app.Sagas(definitions...)
+	livetest.Check(t, app.Migrate(t.Context()))
+	return app, livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+}
+
+func TestDroppedStartsWarnUntilAcceptedOrCorrected(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	var log livetest.LogBuffer
+	wantWarning := func(want string) {
+		t.Helper()
+		status, err := overview.Read(t.Context(), pool, "")
+		livetest.Check(t, err)
+		got := ""
+		for _, p := range status.Problems {
+			if p.Kind == overview.Findings && p.Severity == overview.Warning {
+				got = p.Summary
+			}
+		}
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("status warns of %q, want %q", got, want)
+		}
+	}
+	place := func(n int, accept string, definitions ...saga.Definition) {
+		app, stop := runSagaRelease(t, pool, daybook.Config{Strict: true, Accept: strings.Fields(accept), Logger: log.Logger()}, definitions...)
+		sendEach(t, t.Context(), app, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, n)...)
+		livetest.Check(t, apptest.WaitIdle(t, app))
+		stop()
+	}
+	v1 := awaitPayment("prepay", 1, saga.StartOn(newPrepaid), paidFor)
+	v2 := awaitPayment("prepay", 2, saga.StartOn(newPrepaid), paidFor)
+	v3 := awaitPayment("prepay", 3, saga.StartOnEach(newPrepaid), paidFor)
+
+	place(3, "", v1)
+	wantWarning(`saga "prepay" has dropped 2 start events (order.placed)`)
+	place(1, "saga-start-dropped:prepay", v1)
+	wantWarning("")
+	if n := strings.Count(log.String(), "saga.StartOnEach"); n != 2 {
+		t.Errorf("got %d warnings, want 2:\n%s", n, log.String())
+	}
+	place(1, "", v1, v2)
+	wantWarning("has dropped 4 start events")
+	place(2, "", v1, v2, v3)
+	wantWarning("")
+	wantColumn(t, pool, "SELECT version::text FROM daybook.sagas ORDER BY 1", "1", "3", "3")
+}
+
+type remindPayer struct {
+	Person string `privacy:"subject"`
+	Text   string `privacy:"personal"`
+}
+
+// endingTB collects the errors of its cleanup function.
+type endingTB struct {
+	testing.TB
+	end    func()
+	errors string
+}
+
+func (e *endingTB) Cleanup(f func())                  { e.end = f }
+func (e *endingTB) Errorf(format string, args ...any) { e.errors += fmt.Sprintf(format, args...) }
+
+func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
+	t.Parallel()
+	remind := func(name, to string) saga.Definition {
+		return saga.After(name, time.Hour, apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, remindPayer) {
+			return to, remindPayer{"ann", fmt.Sprint("pay ", e.Payload.Cents)}
+		}), saga.Unless())
+	}
+	flow := func(name string, reaction saga.Reaction[prepaid]) saga.Definition {
+		return saga.Define(saga.Flow[prepaid]{
+			Name: name, Version: 1, Events: apptest.Events, Start: saga.StartOn(newPrepaid), Reactions: []saga.Reaction[prepaid]{reaction},
+		})
+	}
+	idle := func(s prepaid, _ saga.Event[apptest.Placed], _ *saga.Effects) prepaid { return s }
+	var log livetest.LogBuffer
+	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), Accept: []string{"saga-start-dropped:flow"}}, func(app *daybook.App) {
+		apptest.RegisterOrders(app)
+		daybook.Handle(app, "remind", func(context.Context, string, remindPayer) (bus.Reply, error) { return bus.Reply{}, nil })
+		app.Sagas(
+			remind("remind", "ann"), remind("no-target", ""),
+			flow("flow", saga.React(idle)),
+			flow("collects", saga.ReactKey(saga.KeyOf(func(e saga.Event[apptest.Placed]) string { return e.Stream.ID }), idle)),
+			awaitPayment("paused", 1, saga.StartOn(newPrepaid), paidFor),
+			awaitPayment("each", 1, saga.StartOnEach(newPrepaid), paidFor))
+	})
+	ctx := t.Context()
+	operator := admin.Operator{DB: app.Pool, Actor: "operator", Reason: "test"}
+	sendEach(t, ctx, app.App, "1", apptest.Place{Cents: 5})
+	app.Settle(t)
+	_, err := operator.Pause(ctx, admin.Of("paused", "1"))
+	livetest.Check(t, err)
+	app.Settle(t)
+	sendEach(t, ctx, app.App, "1", apptest.Place{Cents: 5}, apptest.Pay{}, apptest.Place{Cents: 6})
+	app.Settle(t)
+	_, err = operator.Resume(ctx, admin.Of("paused", "1"), false)
+	livetest.Check(t, err)
+	app.Settle(t)
+	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 1", "flow start 2", "no-target target 3", "paused start 2", "remind delayed 1")
+
+	tb := &endingTB{TB: t}
+	app.FailOnDrops(tb)
+	tb.end()
+	if !strings.Contains(tb.errors, `saga "remind" has dropped 1 delayed command`) || strings.Contains(tb.errors, `"flow"`) {
+		t.Errorf("FailOnDrops reports %q, want the drops that are not accepted", tb.errors)
+	}
+	found, err := app.Findings(ctx)
+	livetest.Check(t, err)
+	if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-start-dropped:flow" && f.Accepted }) {
+		t.Errorf("got the findings %v, want the accepted one too", found)
+	}
+}
+
+func TestAnswerBeforeItsStartCountsOrIsReported(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	ctx := t.Context()
+	var log livetest.LogBuffer
+	var hours atomic.Int64
+	cfg := daybook.Config{Logger: log.Logger(), Clock: func() time.Time { return time.Now().Add(time.Duration(hours.Load()) * time.Hour) }}
+	prepay := awaitPayment("prepay", 1, saga.StartOn(newPrepaid), paidFor)
+	app, stop := runSagaRelease(t, pool, cfg, prepay)
+	place := apptest.Place{Cents: 5}
+
+	sendEach(t, ctx, app, "for-old", apptest.Pay{})
+	hours.Store(2)
+	sendEach(t, ctx, app, "again", place)
+	for _, id := range []string{"for-stored", "same", "for-again", "for-again", "for-never", "for-deleted"} {
+		sendEach(t, ctx, app, id, apptest.Pay{})
+	}
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	wantColumn(t, pool, "SELECT sequence FROM daybook.lagging_identities()")
+	_, err := app.DeleteStream(ctx, eventstore.NewStreamID("order", "for-deleted"), "operator", "test")
+	livetest.Check(t, err)
+	stop()
+
+	app, stop = runSagaRelease(t, pool, cfg, prepay)
+	for _, id := range []string{"old", "stored", "same", "again"} {
+		sendEach(t, ctx, app, id, place)
+	}
+	write := func(id string, event any) eventstore.Write {
+		data, err := apptest.Events.Encode(event)
+		livetest.Check(t, err)
+		return eventstore.To(eventstore.NewStreamID("order", id), eventstore.AnyVersion, data)
+	}
+	_, err = app.Store().Append(ctx, write("for-one-batch", apptest.Paid{}), write("one-batch", apptest.Placed{Cents: 5}))
+	livetest.Check(t, err)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	stop()
+	wantColumn(t, pool, runStatesSQL, "again completed", "again running", "old running", "one-batch completed", "same running", "stored completed")
+	wantColumn(t, pool, dropCountsSQL, "prepay early 3")
+	wantColumn(t, pool, "SELECT key FROM daybook.saga_history WHERE text LIKE '%before the start event' ORDER BY 1", "again", "old", "same")
+	wantColumn(t, pool, "SELECT key FROM daybook.saga_inputs", "never")
+	if text := log.String(); !strings.Contains(text, "1 answer (order.paid)") || !strings.Contains(text, "key=same") {
+		t.Errorf("the log does not name the type and the instance:\n%s", text)
+	}
+
+	hours.Store(27)
+	runSagaRelease(t, pool, cfg, prepay) // a manager cleans up when it starts
+	livetest.Until(t, pool, "the answer has expired", "SELECT count(*) = 0 FROM daybook.saga_inputs")
+	wantColumn(t, pool, dropCountsSQL, "prepay early 3", "prepay unmatched 1")
+}
+
+func TestAnswerThatItsStartHasOvertakenCounts(t *testing.T) {
+	t.Parallel()
+	var repaired atomic.Bool
+	key := func(e saga.Event[apptest.Paid]) string {
+		if !repaired.Load() {
+			panic("broken")
+		}
+		return paidFor(e)
+	}
+	pool := pgtest.New(t)
+	app, _ := runSagaRelease(t, pool, oneAttempt(), awaitPayment("prepay", 1, saga.StartOn(newPrepaid), key))
+	sendEach(t, t.Context(), app, "for-1", apptest.Pay{})
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Until(t, pool, "the order has overtaken the parked payment",
+		"SELECT EXISTS (TABLE daybook.sagas) AND EXISTS (SELECT FROM daybook.letters WHERE state = 'parked')")
+
+	repaired.Store(true)
+	letters, err := deadletter.New(pool, deadletter.Config{})
+	livetest.Check(t, err)
+	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-prepay"}), deadletter.Options{Actor: "operator", Reason: "test"})
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the payment is redriven", "SELECT count(*) = 0 FROM daybook.parked")
+	wantColumn(t, pool, runStatesSQL, "1 completed")
+}
+
+func TestAdoptionNamesTheAnswersThatItLeavesBehind(t *testing.T) {
+	t.Parallel()
+	prepay := awaitPayment("prepay", 1, saga.StartOn(newPrepaid), paidFor)
+	var log livetest.LogBuffer
+	old, _ := runSagaRelease(t, pgtest.New(t), daybook.Config{}, prepay)
+	shared, _ := runSagaRelease(t, pgtest.New(t), daybook.Config{Tenants: true, Logger: log.Logger()}, prepay)
+	sendEach(t, t.Context(), old, "for-812", apptest.Pay{})
+	livetest.Check(t, apptest.WaitIdle(t, old))
+	livetest.Check(t, shared.Tenants().Adopt(t.Context(), "acme", old))
+	if want := "saga=prepay count=1 latest_keys=[812]"; !strings.Contains(log.String(), want) {
+		t.Errorf("the log lacks %q:\n%s", want, log.String())
+	}
+}
+
+func TestReactorWhoseCommandsAreAllRefusedIsLogged(t *testing.T) {
+	t.Parallel()
+	type pack struct{}
+	var log livetest.LogBuffer
+	app := daybooktest.Start(t, daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns}, func(app *daybook.App) {
+		daybook.Command(app, "order.pack", apptest.RegisterOrders(app), func(_ pack, o apptest.Order) ([]apptest.Event, error) {
+			if o.Status == "" {
+				return nil, bus.Refuse("not-placed", errors.New("the order is not placed"))
+			}
+			return nil, nil
+		})
+		app.Sagas(
+			saga.NewReactor("wrong", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, pack) { return e.Stream.String(), pack{} })),
+			saga.NewReactor("right", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, pack) { return e.Stream.ID, pack{} })))
+	})
+	sendEach(t, t.Context(), app.App, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, 5)...)
+	app.Settle(t)
+	livetest.Eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "saga=wrong target=order-order-1 refusal=not-placed") }, log.String)
+	if n := strings.Count(log.String(), "code=saga-commands-refused"); n != 1 {
+		t.Errorf("got %d warnings, want 1:\n%s", n, log.String())
+	}
+}

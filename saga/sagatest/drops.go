@@ -1,0 +1,60 @@
+package sagatest
+
+import (
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// FailOnDrops makes the scenario fail if the saga drops a start event, a delayed command, or an answer that precedes its
+// start. By default it only logs them, because a saga may drop events on purpose.
+func (s *Scenario) FailOnDrops() *Scenario {
+	s.failOnDrops = true
+	return s
+}
+
+func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input) {
+	s.t.Helper()
+	f := cause.Finding(s.def.Name(), 1, in.Event.Type)
+	const format = "%s: %s: %s\n  started by: %T%+[4]v\n  dropped:    %T%+[5]v"
+	if s.failOnDrops {
+		s.fatalf(format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
+	}
+	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
+}
+
+// keepPreceding keeps an event that is delivered before the first start. Only the success of a Wait can count.
+func (s *Scenario) keepPreceding(method string, e routedEvent) {
+	s.t.Helper()
+	if checker, ok := s.parts.Machine.(flow.TargetChecker); ok && checker.LacksTarget(e.Event, e.Payload) {
+		f := flow.TargetMissing.Finding(s.def.Name(), 1, e.Event.Type)
+		s.fatalf("%s: %s: %s", method, f.Cause, f.Remedy)
+	}
+	const format = "%s: %T is not a start event, and no instance has started: deliver a start event first"
+	if len(e.keys) == 0 || !slices.Contains(s.parts.Routing.Awaited, e.Event.Type) {
+		s.fatalf(format, method, e.Payload)
+	}
+	s.preceding = append(s.preceding, e)
+	s.t.Cleanup(func() {
+		if s.instance == nil && !s.t.Failed() {
+			s.t.Errorf("sagatest: "+format, method, e.Payload)
+		}
+	})
+}
+
+// deliverPreceding passes the kept events to the instance that has just started, as a manager does.
+func (s *Scenario) deliverPreceding(method string) {
+	s.t.Helper()
+	for _, e := range s.preceding {
+		e.Now = s.now
+		e.ByKey = true
+		switch {
+		case !slices.Contains(e.keys, s.instance.Key):
+			s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, e.Payload, e.keys[0], s.instance.Key)
+		case s.parts.Routing.Counts(e.Event, s.startEvent):
+			s.react(method, e.Input)
+		default:
+			s.reportDrop(method, flow.AnswerEarly, e.Input)
+		}
+	}
+}

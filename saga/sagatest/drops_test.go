@@ -1,0 +1,82 @@
+package sagatest_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/sagatest"
+)
+
+var seenKey = saga.KeyOf(func(e saga.Event[seen]) string { return e.Payload.Key })
+
+func askLater(to string, options ...saga.AfterOption) saga.Definition {
+	when := saga.When(func(e saga.Event[given]) (string, ask) { return to, ask(e.Payload) })
+	return saga.After("later", time.Minute, eventsConsumer, when, saga.Unless(seenKey), options...)
+}
+
+func awaitSeen(p *saga.Process[talk]) {
+	p.Steps = []saga.Step[talk]{{Name: "seen", Do: saga.Wait[talk](), Succeeded: p.Steps[1].Succeeded, Deadline: time.Hour, NothingToUndo: "only waits"}}
+}
+
+func TestFailOnDrops(t *testing.T) {
+	t.Parallel()
+	type scenario = *sagatest.Scenario
+	byText := saga.KeyedBy(saga.KeyOf(func(e saga.Event[given]) string { return e.Payload.Text }))
+	waits := defineTalk(awaitSeen)
+	each := defineTalk(func(p *saga.Process[talk]) {
+		p.Start = saga.StartOnEach(func(saga.Event[asked]) talk { return talk{} })
+		p.Steps = p.Steps[:1]
+		p.Completed = saga.Command[talk]{}
+	})
+	for name, c := range map[string]struct {
+		def  saga.Definition
+		run  func(scenario)
+		want string
+	}{
+		"second start":      {definition, func(s scenario) { s.Given(asked{}, asked{}) }, "saga.StartOnEach"},
+		"an instance each":  {each, func(s scenario) { s.Given(asked{}, given{}).ThenCompleted().Given(asked{}).ThenAwaits("first") }, ""},
+		"different command": {askLater("ada"), func(s scenario) { s.Given(given{"a"}, given{"b"}) }, "given{Text:a}\n  dropped:    sagatest_test.given{Text:b}"},
+		"equal command":     {askLater("ada"), func(s scenario) { s.Given(given{"a"}, given{"a"}) }, ""},
+		"equal command, after the first was sent": {askLater("ada"), func(s scenario) {
+			s.Given(given{"a"}).After(time.Minute).ThenSends(ask{"a"}).WhenKeyed(given{"a"})
+		}, "saga.KeyedBy"},
+		"no target":            {askLater(""), func(s scenario) { s.Given(given{"a"}) }, "returned no target"},
+		"cancelled by its key": {askLater("ada", byText), func(s scenario) { s.Given(given{"a"}, seen{"a"}).ThenCompleted() }, ""},
+		"key after a spread": {askLater("ada", saga.Spread(time.Minute), byText), func(s scenario) {
+			s.Given(given{"a"}).After(time.Minute).ThenNothing().After(time.Minute).ThenSends(ask{"a"})
+		}, ""},
+		"key of another event": {askLater("ada", saga.KeyedBy(seenKey)), func(scenario) {}, "KeyedBy has a key of sagatest_test.seen"},
+		"answer in another stream": {waits, func(s scenario) {
+			s.In("eye-7").Given(seen{"1"}).After(time.Hour).In("talk-1").When(asked{}).ThenCompleted()
+		}, ""},
+		"old answer": {waits, func(s scenario) {
+			s.In("eye-7").Given(seen{"1"}).After(time.Hour + time.Second).In("talk-1").When(asked{})
+		}, "the start event was recorded later"},
+		"answer in the same stream": {waits, func(s scenario) { s.Given(seen{"1"}, asked{}) }, "the start event was recorded later"},
+		"answer without a start":    {waits, func(s scenario) { s.Given(seen{"1"}) }, "no instance has started"},
+	} {
+		got := failureOutput(t, c.def, func(s scenario) { c.run(s.FailOnDrops()) })
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got the failure %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+type loggingTB struct {
+	testing.TB
+	log string
+}
+
+func (l *loggingTB) Logf(format string, args ...any) { l.log += fmt.Sprintf(format, args...) }
+
+func TestDropsAreLoggedByDefault(t *testing.T) {
+	t.Parallel()
+	tb := &loggingTB{TB: t}
+	sagatest.For(tb, definition).Given(asked{}, asked{}).ThenAwaits("first")
+	if want := `saga "talk" has dropped 1 start event (asked)`; !strings.Contains(tb.log, want) {
+		t.Errorf("got the log %q, want %q", tb.log, want)
+	}
+}
