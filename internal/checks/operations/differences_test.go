@@ -44,7 +44,7 @@ var differences = map[string][]difference{
 		{target, "*/views/global view of *", is("ErrNotFound"), "a global view is rebuilt without its events"},
 		{target, "*/{sagas,held timers}/instance *", is("ErrNoInstance"), "its sagas are removed, and not compensated"},
 		{target, "finished/*/* accepted", is("false"), "an operator finds no work of it"},
-		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,tags,windows,messaging,letters,sagas,retried writes,* commands}/*", is("ErrUnknownTenant"),
+		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,tags,windows,messaging,letters,sagas,retried writes,dropped events,* commands}/*", is("ErrUnknownTenant"),
 			"its name is never used again"},
 	},
 
@@ -60,6 +60,7 @@ var differences = map[string][]difference{
 		{everyTenant, "continued/effects/inbox received price 1", is("once"), otherInbox},
 		{everyTenant, "waiting/messaging/parked letters", is(absent), "a file has no messages"},
 		{everyTenant, "*/{sagas,held timers}/instance *", is("ErrNoInstance"), "a file has no sagas"},
+		{everyTenant, "*/dropped events/events in the history", is("2"), "a file has no sagas"},
 		{everyTenant, "{waiting,finished}/queued commands/state of keyed", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/state of {bad,queued} *", is("ErrNoOperation"), "a file has no queued commands"},
 		{everyTenant, "*/* commands/error of *", is(absent), "a file has no queued commands"},

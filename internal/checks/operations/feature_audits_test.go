@@ -9,6 +9,8 @@ import (
 
 // acceptedFindings are the risks that the shop takes on purpose. With Config.Strict, any other fails a start or an erasure.
 var acceptedFindings = []string{
+	"saga-start-dropped:pickup", "saga-answer-early:pickup",
+	"saga-answer-unmatched", // an export has no instances
 	"tag-omitted:note:account.carried", "tenants-share-table:statements", "tenant-reads-unconfined",
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",

@@ -1,0 +1,71 @@
+package operations
+
+import (
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/saga"
+)
+
+type (
+	ParcelEvent any
+	Announced   struct{}
+	Collected   struct {
+		Parcel string
+		Person string `privacy:"subject"`
+		Email  string `privacy:"personal"`
+	}
+	Announce Announced
+	Collect  Collected
+)
+
+func (Announce) Decide(int) ([]ParcelEvent, error)  { return []ParcelEvent{Announced{}}, nil }
+func (c Collect) Decide(int) ([]ParcelEvent, error) { return []ParcelEvent{Collected(c)}, nil }
+
+var (
+	parcelEvents = eventstore.NewCatalog(eventstore.TypeOf[Announced]("parcel.announced"), eventstore.TypeOf[Collected]("parcel.collected"))
+	parcelType   = aggregate.Define("parcel", func(n int, _ ParcelEvent) int { return n + 1 }, parcelEvents)
+
+	pickup = saga.Define(saga.Process[Collected]{
+		Name: "pickup", Version: 1, Events: parcelEvents,
+		Start: saga.StartOn(func(saga.Event[Announced]) Collected { return Collected{Person: "bob"} }),
+		Steps: []saga.Step[Collected]{{
+			Name: "collection", Do: saga.Wait[Collected](), Deadline: time.Hour, NothingToUndo: "only waits",
+			Succeeded: []saga.Answer[Collected]{saga.OnKey(
+				saga.KeyOf(func(e saga.Event[Collected]) string { return e.Payload.Parcel }),
+				func(_ Collected, e saga.Event[Collected]) Collected { return e.Payload })},
+		}},
+	})
+)
+
+// droppedEvents has the count of a dropped start event, and an answer that waits for its start event.
+var droppedEvents = feature{
+	name: "dropped events",
+	register: func(s *shop) {
+		parcels := daybook.Aggregate(s.App, parcelType)
+		daybook.Command(s.App, "parcel.announce", parcels, Announce.Decide)
+		daybook.Command(s.App, "parcel.collect", parcels, Collect.Decide)
+		s.Sagas(saga.FromNow(pickup))
+	},
+	fill: func(t *tenant) {
+		t.mustSend("twice", Announce{})
+		t.mustSend("twice", Announce{})
+		t.mustSend("twice", Collect{"twice", "ann", t.email("ann")})
+		t.mustSend("counter", Collect{"early", "ann", t.email("ann")})
+		t.catchUp()
+		// Other features advance the clock by days, in which the answer would expire.
+		livetest.Exec(t, t.shop().pool, "UPDATE daybook.saga_inputs SET arrived_at = $1 WHERE saga = 'pickup'", midnight.AddDate(1, 0, 0))
+	},
+	finish: func(t *tenant) {
+		_, err := t.send("early", Announce{})
+		t.note("announce", "done", err)
+		_, err = t.send("early", Collect{"early", "bob", t.email("bob")})
+		t.note("collect again", "done", err)
+		t.catchUp()
+		const sql = "SELECT count(DISTINCT event) FROM daybook.saga_history WHERE saga = 'pickup' AND key = $1"
+		t.note("events in the history", livetest.QueryValue[int](t, t.shop().pool, sql, t.sagaKey("early")), err)
+	},
+}
