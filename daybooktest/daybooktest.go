@@ -32,8 +32,8 @@ const (
 	settleTimeout = time.Minute
 	// quickPoll replaces polling intervals that would make tests wait for seconds.
 	quickPoll = 20 * time.Millisecond
-	// commandAttempts is the default of Commands.Attempts. Setting it turns off the App's default of Commands.RetryFor.
-	commandAttempts = 5
+	// commandTimeout is the default of Commands.Timeout. Setting it turns off the App's default of Commands.RetryFor.
+	commandTimeout = 30 * time.Second
 )
 
 // App is a running application under test.
@@ -62,7 +62,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
 	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
 	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quickPoll)
-	cfg.Commands.Attempts = cmp.Or(cfg.Commands.Attempts, commandAttempts)
+	cfg.Commands.Timeout = cmp.Or(cfg.Commands.Timeout, commandTimeout)
 	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quickPoll)
 	if cfg.Privacy.KMS == nil {
 		keyset := filepath.Join(t.TempDir(), "keyset.json")
