@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
@@ -20,6 +21,7 @@ type Boundary[S any] struct{ core boundary }
 // boundary is the untyped core of a [Boundary].
 type boundary struct {
 	tag     string
+	state   stateType
 	catalog *eventstore.Catalog
 	types   []string                                // the current types that evolve receives
 	stored  []string                                // types, and the types that they replace
@@ -52,7 +54,8 @@ func NewTimedBoundary[S, E any](tag string, evolve func(state S, event E, record
 	if evolve != nil {
 		b.core.evolve = func(state stateBox, event any, at time.Time) stateBox {
 			pointer := open[S](state)
-			*pointer = evolve(*pointer, event.(E), at)
+			typed, _ := event.(E) // the replay checks also pass nil
+			*pointer = evolve(*pointer, typed, at)
 			return stateBox{pointer}
 		}
 	}
@@ -91,6 +94,7 @@ func (b *boundary) setUp(state stateType, event reflect.Type, types []eventstore
 		}
 	}
 	b.stored = catalog.StoredTypes(b.types...)
+	b.state = state
 	b.cache = newBoundaryCache(state)
 }
 
@@ -166,12 +170,18 @@ func (b *boundary) read(w *Work, store taggedReader, q tagging.Query) (state sta
 // readAll folds all stored events that q selects.
 func (b *boundary) readAll(w *Work, store taggedReader, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
 	condition.Query = q
+	var read *replaycheck.Read
+	if checker := w.checker(); checker != nil {
+		read = new(replaycheck.Read)
+		defer checker.NoteRead(b.replayFold(q.Key), read)
+	}
 	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
 			return nil
 		}
 		condition.Seen.Add(e.Position.Ordinal())
 		b.notePersonal(e)
+		read.Add(e)
 		state, err = b.fold(state, q.Key, e)
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // Loaded is the state of an aggregate at a version. The caller owns the state.
@@ -100,6 +101,9 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	})
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
+	}
+	if checker := replaycheck.Of(r.store); checker != nil {
+		checker.NoteAggregate(r.typ.replayFold())
 	}
 	return state.state, state.version, nil
 }

@@ -62,6 +62,7 @@ func (m memberRef) state() (stateBox, error) {
 		return stateBox{}, err
 	}
 	m.m.stateObserved = true
+	m.m.guardState()
 	return m.m.state, nil
 }
 

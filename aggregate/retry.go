@@ -245,6 +245,7 @@ func (c *command) decide(ctx context.Context) error {
 		return ahead.err
 	}
 	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
+	w.observer = c.config.observer
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

@@ -17,7 +17,8 @@ import (
 type Work struct {
 	ctx       context.Context // the context of the Transact call, which the Work never outlives
 	store     Store
-	tenant    string // empty in a store without tenants
+	observer  eventstore.Observer // may be nil
+	tenant    string              // empty in a store without tenants
 	operation string
 	members   map[eventstore.StreamID]*member
 	order     []*member              // members in order of first use

@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // member is the untyped core of a [Member]. It holds the pending events for one attempt only, so a later command
@@ -24,7 +25,8 @@ type member struct {
 	periodStart   int         // see [eventstore.Write.PeriodStart]
 	resumePoint   resumePoint // an immutable copy of base; valid if canMerge
 	canMerge      bool
-	outdated      bool // base is known to be behind the stream
+	outdated      bool               // base is known to be behind the stream
+	guard         *replaycheck.Guard // see guardState
 }
 
 // load loads the aggregate on first use. On a retry it reads only the events that the previous attempt did not see.
@@ -91,7 +93,9 @@ func (m *member) decide(decide decider) error {
 		m.stateObserved = true
 		return &eventstore.ClosedError{Stream: m.id}
 	}
+	m.guardState()
 	events, err := decide(m.state)
+	m.checkGuard("a decision")
 	if err != nil || len(events) == 0 {
 		m.stateObserved = true // the caller may act on this result, which depends on the state
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 
@@ -22,6 +23,7 @@ type Scenario[S, E any] struct {
 	state   S
 	version eventstore.Version
 	closed  bool
+	journal journal
 
 	decided   bool // When was called
 	unchecked bool // the outcome of the last When has not been checked yet
@@ -33,10 +35,13 @@ type Scenario[S, E any] struct {
 func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
 	s := &Scenario[S, E]{t: t, typ: typ}
+	s.journal.Fold = s.replayFold()
 	t.Cleanup(func() {
+		t.Helper()
 		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then, ThenError or ThenState")
 		}
+		checkReplays(t, s.journal.History)
 	})
 	return s
 }
@@ -55,16 +60,20 @@ func (s *Scenario[S, E]) Given(events ...E) *Scenario[S, E] {
 func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S, E] {
 	s.t.Helper()
 	s.Given()
+	s.journal.begin(&s.state)
 	for i, data := range events {
 		s.version++
-		parts, err := s.typ.Catalog().DecodeAll(eventstore.RecordedEvent{EventData: data, Stream: s.typ.Stream("scenario"), Version: s.version})
+		recorded := eventstore.RecordedEvent{EventData: data, Stream: s.typ.Stream("scenario"), Version: s.version}
+		parts, err := s.typ.Catalog().DecodeAll(recorded)
 		if err != nil {
 			s.t.Fatalf("aggregatetest: GivenStored: event %d: %v", i+1, err)
 		}
 		for _, part := range parts {
 			s.state, s.closed = s.typ.Fold(s.state, part.Payload.(E)), s.typ.Closes(part.Payload.(E))
 		}
+		s.journal.add(recorded)
 	}
+	s.journal.end(&s.state)
 	return s
 }
 
@@ -76,7 +85,11 @@ func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 	s.decided, s.unchecked = true, true
 	s.events, s.err = nil, nil
 	if !s.closed {
+		guard := replaycheck.NewGuard(s.journal.Subject, &s.state)
 		s.events, s.err = decide(s.state)
+		if fault := guard.Changed("the decision"); fault != nil {
+			s.t.Fatalf("aggregatetest: When: %s", fault.Explain())
+		}
 	}
 	if s.closed || s.err == nil && slices.ContainsFunc(s.events[:max(len(s.events)-1, 0)], s.typ.Closes) {
 		s.events, s.err = nil, &eventstore.ClosedError{Stream: s.typ.Stream("scenario")}
@@ -145,15 +158,15 @@ var everything = cmptest.Everything
 // record encodes and decodes each event, checks that it is unchanged, and folds it into the state.
 func (s *Scenario[S, E]) record(step string, events []E) {
 	s.t.Helper()
+	s.journal.begin(&s.state)
 	for i, event := range events {
 		s.version++
 		data, err := s.typ.Catalog().Encode(event)
 		if err != nil {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, cannot be stored: %v", step, i+1, event, err)
 		}
-		decoded, err := s.typ.Catalog().Decode(eventstore.RecordedEvent{
-			EventData: data, Stream: s.typ.Stream("scenario"), Version: s.version,
-		})
+		recorded := eventstore.RecordedEvent{EventData: data, Stream: s.typ.Stream("scenario"), Version: s.version}
+		decoded, err := s.typ.Catalog().Decode(recorded)
 		if err != nil {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, cannot be read back: %v", step, i+1, event, err)
 		}
@@ -167,9 +180,12 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 		if s.closed = s.typ.Closes(readBack); step == "Given" {
 			s.state = s.typ.Fold(s.state, readBack)
 		} else if s.state, s.err = s.typ.Apply(s.state, readBack); s.err != nil {
+			s.journal.diverged = true // the rejected event may have been folded
 			return
 		}
+		s.journal.add(recorded)
 	}
+	s.journal.end(&s.state)
 }
 
 func (s *Scenario[S, E]) requireChecked(step string) {

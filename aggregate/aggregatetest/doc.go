@@ -11,6 +11,9 @@
 // Every event is encoded with the type's catalog and decoded again before it is folded. A scenario therefore also
 // detects events that cannot be stored, or that change when they are read back.
 //
+// A test fails if the live state would differ from a replay. When fails if the decision changes its state. At the end
+// of the test, the events are replayed to detect an Evolve that is not pure, or that matches only a pointer to an event.
+//
 // [ForWork] tests a unit of work in the same style, including its boundaries and unique keys.
 //
 // A scenario does not cover versions, conflicts or metadata. Test those with a repository on

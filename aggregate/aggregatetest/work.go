@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // WorkScenario tests a unit of work against events in any streams. It runs [aggregate.Transact] on a memory store, so
@@ -22,6 +23,9 @@ type WorkScenario struct {
 	store *memory.Store
 	end   eventstore.Position // of the last event in the store
 	at    time.Time           // of the next events; zero for the real time
+
+	checker *replaycheck.Checker
+	log     []eventstore.RecordedEvent
 
 	unchecked bool // the outcome of the last When has not been checked yet
 	appended  []eventstore.RecordedEvent
@@ -37,12 +41,14 @@ type WorkScenario struct {
 //		ThenError(eventstore.ErrTaken)
 func ForWork(t testing.TB) *WorkScenario {
 	t.Helper()
-	s := &WorkScenario{t: t}
+	s := &WorkScenario{t: t, checker: replaycheck.NewChecker(nil)}
 	s.store = memory.New(memory.Config{Clock: s.now})
 	t.Cleanup(func() {
+		t.Helper()
 		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then or ThenError")
 		}
+		checkReplays(t, s.checker.Histories(s.log)...)
 	})
 	return s
 }
@@ -152,13 +158,17 @@ func (s *WorkScenario) run(step string, run func(*aggregate.Work) error) {
 		s.t.Fatalf("aggregatetest: %s: the outcome of the previous When was not checked: call Then or ThenError first", step)
 	}
 	s.appended = nil
-	_, s.err = aggregate.Transact(context.Background(), s.store, run)
+	_, s.err = aggregate.Transact(context.Background(), s.store, run, aggregate.WithObserver(checking{checker: s.checker}))
+	if faults := s.checker.Faults(); len(faults) > 0 {
+		s.t.Fatalf("aggregatetest: %s: %s", step, faults[0].Explain())
+	}
 	for e, err := range s.store.ReadAll(context.Background(), s.end, eventstore.Filter{}) {
 		if err != nil {
 			s.t.Fatalf("aggregatetest: %s: %v", step, err)
 		}
 		s.appended, s.end = append(s.appended, e), e.Position
 	}
+	s.log = append(s.log, s.appended...)
 }
 
 func (s *WorkScenario) check(step string) {

@@ -1,0 +1,63 @@
+package aggregate
+
+import (
+	"cmp"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/tagging"
+)
+
+// checker returns nil, except under a test kit and on a development database. An App learns the kind of its database
+// when it connects, which can happen during the unit of work.
+func (w *Work) checker() *replaycheck.Checker {
+	return cmp.Or(replaycheck.Of(w.store), replaycheck.Of(w.observer))
+}
+
+func (t *definition) replayFold() replaycheck.Fold {
+	return replaycheck.Fold{
+		Subject: replaycheck.Subject{Kind: "aggregate", Name: t.category},
+		Catalog: t.catalog,
+		Start: func() replaycheck.Run {
+			state := t.state.clone(stateBox{})
+			return replaycheck.Evolving(t.catalog, func() any { return state.pointer }, func(event any) { t.evolve(state, event) })
+		},
+	}
+}
+
+// guardState is called before the application receives the member's state.
+func (m *member) guardState() {
+	checker := m.work.checker()
+	if checker == nil {
+		return
+	}
+	m.checkGuard("a caller of Member.State")
+	fold := m.repository.typ.replayFold()
+	checker.NoteAggregate(fold)
+	if copier := m.repository.copier; copier == nil || !copier.plain {
+		m.guard = checker.Guard(fold.Subject, m.state.pointer)
+	}
+}
+
+// checkGuard reports a change to the state since guardState. It must be called before the next fold.
+func (m *member) checkGuard(culprit string) {
+	if m.guard != nil {
+		m.work.checker().Report(m.guard.Changed(culprit))
+		m.guard = nil
+	}
+}
+
+func (b *boundary) replayFold(key tagging.Key) replaycheck.Fold {
+	start := func() replaycheck.Run {
+		state := b.state.clone(stateBox{})
+		return replaycheck.Run{
+			State:  func() any { return state.pointer },
+			Evolve: func(event any, e eventstore.RecordedEvent) { b.evolve(state, event, e.RecordedAt) },
+			Apply: func(e eventstore.RecordedEvent) error {
+				_, err := b.fold(state, key, e)
+				return err
+			},
+		}
+	}
+	return replaycheck.Fold{Subject: replaycheck.Subject{Kind: "boundary", Name: b.tag}, Catalog: b.catalog, Start: start}
+}
