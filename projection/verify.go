@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -190,12 +191,15 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	}
 	s.Ref, s.Types, s.Personal = registry.Ref(d.ref), d.types, d.erasure == versions.EraseByRebuild
 	s.Replace = d.replace
+	s.Fold.Subject = replaycheck.Subject{Kind: "projection", Name: s.Ref.Name}
+	s.Fold.Catalog = p.Catalog()
 	return s, nil
 }
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled) subject() viewcheck.Subject {
 	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds(), Lossy: c.table.Lossy()}
+	s.Fold.Start = c.startReplay
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
 		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.replay, Same: c.sameState}

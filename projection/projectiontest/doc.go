@@ -12,4 +12,6 @@
 //
 // Events are encoded and decoded with the view's catalog, so a test fails on an event that cannot be stored. Versions
 // and positions start at 1, and every event has the timestamp [RecordedAt].
+//
+// At the end of the test, the events are replayed. The test fails if the rows differ, as when a fold reads the clock.
 package projectiontest

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -49,6 +50,7 @@ func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...
 	if err != nil {
 		t.Fatal(err)
 	}
+	checkReplays(t, v, &h, replaycheck.Capture(rows))
 	return rows
 }
 
@@ -67,7 +69,9 @@ func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.Vie
 	if err := projection.Install(t.Context(), pool, v); err != nil {
 		t.Fatal(err)
 	}
-	return &Scenario[K, S]{t: t, pool: pool, view: v}
+	s := &Scenario[K, S]{t: t, pool: pool, view: v}
+	checkReplays(t, v, &s.h, replaycheck.Image{})
+	return s
 }
 
 // Given adds events to a stream, such as "account-ada". It accepts the same events as [In].

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -118,6 +119,7 @@ func (v *View[S]) subject() viewcheck.Subject {
 		Table: v.rows.in(schema).Quoted, Keys: viewcheck.Keys{},
 		NewSample: func() viewcheck.Sample { return &sample[S]{view: v, schema: schema} },
 	}
+	s.Fold.Start = v.startReplay
 	for event, fold := range v.spec.folds {
 		if name, _ := v.spec.Events.TypeName(event); viewcheck.ReturnsID(fold.keyOf) {
 			s.Keys.Add(viewcheck.LikelyID, v.spec.Events.StoredTypes(name)...)
@@ -131,6 +133,28 @@ func (v *View[S]) subject() viewcheck.Subject {
 		})
 	}
 	return s
+}
+
+// startReplay returns a recount of all windows. With tenants, it counts the tenant of the first event.
+func (v *View[S]) startReplay() replaycheck.Run {
+	var recount recountPass[S]
+	recount.engine = v.spec.newEngine(&clock{})
+	recount.wanted = func(rowID) bool { return true }
+	return replaycheck.Run{
+		State: func() any {
+			values := map[rowID]S{}
+			for id, e := range recount.rows {
+				values[id] = e.Value
+			}
+			return values
+		},
+		Apply: func(e eventstore.RecordedEvent) error {
+			if recount.tenant == "" {
+				recount.tenant = tenancy.Of(&e.EventData)
+			}
+			return recount.count(&e)
+		},
+	}
 }
 
 // sampleSQL selects the first and last windows. It leaves out those that a late event has missed, because a recount

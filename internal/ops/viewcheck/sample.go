@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -24,6 +25,8 @@ type Subject struct {
 	// Findings follow from the definition alone.
 	Findings  []finding.Finding
 	NewSample func() Sample
+	// Fold replays the projection in memory. Its Start is nil for a projection with handlers.
+	Fold replaycheck.Fold
 	// NewWorker returns a Worker for a build, without a pool and a source. It is nil except for a view.
 	NewWorker func(versions.Build) Worker
 	// Lossy is the reason why the view's table cannot be created, or nil.

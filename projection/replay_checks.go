@@ -1,0 +1,35 @@
+package projection
+
+import (
+	"reflect"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/replaycheck"
+)
+
+// startReplay returns a replay of the view in memory.
+func (c *compiled) startReplay() replaycheck.Run {
+	rows := map[rowKey]any{}
+	return replaycheck.Run{
+		State: func() any { return c.typedRows(rows) },
+		Apply: func(e eventstore.RecordedEvent) error {
+			if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
+				return nil
+			}
+			return c.replay([]eventstore.RecordedEvent{e}, rows, nil)
+		},
+	}
+}
+
+// typedRows returns rows as a map[K]S, like [View.Replay]. It returns rows itself if they belong to tenants.
+func (c *compiled) typedRows(rows map[rowKey]any) any {
+	typed := reflect.MakeMap(reflect.MapOf(c.view.keyType(), c.view.stateType()))
+	for k, state := range rows {
+		if k.tenant != "" {
+			return rows
+		}
+		typed.SetMapIndex(reflect.ValueOf(k.key), valueAt(state))
+	}
+	return typed.Interface()
+}
