@@ -30,17 +30,21 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	if err != nil {
 		s.fatalf("%s: the reaction failed: %v", method, err)
 	}
+	if s.changedState != nil {
+		s.fatalf("%s: %s", method, s.changedState.Explain())
+	}
 	other, fx2, err := run()
 	if err != nil {
 		s.fatalf("%s: the reaction is not pure: it failed only on the second call: %v", method, err)
 	}
-	if diff := gocmp.Diff(fx, fx2, cmptest.Everything) + gocmp.Diff(i, other, cmptest.Everything); diff != "" {
+	if diff := gocmp.Diff(fx, fx2, cmptest.Everything, cmpopts.EquateNaNs()) + gocmp.Diff(i, other, cmptest.Everything, cmpopts.EquateNaNs()); diff != "" {
 		s.fatalf("%s: the reaction is not pure: it must depend only on the state and the input, not on the clock, randomness or map order (-first +second):\n%s", method, diff)
 	}
 	decoded := s.roundTrip(method, i)
 	if diff := diffDecoded(i.Data, decoded.Data); diff != "" {
-		s.fatalf("%s: the state changes when it is stored (-original +decoded):\n%s", method, diff)
+		s.fatalf("%s: the state changes when it is stored (-original +decoded):\n%sexport its fields, and check their struct tags and marshal methods", method, diff)
 	}
+	s.repeatReaction(method, in, run)
 	in.Payload = cmp.Or(in.Payload, fx.Result)
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded

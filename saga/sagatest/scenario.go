@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -45,6 +46,10 @@ type Scenario struct {
 	afterWhen    bool // a When method has run since the last Given
 	history      []string
 	preparer     preparer
+
+	events       []eventstore.RecordedEvent
+	repeats      []replaycheck.History // see repeatLater
+	changedState *replaycheck.Fault    // see guardState
 }
 
 // For returns a scenario in which no instance has started yet. An invalid definition fails the test.
@@ -59,6 +64,7 @@ func For(t testing.TB, def saga.Definition) *Scenario {
 		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[uuid.UUID]*sentCommand{},
 		preparer: preparer{payloads: map[string]any{}},
 	}
+	s.checkPurity()
 	t.Cleanup(func() {
 		if left := withoutFinal(s.unchecked); len(left) > 0 && !t.Failed() {
 			t.Errorf("sagatest: unchecked commands %s: end the scenario with ThenSends or ThenCompensates%s", describeCommands(left), s.report())
@@ -174,6 +180,7 @@ func (s *Scenario) record(method string, event any) (*eventstore.RecordedEvent, 
 	if diff := diffDecoded(event, decoded); diff != "" {
 		s.fatalf("%s: %T changes when it is stored (-original +decoded):\n%s", method, event, diff)
 	}
+	s.repeatEvent(e)
 	return e, decoded
 }
 
@@ -190,7 +197,7 @@ func (s *Scenario) begin(method, key string, in flow.Input) {
 	s.startPayload = in.Payload
 	s.startEvent = in.Event
 	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
-		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)
+		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, s.ownPayload(in))
 	})
 }
 
@@ -208,7 +215,7 @@ func (s *Scenario) tryReact(method string, in flow.Input) error {
 	before := s.instance
 	return s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
 		i := s.roundTrip(method, before)
-		fx, err := s.parts.Machine.React(s.t.Context(), s.preparer, i, in)
+		fx, err := s.parts.Machine.React(s.t.Context(), s.preparer, i, s.ownPayload(in))
 		return i, fx, err
 	})
 }
@@ -218,7 +225,7 @@ func (s *Scenario) runReactor(method string, in flow.Input) {
 	var both [2][]flow.Command
 	for n := range both {
 		var err error
-		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.preparer, flow.EventPart{Event: in.Event, Payload: in.Payload}); err != nil {
+		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.preparer, flow.EventPart{Event: in.Event, Payload: s.ownPayload(in).Payload}); err != nil {
 			s.fatalf("%s: the reaction failed: %v", method, err)
 		}
 	}
