@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -47,6 +48,7 @@ type App struct {
 
 	loggedFindings sync.Map // the IDs of the findings that were logged
 	viewAudits     viewcheck.Audits
+	replayChecker  atomic.Pointer[replaycheck.Checker] // set under daybooktest and on a development database
 
 	latency  pgsql.Latency  // measured on all of the App's connections
 	watchdog pgsql.Watchdog // watches all of them
@@ -119,7 +121,7 @@ func (a *App) Describe() appview.App {
 	return appview.App{
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
 		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
-		Aggregate: a.findAggregate, Settle: a.settle,
+		Aggregate: a.findAggregate, Settle: a.settle, CheckReplays: a.checkReplays,
 	}
 }
 

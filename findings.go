@@ -43,7 +43,7 @@ func (a *App) checks(kind findingstore.Kind) []check {
 	case findingstore.Start: // cheap; they also run before the projections and sagas are installed
 		return []check{a.shapeFindings, a.sagaFindings, a.versionFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings, a.viewFindings, a.undeclaredTagFindings}
 	case findingstore.Audit: // they never prevent a start, because their remedies need running workers
-		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.privilegeFindings, a.tenantFindings, a.backupFindings, a.restoreFindings, a.erasureFindings, a.auditKeys, a.auditViews, a.duplicateFindings, a.limitFindings}
+		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.privilegeFindings, a.tenantFindings, a.backupFindings, a.restoreFindings, a.erasureFindings, a.auditKeys, a.auditViews, a.replayFindings, a.duplicateFindings, a.limitFindings}
 	case snapshotKind:
 		return []check{a.staleFindings}
 	default:

@@ -47,6 +47,8 @@ type runtime struct {
 	status  statusCache
 	// provisional is set if the App was opened without the start-up checks; see [App.allowHandlers].
 	provisional bool
+	// stopReplays is set on a development database; see [App.watchReplays].
+	stopReplays func()
 }
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
@@ -238,6 +240,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		if err := a.checkStart(ctx, pool, r.store); err != nil {
 			return err
 		}
+		a.watchReplays(ctx, pool, r)
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
 		return err
@@ -274,6 +277,9 @@ func (a *App) checkStart(ctx context.Context, pool *pgxpool.Pool, store *postgre
 }
 
 func (r *runtime) close() {
+	if r.stopReplays != nil {
+		r.stopReplays()
+	}
 	if r.gauges != nil {
 		r.gauges.Close()
 	}

@@ -51,6 +51,9 @@ type App struct {
 // timers wait milliseconds instead of seconds. A failing command is given up after five quick attempts, unless
 // Config.Commands.RetryFor is set or its saga step has a Retry.
 //
+// The test also fails, at its end, if a decision has changed its state, or if a replay shows that an Evolve or the fold of a
+// view is not pure. Config.Accept accepts such a finding.
+//
 // If Config.Privacy.KMS is nil, personal fields are encrypted under a temporary keyset. A nonzero Config.MaxConns is
 // then raised by the connections that the keys need.
 func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
@@ -78,6 +81,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	pool := pgtest.New(t)
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
+	finishReplays := checkReplays(t, app, cfg.Accept)
 	register(app)
 	if err := app.Migrate(t.Context()); err != nil {
 		t.Fatal(err)
@@ -96,9 +100,11 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	case <-started:
 	}
 	t.Cleanup(func() {
+		t.Helper()
 		if err := <-result; err != nil {
 			t.Error(err)
 		}
+		finishReplays()
 	})
 	running := &App{App: app, Pool: pool, cfg: &cfg}
 	if ownLogger {

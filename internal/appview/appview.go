@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // App describes a daybook.App.
@@ -26,6 +27,9 @@ type App struct {
 	Aggregate func(category string) (Aggregate, bool)
 	// Settle waits until all work that is due by the App's stopped clock is done, and returns the work that is due next.
 	Settle func(context.Context) (Due, error)
+	// CheckReplays makes the App report its decisions to a checker. The returned function replays the latest events
+	// for that checker, and works after the App has stopped.
+	CheckReplays func(*replaycheck.Checker) (replay func(context.Context) error)
 }
 
 // Due is work that waits for the clock. The zero value means that there is none.
