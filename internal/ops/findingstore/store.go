@@ -42,7 +42,15 @@ type Store struct {
 // Replace replaces the program's current findings of one kind. The findings of a release's first start are also stored
 // under the kind "first".
 func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Finding) error {
-	list, err := json.Marshal(pgsql.NotNull(findings))
+	records := make([]record, len(findings))
+	for n, f := range findings {
+		build, err := currentBuild(ctx, s.DB, s.Schema, f)
+		if err != nil {
+			return err
+		}
+		records[n] = record{f, build}
+	}
+	list, err := json.Marshal(records)
 	if err != nil {
 		return err
 	}
@@ -89,15 +97,19 @@ type Stored struct {
 // for a week. It checks for missing history and wrong privileges itself, and does not rely on the recorded findings.
 func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT f.finding, latest.program, latest.kind, latest.checked_at
+SELECT f.finding, latest.program, latest.kind, latest.checked_at, coalesce(f.finding->>'build', '')
   FROM (SELECT DISTINCT ON (program, kind) * FROM {schema}.findings
          WHERE kind <> 'first' AND checked_at > now() - interval '7 days' ORDER BY program, kind, checked_at DESC) latest,
        jsonb_array_elements(latest.list) f (finding)
  ORDER BY f.finding->'accepted', f.finding->>'code', f.finding->>'subject', latest.program`, schema))
-	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Stored, err error) {
-		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt)
+	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s listed, err error) {
+		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt, &s.build)
 		return s, err
 	})
+	var list []Stored
+	if err == nil {
+		list, err = withoutRebuilt(ctx, db, schema, all)
+	}
 	if err == nil {
 		list, err = WithCurrentHistory(ctx, db, schema, list)
 	}
