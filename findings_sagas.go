@@ -2,7 +2,6 @@ package daybook
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -110,79 +109,16 @@ func outdatedFinding(name string, own, newest int, missing []int) Finding {
 	return f
 }
 
-// stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed in kind while
-// instances were unfinished.
-func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	for _, d := range a.wiring.sagas {
-		parts, _ := d.Parts() // validated with the wiring
-		if parts.Machine != nil && parts.Machine.Kind() == "flow" {
-			changed, err := a.callFindings(ctx, pool, parts.Machine)
-			if err != nil {
-				return found, err
-			}
-			found = append(found, changed...)
-			continue
-		}
-		process, ok := parts.Machine.(interface {
-			StepNames() []string
-			HasKindOf(flow.Step) bool
-		})
-		if !ok {
-			continue
-		}
-		var other []string
-		var retyped string // describes a step whose kind was changed
-		err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, d.Name(), d.Version(), func(data []byte) {
-			var progress flow.Progress
-			if json.Unmarshal(data, &progress) == nil && len(progress.Plan) > 0 && !slices.Equal(progress.Plan, process.StepNames()) {
-				other = progress.Plan
-			}
-			for _, s := range progress.Steps {
-				name, _ := flow.SplitItem(s.Name)
-				isCall := slices.ContainsFunc(parts.Calls, func(c flow.Call) bool { return c.Step == name && c.Field == "Do" })
-				switch {
-				case s.State != flow.Skipped && !process.HasKindOf(s):
-					retyped = fmt.Sprintf("began step %q before its use of Each, Wait or Until was changed", name)
-				case s.Intent > 0 && !flow.IsFinalStep(name) && s.Call != isCall:
-					retyped = fmt.Sprintf("began step %q before it was changed between Send and Call", name)
-				}
-			}
-		})
-		if err != nil {
-			return found, err
-		}
-		if other != nil || retyped != "" {
-			change := fmt.Sprintf("began with the steps %q, but it now has %q", other, process.StepNames())
-			if other == nil {
-				change = retyped
-			}
-			found = append(found, Finding{
-				Code: "saga-steps-changed", Subject: d.Name(), AfterRollback: true,
-				Cause:  fmt.Sprintf("unfinished instances of saga %q version %d %s", d.Name(), d.Version(), change),
-				Remedy: "restore the steps of this version, and make the change under a higher Version",
-			})
-		}
-	}
-	return found, nil
+// stepFindings reports sagas whose steps, calls or awaited events were changed while instances were unfinished.
+func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+	return shapecheck.ChangedSagas(ctx, pool, a.cfg.Schema, a.wiring.sagaParts())
 }
 
-// callFindings reports a flow that no longer declares a call that its unfinished instances have yet to resolve.
-func (a *App) callFindings(ctx context.Context, pool *pgxpool.Pool, m flow.Machine) ([]Finding, error) {
-	checker := m.(interface{ Mismatch(*flow.Instance) error })
-	changed := false
-	err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, m.Name(), m.Version(), func(data []byte) {
-		var progress flow.Progress
-		if json.Unmarshal(data, &progress) == nil && checker.Mismatch(&flow.Instance{Steps: progress.Steps, Extra: progress.Extra}) != nil {
-			changed = true
-		}
-	})
-	if err != nil || !changed {
-		return nil, err
+// sagaParts returns the compiled definitions. The wiring must be valid.
+func (w *wiring) sagaParts() []flow.Parts {
+	all := make([]flow.Parts, len(w.sagas))
+	for n, d := range w.sagas {
+		all[n], _ = d.Parts()
 	}
-	return []Finding{{
-		Code: "saga-steps-changed", Subject: m.Name(), AfterRollback: true,
-		Cause: fmt.Sprintf("unfinished instances of saga %q version %d await a call or undo that it no longer declares, or a command that is now a call",
-			m.Name(), m.Version()),
-		Remedy: "restore the calls of this version, and make the change under a higher Version",
-	}}, nil
+	return all
 }

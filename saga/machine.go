@@ -31,6 +31,9 @@ type baseMachine struct {
 	answers   map[string]bool         // the event types that are routed by causation ID
 	stepNames []string                // the names of all steps, in order
 	state     *upcast.Chain
+
+	routes       []flow.Route
+	storedRoutes string // the value of [flow.RoutesExtra] for a new instance
 }
 
 type startPlan struct {
@@ -95,7 +98,11 @@ func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance
 	if err != nil {
 		return nil, err
 	}
-	return newInstance(m.version, ref, in, data), nil
+	i := newInstance(m.version, ref, in, data)
+	if m.storedRoutes != "" {
+		i.Extra[flow.RoutesExtra] = m.storedRoutes
+	}
+	return i, nil
 }
 
 func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Instance {

@@ -40,6 +40,9 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 	if m, ok := parts.Machine.(router); ok {
 		parts.Routing = m.routing()
 	}
+	if parts.Machine != nil {
+		parts.Machine.(routeCollector).collectRoutes()
+	}
 	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.errs...), diagram: diagram}
 }
 

@@ -2,6 +2,7 @@ package shapecheck
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -131,11 +132,17 @@ func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string
 	return types, err
 }
 
-// LiveProgress calls each with the progress column of some unfinished instances of a saga version. It reads the oldest
-// and the newest instances that are running, and likewise those that are compensating.
-func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func([]byte)) error {
-	for _, state := range []string{"running", "compensating"} { // one query per state, so that the index provides the order
-		err := readOldestAndNewest(ctx, db, schema, progressSQL, func(p Payload) error { each(p.Data); return nil }, sampleSize, saga, version, state)
+// LiveProgress calls each with the state and the progress of some unfinished instances of a saga version. It reads the
+// oldest and the newest instances that are running, and likewise those that are compensating.
+func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func(flow.State, flow.Progress)) error {
+	for _, state := range []flow.State{flow.Running, flow.Compensating} { // one query per state, so that the index provides the order
+		err := readOldestAndNewest(ctx, db, schema, progressSQL, func(p Payload) error {
+			var progress flow.Progress
+			if json.Unmarshal(p.Data, &progress) == nil { // the saga's worker reports malformed progress
+				each(state, progress)
+			}
+			return nil
+		}, sampleSize, saga, version, string(state))
 		if err != nil {
 			return err
 		}

@@ -19,13 +19,19 @@ type Reader struct {
 }
 
 // RecordReaders stores readers for the catalogue of event types. The key of readers is that of the ledger of names. Each
-// has the row "reader <key>", which describes the release that started last.
+// has the row "reader <key>", which describes the release that started last. The first time that a saga stops
+// reading a type, its row is kept as "former <key>"; see [FormerSagaTypes].
 func (c Checker) RecordReaders(ctx context.Context, readers map[string]Reader) error {
 	if len(readers) == 0 {
 		return nil
 	}
 	rows, _ := json.Marshal(readers) // strings always encode
 	_, err := c.DB.Exec(ctx, pgsql.Expand(`
+WITH former AS (
+  INSERT INTO {schema}.shapes (scope, revision, record)
+  SELECT 'former ' || key, 1, s.record FROM jsonb_each($1::text::jsonb) JOIN {schema}.shapes s ON s.scope = 'reader ' || key
+   WHERE value ->> 'kind' = 'saga' AND NOT value @> s.record ORDER BY key
+      ON CONFLICT (scope) DO NOTHING)
 INSERT INTO {schema}.shapes (scope, revision, record)
 SELECT 'reader ' || key, 1, value FROM jsonb_each($1::text::jsonb)
  WHERE NOT EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope = 'reader ' || key AND s.record = value) ORDER BY key
@@ -34,4 +40,17 @@ SELECT 'reader ' || key, 1, value FROM jsonb_each($1::text::jsonb)
 		return nil
 	}
 	return fmt.Errorf("record the consumers of event types: %w", err)
+}
+
+// FormerSagaTypes returns the event types that a saga read before it first dropped one, or else those that it read in the
+// release that started last. They stand in for the routes of instances that have recorded none.
+func FormerSagaTypes(ctx context.Context, db pgsql.DB, schema, saga string) ([]string, error) {
+	const sql = `
+SELECT coalesce((SELECT record FROM {schema}.shapes WHERE scope = 'former saga ' || $1::text),
+                (SELECT record FROM {schema}.shapes WHERE scope = 'reader saga ' || $1::text), '{}')`
+	var r Reader
+	if err := db.QueryRow(ctx, pgsql.Expand(sql, schema), saga).Scan(&r); err != nil {
+		return nil, fmt.Errorf("read the former event types of saga %q: %w", saga, err)
+	}
+	return r.Types, nil
 }

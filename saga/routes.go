@@ -1,0 +1,74 @@
+package saga
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// routeCollector is implemented by every kind of machine.
+type routeCollector interface {
+	flow.Router
+	// collectRoutes completes a compiled machine.
+	collectRoutes()
+}
+
+// Routes implements [flow.Router].
+func (m *baseMachine) Routes() []flow.Route { return m.routes }
+
+func (m *processMachine) collectRoutes() {
+	meanings := map[outcome]flow.Meaning{succeeded: flow.Succeeds, refused: flow.Refuses, failed: flow.Fails}
+	for _, step := range m.steps {
+		for _, eventType := range slices.Sorted(maps.Keys(step.answers)) {
+			meaning := meanings[step.answers[eventType].outcome]
+			m.routes = append(m.routes, flow.Route{Step: step.name, Meaning: meaning, ByKey: m.byKey[eventType] == step, Type: eventType})
+		}
+	}
+	for _, eventType := range slices.Sorted(maps.Keys(m.cancelOn)) {
+		m.routes = append(m.routes, flow.Route{Meaning: flow.Cancels, ByKey: true, Type: eventType})
+	}
+	m.storedRoutes = flow.EncodeRoutes(m.routes)
+}
+
+func (m *flowMachine) collectRoutes() {
+	for _, eventType := range m.types {
+		_, starts := m.starts[eventType]
+		if byKey := len(m.byKey[eventType]) > 0; byKey || !starts {
+			m.routes = append(m.routes, flow.Route{Meaning: flow.Triggers, ByKey: byKey, Type: eventType})
+		}
+	}
+	m.storedRoutes = flow.EncodeRoutes(m.routes)
+}
+
+func (m *afterMachine) collectRoutes() {
+	for _, eventType := range slices.Sorted(maps.Keys(m.keys)) {
+		m.routes = append(m.routes, flow.Route{Meaning: flow.Prevents, ByKey: true, Type: eventType})
+	}
+}
+
+// CheckPending implements [flow.Router]. The timers of a process belong to its steps, which Mismatch checks.
+func (m *processMachine) CheckPending(i *flow.Instance, _ []string) error {
+	t := &transition{recorder: &recorder{i: i}, m: m}
+	for _, step := range m.steps {
+		if text, ok := i.Extra[earlyExtra+step.name]; ok && i.State == flow.Running {
+			if _, err := t.earlyAnswer(step, text); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// CheckPending implements [flow.Router].
+func (m *flowMachine) CheckPending(i *flow.Instance, timers []string) error {
+	for _, name := range timers {
+		if !flowEnded(i) && retryTimerStep(i, name) == nil && len(m.timers[name]) == 0 {
+			return mismatchError(i, "timer", name)
+		}
+	}
+	return nil
+}
+
+// CheckPending implements [flow.Router]. A delayed command has fixed timers, and no early answers.
+func (*afterMachine) CheckPending(*flow.Instance, []string) error { return nil }
