@@ -25,7 +25,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/streamfold"
 	"github.com/daybook-go/daybook/internal/worker/service"
-	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // Rehearsal is the report of [App.Rehearse]. Its method String describes every part, and what was not compared. Its
@@ -49,10 +48,11 @@ var ErrRehearsal = rehearsal.ErrFailed
 //	return errors.Join(err, report.Err())
 //
 // It runs the checks of a start, compares the rows of each view with a replay, loads every stream, compares snapshots,
-// and restores every unfinished saga instance. It uses read-only connections, takes no lease, and calls no handler or
-// provider. It logs its progress every two seconds. With [Config.Tenants], it covers the tenant of ctx, or else all.
+// restores every unfinished saga instance, runs key functions on the events that instances have received, and decodes
+// every waiting command. It uses read-only connections, takes no lease, and calls no handler or provider.
+// It logs its progress every two seconds. With [Config.Tenants], it covers the tenant of ctx, or else all.
 //
-// The report's Err is set for a refused start, unreadable data, a stranded saga, a changed snapshot, rows that change
+// The report's Err is set for a refused start, unreadable data, stranded work, a changed snapshot, rows that change
 // under the same Version, and a finding with which work would fail or be left out. Config.Accept accepts all but the first.
 // Rehearse itself fails if it cannot read everything, as with an older schema, missing keys or row-level security. The
 // report then has the parts that were finished, and its Err is set too.
@@ -182,12 +182,17 @@ func (a *App) planRehearsal(ctx context.Context, pool *pgxpool.Pool) (plan rehea
 		}).Snapshots()
 		plan.Aggregates = append(plan.Aggregates, streamfold.Of(keeper))
 	}
-	for _, d := range a.wiring.sagas {
-		parts, _ := d.Parts() // validated with the wiring
-		plan.Sagas = append(plan.Sagas, parts)
+	plan.Bus = a.bus
+	plan.Sagas = a.wiring.sagaParts()
+	if topic := a.wiring.eventTopic; topic != nil {
+		plan.MapsEvents = slices.ContainsFunc(a.wiring.routes, func(r eventstore.Route) bool { return r.Topic == topic.cfg.Topic && r.Map != nil })
 	}
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
-	for _, s := range installed {
+	checker, err := a.nameChecker(ctx, pool)
+	if err != nil {
+		return plan, err
+	}
+	plan.Owners, err = checker.Owners(ctx)
+	for _, s := range checker.Sagas {
 		if s.Retired {
 			plan.RetiredSagas = append(plan.RetiredSagas, s.Name)
 		}

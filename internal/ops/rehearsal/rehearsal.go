@@ -14,6 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
@@ -43,6 +45,11 @@ type Plan struct {
 	Projections []Projection
 	Aggregates  []streamfold.Aggregate
 	Sagas       []flow.Parts
+	Bus         *bus.Bus
+	// Owners says which stored names this release or another program registers.
+	Owners map[names.Name]names.Owner
+	// MapsEvents is set if sagas read a topic whose events differ from those in the log.
+	MapsEvents bool
 	// RetiredSagas are the names whose instances no code has to advance.
 	RetiredSagas []string
 	// StrictFields is that of the sagas' configuration.
@@ -76,6 +83,7 @@ type run struct {
 	Plan
 	view                       atomic.Pointer[string] // the one being compared, and how far
 	events, streams, instances atomic.Int64
+	movedStarts                map[eventID]int64 // see [run.locateMovedStarts]
 }
 
 // Run rehearses the plan. After an error, the report has the parts that were finished.
@@ -91,7 +99,7 @@ func (p Plan) Run(ctx context.Context) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	var views, aggregates, sagas []Part
+	var views, aggregates, sagas, commands, backlogs []Part
 	var passes sync.WaitGroup
 	pass := func(parts *[]Part, f func(context.Context) ([]Part, error)) {
 		var err error
@@ -104,9 +112,11 @@ func (p Plan) Run(ctx context.Context) (Report, error) {
 	passes.Go(func() {
 		pass(&aggregates, r.aggregates)
 		pass(&sagas, r.sagas)
+		pass(&commands, r.commands)
+		pass(&backlogs, r.backlogs)
 	})
 	passes.Wait()
-	return Report{slices.Concat(start.parts(), views, aggregates, sagas, []Part{r.remainder()})}, context.Cause(ctx)
+	return Report{slices.Concat(start.parts(), views, aggregates, sagas, commands, backlogs, []Part{r.remainder()})}, context.Cause(ctx)
 }
 
 func (r *run) logProgress(ctx context.Context) {

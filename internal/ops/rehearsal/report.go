@@ -24,6 +24,9 @@ const (
 	aggregateUnreadable = "aggregate-unreadable"
 	aggregateChanges    = "aggregate-changes"
 	sagaStranded        = "saga-stranded"
+	commandStranded     = "command-stranded"
+	jobStranded         = "job-stranded"
+	inboxStranded       = "inbox-stranded"
 )
 
 const (
@@ -44,14 +47,14 @@ type Report struct {
 type Part struct {
 	// Shard is empty without shards.
 	Shard string
-	// Kind is "start", "finding", "key", "view", "window", "projection", "aggregate", "snapshots", "saga", "reactor" or
-	// "other".
+	// Kind is "start", "finding", "key", "view", "window", "projection", "aggregate", "snapshots", "saga", "reactor",
+	// "command", "job", "inbox" or "other".
 	Kind string
 	Name string
 	// Version is 0 for a kind without versions.
 	Version int
-	// Checked counts the rows, streams, snapshots or saga instances. Affected counts those that change, cannot be read
-	// or are stranded; for a view, it includes new rows.
+	// Checked counts the rows, streams, snapshots, saga instances, commands, firings or dead letters. Affected counts those
+	// that change, cannot be read or are stranded; for a view, it includes new rows.
 	Checked, Affected int64
 	// Keys names up to 1,000 of the affected ones, sorted. It is empty for a view with personal events.
 	Keys []string

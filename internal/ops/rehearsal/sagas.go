@@ -9,21 +9,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
-
-const instanceColumns = `s.saga, s.key, s.run, s.version, s.state, s.stuck, s.stuck_step, s.content_type, s.data, s.progress`
-
-// unfinishedSQL selects the instances that can still receive an input. $1 lists sagas to omit, and $2 is a tenant or empty.
-const unfinishedSQL = `
-SELECT ` + instanceColumns + ` FROM {schema}.sagas s WHERE s.ended_at IS NULL AND s.saga <> ALL ($1::text[]) AND $2::text IN ('', s.tenant)
-UNION ALL
-SELECT ` + instanceColumns + ` FROM {schema}.sagas s WHERE s.ended_at IS NOT NULL AND s.saga <> ALL ($1::text[]) AND $2::text IN ('', s.tenant)
-   AND ` + flow.OpenAfterEndSQL
 
 // bufferInstances limits the instances whose keys are loaded together.
 const bufferInstances = 500
@@ -36,14 +28,23 @@ type sagaVersion struct {
 // sagaResult collects the instances of one version.
 type sagaResult struct {
 	Part
-	machine flow.Machine // nil if the version is not registered
-	cause   string       // why the first instance is stranded
+	definition flow.Parts
+	routes     flow.RouteCheck
+	machine    flow.Router // nil if the version is not registered
+	cause      string      // why the first instance is stranded
+
+	types         map[string]verdict // of the event types that instances await by key
+	unknownStarts int64              // instances that await a key, and whose start event was not compared
+	rekeyed       int64              // instances that await no key, and whose start event has another key now
 }
 
 type storedInstance struct {
 	flow.Instance
 	contentType    string
 	data, progress []byte
+	began          int64 // the position of the start event; 0 after a move
+	buffered       int
+	timers         []string
 }
 
 // sagas restores every unfinished instance. It cannot replay one, because history keeps no results of calls.
@@ -54,11 +55,20 @@ func (r *run) sagas(ctx context.Context) (parts []Part, _ error) {
 			parts = append(parts, Part{Kind: "reactor", Name: s.Reactor.Name(), Version: s.Version(), NotCompared: "its commands"})
 			continue
 		}
-		results[sagaVersion{s.Machine.Name(), s.Version()}] = &sagaResult{machine: s.Machine}
+		former, err := shapecheck.FormerSagaTypes(ctx, r.Pool, r.Schema, s.Machine.Name())
+		if err != nil {
+			return nil, err
+		}
+		results[sagaVersion{s.Machine.Name(), s.Version()}] = &sagaResult{
+			definition: s, machine: s.Machine.(flow.Router), routes: flow.NewRouteCheck(s, r.Sagas, former), types: map[string]verdict{},
+		}
 	}
-	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
-		rows, _ := tx.Query(ctx, pgsql.Expand(unfinishedSQL, r.Schema), pgsql.NotNull(r.RetiredSagas), r.Tenant)
-		return r.restoreAll(rows, results)
+	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) (err error) {
+		if r.movedStarts, err = r.locateMovedStarts(ctx, tx); err != nil {
+			return err
+		}
+		rows, _ := tx.Query(ctx, pgsql.Expand(shapecheck.UnfinishedSQL, r.Schema), pgsql.NotNull(r.RetiredSagas), r.Tenant)
+		return r.restoreAll(ctx, rows, results)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("sagas: %w", err)
@@ -70,15 +80,19 @@ func (r *run) sagas(ctx context.Context) (parts []Part, _ error) {
 	return parts, nil
 }
 
-func (r *run) restoreAll(rows pgx.Rows, results map[sagaVersion]*sagaResult) error {
+func (r *run) restoreAll(ctx context.Context, rows pgx.Rows, results map[sagaVersion]*sagaResult) error {
 	defer rows.Close()
 	var buffer []storedInstance
 	var size int
 	for rows.Next() {
 		var i storedInstance
-		err := rows.Scan(&i.Saga, &i.Key, &i.Run, &i.Version, &i.State, &i.Stuck.Reason, &i.Stuck.Step, &i.contentType, &i.data, &i.progress)
+		err := rows.Scan(&i.Saga, &i.Key, &i.Run, &i.Version, &i.State, &i.Stuck.Reason, &i.Stuck.Step, &i.contentType, &i.data, &i.progress,
+			&i.Tenant, &i.StartedBy, &i.began, &i.buffered, &i.timers)
 		if err != nil {
 			return err
+		}
+		if r.HasTenants {
+			i.KeyTenant = i.Tenant
 		}
 		personal.Expect(i.data)
 		buffer = append(buffer, i)
@@ -86,7 +100,7 @@ func (r *run) restoreAll(rows pgx.Rows, results map[sagaVersion]*sagaResult) err
 		if len(buffer) < bufferInstances && size < pagesize.Bytes {
 			continue
 		}
-		if err := r.restore(buffer, results); err != nil {
+		if err := r.restore(ctx, buffer, results); err != nil {
 			return err
 		}
 		buffer = buffer[:0]
@@ -95,38 +109,66 @@ func (r *run) restoreAll(rows pgx.Rows, results map[sagaVersion]*sagaResult) err
 	if err := rows.Err(); err != nil {
 		return err
 	}
-	return r.restore(buffer, results)
+	return r.restore(ctx, buffer, results)
 }
 
-func (r *run) restore(instances []storedInstance, results map[sagaVersion]*sagaResult) error {
+func (r *run) restore(ctx context.Context, instances []storedInstance, results map[sagaVersion]*sagaResult) error {
+	byVersion := map[sagaVersion][]storedInstance{}
 	for _, i := range instances {
 		v := sagaVersion{i.Saga, i.Version}
+		byVersion[v] = append(byVersion[v], i)
+	}
+	for v, group := range byVersion {
 		if results[v] == nil {
 			results[v] = &sagaResult{}
 		}
-		result := results[v]
-		result.Checked++
-		cause, err := r.whyStranded(result.machine, i)
-		if err != nil {
+		if err := r.checkInstances(ctx, results[v], group); err != nil {
 			return err
-		}
-		if cause != "" {
-			result.affect(i.Key)
-			result.cause = cmp.Or(result.cause, cause)
 		}
 	}
 	r.instances.Add(int64(len(instances)))
 	return nil
 }
 
-// whyStranded returns "" if m can advance the instance.
-func (r *run) whyStranded(m flow.Machine, i storedInstance) (cause string, _ error) {
-	if m == nil {
-		return "this version is not registered", nil
+func (r *run) checkInstances(ctx context.Context, s *sagaResult, instances []storedInstance) error {
+	s.Checked += int64(len(instances))
+	if s.machine == nil {
+		s.cause = "this version is not registered"
+		for _, i := range instances {
+			s.affect(i.Key)
+		}
+		return nil
 	}
+	starts := make([]delivery, len(instances))
+	for n, i := range instances {
+		starts[n] = delivery{i.Key, i.StartedBy, cmp.Or(i.began, r.movedStarts[eventID{i.Tenant, i.StartedBy}])}
+	}
+	verdicts, err := r.compareKeys(ctx, s.machine, s.startKeys, starts)
+	if err != nil {
+		return err
+	}
+	for n, i := range instances {
+		cause, err := r.whyStranded(ctx, s, &i)
+		if cause == "" && err == nil {
+			cause, err = r.whyUnreachable(ctx, s, &i.Instance, verdicts[n])
+		}
+		if err != nil {
+			return err
+		}
+		if cause != "" {
+			s.affect(i.Key)
+			s.cause = cmp.Or(s.cause, cause)
+		}
+	}
+	return nil
+}
+
+// whyStranded restores the instance, and returns "" if it fits its definition.
+func (r *run) whyStranded(ctx context.Context, s *sagaResult, i *storedInstance) (cause string, _ error) {
+	m := s.machine
 	defer func() {
 		if recover() != nil {
-			cause = "decoding a state panicked"
+			cause = "decoding a state or an input panicked"
 		}
 	}()
 	err := m.Restore(&i.Instance, i.data, i.contentType, i.progress)
@@ -143,14 +185,28 @@ func (r *run) whyStranded(m flow.Machine, i storedInstance) (cause string, _ err
 			return causeOf(err, false), nil // it names only the instance and its step
 		}
 	}
-	return "", nil
+	if change := s.routes.Change(&i.Instance); change != "" {
+		return "they " + change, nil
+	}
+	return r.whyBlocked(ctx, m, i)
 }
 
 func (s *sagaResult) describe(v sagaVersion, accept []string) Part {
 	s.Kind = "saga"
 	s.Name = v.name
 	s.Version = v.version
-	s.Summary = count(s.Checked, "unfinished instance") + " can continue"
+	s.Summary = count(s.Checked, "unfinished instance") + " can be restored"
+	if s.rekeyed > 0 {
+		s.Summary += fmt.Sprintf("; the start key of %d has changed, so a further start event begins a second instance", s.rekeyed)
+	}
+	if s.unknownStarts > 0 {
+		s.omit("the start key of %s", count(s.unknownStarts, "instance"))
+	}
+	for _, eventType := range slices.Sorted(maps.Keys(s.types)) {
+		if s.types[eventType] == notCompared {
+			s.omit("the key of %q, for lack of a stored example", eventType)
+		}
+	}
 	if s.Affected > 0 {
 		slices.Sort(s.Keys)
 		s.Summary = fmt.Sprintf("%d of %d unfinished instances are stranded%s; %s", s.Affected, s.Checked, s.examples(), s.cause)

@@ -30,3 +30,8 @@ func AnyDueSQL(queue, at string) string {
 // attempt, or its due time while a runner has claimed it.
 var UpcomingSQL = fmt.Sprintf(`SELECT queue, name, attempts, error, CASE WHEN owner = '' THEN visible_at ELSE due_at END AS next_at
   FROM {schema}.timers WHERE visible_at < due_at + interval '%d hours'`, Never/2/time.Hour)
+
+// NamesSQL selects the names of a queue's timers in the range [from, to).
+func NamesSQL(queue, from, to string) string {
+	return "SELECT own.name FROM {schema}.timers own WHERE own.queue = " + queue + " AND own.name >= " + from + " AND own.name < " + to
+}
