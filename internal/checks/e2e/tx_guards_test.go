@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -78,6 +79,16 @@ func (tx formattingTx) ExecContext(ctx context.Context, query string, _ ...any) 
 	return tx.Tx.ExecContext(ctx, query)
 }
 
+// printingTx hides its *sql.Tx, and prints the arguments into the statement.
+type printingTx struct {
+	driver.Tx
+	inner *sql.Tx
+}
+
+func (tx printingTx) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	return tx.inner.ExecContext(ctx, fmt.Sprintf(query, args...))
+}
+
 func TestTxRefusesOtherValues(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -99,7 +110,8 @@ func TestTxRefusesOtherValues(t *testing.T) {
 	livetest.Check(t, err)
 	wantRefusal(t, s.WithSQLTx(formattingTx{tx}), "pass tx.Tx, ")
 	wantRefusal(t, s.WithSQLTx(&struct{ formattingTx }{formattingTx{tx}}), "pass tx.formattingTx.Tx, ")
-	livetest.Check(t, tx.Rollback())
+	wantRefusal(t, s.WithSQLTx(printingTx{tx, tx}), "does not pass arguments on")
+	livetest.Check(t, tx.Commit())
 
 	tx, err = db.Begin()
 	livetest.Check(t, err)

@@ -21,7 +21,10 @@ type Execer interface {
 }
 
 const (
-	// borrowSQL is never executed. It has a parameter, because a wrapper may prepare it and count the arguments.
+	// probeSQL is for a wrapper, which may execute it without its argument, or with the argument's text appended. Neither
+	// aborts the transaction.
+	probeSQL = `SELECT 1 -- daybook`
+	// borrowSQL is never executed. It has a parameter, for a driver or wrapper that prepares it and counts the arguments.
 	borrowSQL = `SELECT $1::text /* daybook */`
 	emptySQL  = `/* daybook */`
 )
@@ -35,6 +38,10 @@ var errOtherDriver = errors.New("the driver is not pgx")
 // is suspended there for as long as the connection is borrowed.
 func FromSQL(tx Execer) *Tx {
 	t := &Tx{source: tx}
+	statement := probeSQL // guarded by t.mu
+	if _, direct := tx.(*sql.Tx); direct {
+		statement = borrowSQL
+	}
 	t.borrow = func(ctx context.Context) (pgx.Tx, func(string) error, error) {
 		if _, ok := tx.(driver.Tx); !ok {
 			return nil, nil, t.invalid("is not a transaction", "pass a *sql.Tx; with GORM, pass tx.Statement.ConnPool inside db.Transaction")
@@ -42,24 +49,12 @@ func FromSQL(tx Execer) *Tx {
 		if err := ctx.Err(); err != nil {
 			return nil, nil, err
 		}
-		execCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		var l loan
-		var execErr error
-		next, resume := iter.Pull(func(yield func(*pgx.Conn) bool) {
-			l.yield = yield
-			_, execErr = tx.ExecContext(execCtx, borrowSQL, &l)
-		})
-		finish := func(last string) error {
-			defer cancel()
-			defer time.AfterFunc(cleanupTimeout, cancel).Stop()
-			l.last = last
-			resume()
-			return execErr
+		conn, finish := requestLoan(ctx, tx, statement)
+		if conn == nil && statement == probeSQL && isArgumentCount(finish("")) {
+			statement = borrowSQL
+			conn, finish = requestLoan(ctx, tx, statement)
 		}
-		stop := context.AfterFunc(ctx, cancel) // a wrapper may prepare the statement first
-		conn, lent := next()
-		stop()
-		if !lent {
+		if conn == nil {
 			return nil, nil, t.explainNoLoan(finish(""))
 		}
 		native, err := t.nativeTx(ctx, conn)
@@ -70,6 +65,36 @@ func FromSQL(tx Execer) *Tx {
 		return native, finish, nil
 	}
 	return t
+}
+
+// requestLoan passes a [loan] to tx with a statement. conn is nil if the loan has not reached pgx. finish ends the call,
+// and returns its error each time.
+func requestLoan(ctx context.Context, tx Execer, statement string) (conn *pgx.Conn, finish func(last string) error) {
+	execCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var l loan
+	var execErr error
+	next, resume := iter.Pull(func(yield func(*pgx.Conn) bool) {
+		l.yield = yield
+		_, execErr = tx.ExecContext(execCtx, statement, &l)
+	})
+	finish = func(last string) error {
+		defer cancel()
+		defer time.AfterFunc(cleanupTimeout, cancel).Stop()
+		l.last = last
+		resume()
+		return execErr
+	}
+	stop := context.AfterFunc(ctx, cancel) // a wrapper may prepare the statement first
+	conn, _ = next()
+	stop()
+	return conn, finish
+}
+
+// isArgumentCount reports whether err may be the refusal of a prepared statement to take an argument. database/sql has no
+// type for that error, so any counts that has no other known cause.
+func isArgumentCount(err error) bool {
+	return err != nil && !errors.Is(err, errOtherDriver) && !errors.Is(err, context.Canceled) && !errors.Is(err, driver.ErrBadConn) &&
+		!errors.As(err, new(*pgconn.PgError))
 }
 
 // loan is the argument through which the driver lends its connection.
@@ -102,6 +127,9 @@ func (t *Tx) explainNoLoan(err error) error {
 		// A wrapper such as bun.Tx formats the statement itself, so its error says nothing to the caller.
 		return t.invalid("does not pass arguments on to pgx v5",
 			"pass tx"+path+", the *sql.Tx in it; that uses "+driverOf(inner)+", and if this is not pgx v5, "+usePgx)
+	}
+	if _, direct := t.source.(*sql.Tx); err == nil && !direct {
+		return t.invalid("does not pass arguments on to pgx v5", "pass the *sql.Tx that it wraps")
 	}
 	if err == nil || errors.Is(err, errOtherDriver) {
 		return t.invalid("uses "+driverOf(t.source)+", which is not pgx v5 or does not pass arguments on to it", usePgx)
