@@ -41,8 +41,6 @@ func TestCachedBoundariesOfAnApp(t *testing.T) {
 	t.Cleanup(app.Close)
 	invitations := daybook.Aggregate(app, invitationType)
 	apptest.Start(t, app)
-	// If the statistics show only four keys, the planner reads all tags after the head, by their position.
-	livetest.Exec(t, pool, `ALTER TABLE daybook.event_tags SET (autovacuum_enabled = off)`)
 	acme := apptest.AddTenant(t, app, "acme")
 	globex := apptest.AddTenant(t, app, "globex")
 

@@ -27,7 +27,7 @@ const (
 )
 
 // conditionsSQL vetoes and returns the conditions that fail. If a condition's prefix still has its stamp, only the
-// later events are counted.
+// later events are counted. The range of keys selects the primary key, as in readFromSQL.
 const conditionsSQL = `
 SELECT f.ord, f.ready,` + vetoColumns + `
   FROM (SELECT c.ord, c.member,
@@ -40,7 +40,8 @@ SELECT f.ord, f.ready,` + vetoColumns + `
                        AS u(member, key, name, types, n, total, tenant, stamp, through, known_n, known_total, ord) OFFSET 0) c,
                LATERAL (SELECT count(*) AS n, coalesce(sum(t.position), 0) AS total
                           FROM {schema}.event_tags t
-                         WHERE t.key = c.key AND t.position > CASE WHEN c.known THEN c.through ELSE 0 END AND t.types && c.types) seen
+                         WHERE t.key = c.key AND t.key BETWEEN c.key AND c.key
+                           AND t.position > CASE WHEN c.known THEN c.through ELSE 0 END AND t.types && c.types) seen
         OFFSET 0) f
  WHERE NOT (f.ready AND f.holds)`
 

@@ -108,11 +108,14 @@ const readSQL = readFromSQL + ` ORDER BY t.position)`
 const resumeSQL = `
 SELECT NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::uuid, NULL::int, NULL, NULL, NULL::bytea, NULL, NULL::bytea, 'outdated'
  WHERE ({schema}.tag_stamp($3, $4) = $6 AND (NOT $5 OR ` + readCommitted + `)) IS NOT TRUE
-UNION ALL (` + readFromSQL + ` AND t.position >= $7 ORDER BY t.position))`
+UNION ALL (` + readFromSQL + ` AND t.position >= (SELECT $7::bigint) ORDER BY t.position))`
 
 // readCommitted is true if each statement has a new snapshot. An older one could lack events below the head.
 const readCommitted = `current_setting('transaction_isolation') = 'read committed'`
 
+// readFromSQL must use the primary key. If the statistics show few keys, the index of positions looks as cheap, but it
+// visits the tags of all keys. The planner takes a range with unknown bounds to be narrow, so the key is repeated as a
+// range, and subqueries hide the arguments.
 const readFromSQL = `
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
@@ -121,7 +124,7 @@ UNION ALL
         CASE WHEN e.position IS NULL THEN t.position::text END
    FROM {schema}.event_tags t
    LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true
-  WHERE t.key = $1 AND t.types && $2`
+  WHERE t.key = (SELECT $1::bytea) AND t.key BETWEEN (SELECT $1::bytea) AND (SELECT $1::bytea) AND t.types && $2`
 
 // Head returns the head of a tag. Only a later statement is sure to see all events up to it. inTx is as for [Tags.Read].
 // The head stays below the events that the caller's transaction has appended.
