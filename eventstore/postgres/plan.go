@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -73,6 +74,9 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 		}
 	}
 	if err := s.sealEvents(ctx, q, prepared); err != nil {
+		return nil, err
+	}
+	if err := keydetail.CheckFence(ctx); err != nil {
 		return nil, err
 	}
 	p.tags = s.sql.tags.Of(s.tenantOf(ctx)).Plan(prepared)

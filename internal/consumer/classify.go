@@ -112,7 +112,7 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 		return context.Cause(t.work)
 	}
 	err = sanitize(err)
-	if lease.IsStop(err) || errors.Is(err, ErrInterrupted) || errors.Is(err, service.ErrYield) {
+	if lease.IsStop(err) || errors.Is(err, ErrInterrupted) || errors.Is(err, service.ErrYield) || errors.Is(err, lease.ErrFailover) {
 		return err
 	}
 	index := -1

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -161,8 +162,26 @@ func (t *term) acquireConn(ctx context.Context) (*service.Conn, error) {
 func (t *term) beginBatch() *pgx.Batch {
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	b.Queue(t.w.settingsSQL)
+	b.Queue(t.w.settingsSQL).Query(t.checkTimeline)
 	return b
+}
+
+// checkTimeline reads the row of [settingsSQL]. After a failover the events in memory may be lost, and the fence of the
+// commit would come too late for a handler's other effects.
+func (t *term) checkTimeline(rows pgx.Rows) error {
+	if !rows.Next() {
+		return rows.Err()
+	}
+	var timeline int64
+	targets := make([]any, len(rows.RawValues()))
+	targets[0] = &timeline
+	if err := rows.Scan(targets...); err != nil {
+		return err
+	}
+	if timeline != t.Timeline {
+		return lease.ErrFailover
+	}
+	return nil
 }
 
 // commitTx sends the last statements of a transaction with the fence, the changes and COMMIT.
@@ -193,9 +212,9 @@ func (t *term) statementError(conn *service.Conn, err error) error {
 func settingsSQL(spec Spec, cfg Config) string {
 	leaseMillis := cfg.LeaseOrDefault().Milliseconds()
 	limit := min(leaseMillis+cfg.Timeout.Milliseconds(), math.MaxInt32)
-	sql := fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
+	sql := fmt.Sprintf("SELECT %s, set_config('idle_in_transaction_session_timeout', '%d', true), set_config('statement_timeout', '%d', true), "+
 		"set_config('lock_timeout', '%d', true), %s, pg_try_advisory_xact_lock_shared(%d)",
-		limit, limit, max(leaseMillis/2, 1), pgsql.NoTransactionTimeoutSQL, lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
+		pgsql.Expand(eventlog.TimelineSQL, spec.Store), limit, limit, max(leaseMillis/2, 1), pgsql.NoTransactionTimeoutSQL, lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
 	if spec.Applier.Relaxed() {
 		// Only views are relaxed. Their statements must use indexes even if a table was analysed while empty. Planning
 		// them for each batch would take longer than running them.

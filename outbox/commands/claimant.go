@@ -185,7 +185,8 @@ func (c *claimant) claim() (wait time.Duration, err error) {
 		return wait, nil
 	}
 	var rows []queue.Claimed
-	expires := time.Now().Add(c.cfg.Lease)
+	sentAt := time.Now()
+	expires := sentAt.Add(c.cfg.Lease)
 	if err := c.transact(c.work, c.reader(), func(b *pgx.Batch) {
 		c.table.Lock(b, c.clock.inTable())
 		c.table.Claim(b, c.identity, wants, held, &rows)
@@ -196,6 +197,7 @@ func (c *claimant) claim() (wait time.Duration, err error) {
 	for i, row := range rows {
 		entries[i] = c.newEntry(row.Event)
 		entries[i].restore(row, now)
+		entries[i].timeline = row.Timeline
 		entries[i].claimedUntil = expires
 		if row.Expired { // another process did not release its claim
 			crash.Watch(c.conns, c.cfg.Lease)
@@ -204,6 +206,9 @@ func (c *claimant) claim() (wait time.Duration, err error) {
 	err = c.loadSagaRows(c.work, entries) // after an error, each worker tries again
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if len(rows) > 0 {
+		c.noteTimeline(rows[0].Timeline, sentAt)
+	}
 	c.noteClaim(wants, rows, now)
 	c.placeClaimed(entries, rows)
 	c.schedule()

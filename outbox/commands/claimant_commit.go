@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
@@ -26,14 +27,17 @@ type claimantCommit struct {
 	lanes             []*fair.Lane[*chain]
 	breakers          []fair.Breaker // of lanes, as they were
 	now               time.Time
-	partial           bool // it has results, and other claimed commands are unfinished
+	timeline          int64 // of the commands
+	partial           bool  // it has results, and other claimed commands are unfinished
 }
 
 func (c *claimant) prepareCommit() (next claimantCommit) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next.now = c.clock.now()
+	next.timeline = c.timeline.current.Load()
 	if c.claims.count > 0 {
+		c.dropOutdated()
 		next.finished, next.leaving = c.take(true)
 		next.partial = len(next.finished) > 0 && c.claims.count > len(next.finished)
 	}
@@ -84,7 +88,7 @@ func (c *claimant) commit(ctx context.Context) error {
 	for _, e := range slices.Concat(plan.finished, plan.retrying) {
 		positions = append(positions, e.position())
 	}
-	held, err := c.store(ctx, plan, positions)
+	held, err := c.store(ctx, plan, positions, next.timeline)
 	if err == nil {
 		c.cfg.probe(consumer.ProbeCommitted)
 		if next.partial {
@@ -132,8 +136,8 @@ func (c *claimant) dropLost(plan *commitPlan, held []int64) {
 }
 
 // store commits a plan in two round trips. It returns errClaimLost, and the positions that this process still holds,
-// unless it holds all.
-func (c *claimant) store(ctx context.Context, plan *commitPlan, positions []int64) (held []int64, err error) {
+// unless it holds all. It returns errFailover if the server has left the timeline.
+func (c *claimant) store(ctx context.Context, plan *commitPlan, positions []int64, timeline int64) (held []int64, err error) {
 	ctx, cancel := c.latency.WithTimeout(ctx, max(c.cfg.Lease, maxIdleInTx))
 	defer cancel()
 	err = c.db.AcquireFunc(ctx, func(conn *pgxpool.Conn) (err error) {
@@ -144,14 +148,25 @@ func (c *claimant) store(ctx context.Context, plan *commitPlan, positions []int6
 		}()
 		first, last := &pgx.Batch{}, &pgx.Batch{}
 		first.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-		first.Queue(fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true)", min(c.cfg.Lease, maxIdleInTx).Milliseconds()))
+		var found int64
+		settings := fmt.Sprintf("SELECT set_config('idle_in_transaction_session_timeout', '%d', true), %s",
+			min(c.cfg.Lease, maxIdleInTx).Milliseconds(), c.expand(eventlog.TimelineSQL))
+		first.Queue(settings).QueryRow(func(row pgx.Row) error { return row.Scan(nil, &found) })
 		plan.Load(first)
 		c.table.Held(first, c.identity, positions, &held)
+		sentAt := time.Now()
 		begun := conn.SendBatch(ctx, first)
 		tx := begun.Tx()
 		if err := begun.Close(); err != nil {
 			return err
-		} else if len(held) < len(positions) {
+		}
+		c.mu.Lock()
+		c.noteTimeline(found, sentAt)
+		c.mu.Unlock()
+		if c.timeline.hasLeft(timeline) {
+			return errFailover
+		}
+		if len(held) < len(positions) {
 			return errClaimLost
 		}
 		if err := plan.Apply(ctx, tx, last); err != nil {

@@ -92,6 +92,7 @@ func (c *claimant) survey() error {
 	c.surveyedAt = began
 	c.took = time.Since(began)
 	c.incomplete = false
+	c.noteTimeline(found.Timeline, began)
 	c.apply(found, now)
 	if !found.HasLanes {
 		trouble = &queue.Trouble{}

@@ -30,6 +30,8 @@ type entry struct {
 	progress  progress
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
 	late      bool       // it is the copy that stores a [lateReturn]
+	timeline  int64      // of the server from which it was read; 0 if that is hidden
+	readAt    time.Time
 
 	// For a saga's command: its row, and the row of the command that it undoes. A missing row is nil.
 	fromSaga           bool
@@ -169,7 +171,7 @@ func (b timeBudget) stored() queue.Hung {
 func (d *Dispatcher) newEntry(event eventstore.RecordedEvent) *entry {
 	e := &entry{
 		event: event, tenant: tenancy.Of(&event.EventData), policy: wire.RetryOf(event),
-		fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout},
+		fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}, readAt: time.Now(),
 	}
 	e.command, e.decodeErr = wire.Decode(event)
 	return e

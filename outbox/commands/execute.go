@@ -97,6 +97,11 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 	var delay, outages backoff.Exponential
 	deadline := time.Now().Add(limit - e.retry.spent)
 	for admitted := e.turn.admitted; ctx.Err() == nil; admitted = admitted && !e.turn.limited {
+		left := time.Until(deadline)
+		if err := d.scheduler.Load().checkTimeline(ctx, e); err != nil {
+			return result{}, err
+		}
+		deadline = time.Now().Add(left) // the check may have waited for the database
 		late := c.PastDeadline(time.Now())
 		if !admitted && !late {
 			return result{}, errWaits
@@ -194,6 +199,11 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeo
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+		if e != nil {
+			var returned atomic.Bool
+			defer returned.Store(true)
+			ctx = d.scheduler.Load().fenceWrites(ctx, e, &returned)
+		}
 		reply, dispatchErr = dispatch(ctx, c)
 		if abandoned := decided.Swap(true); abandoned && e != nil {
 			d.reportLate(lateReturnOf(e, reply, dispatchErr, true))
@@ -270,6 +280,7 @@ ROLLBACK`
 // trackOutage records for Health that a command has started to wait because of err. A nil err records that it has
 // stopped waiting.
 func (d *Dispatcher) trackOutage(err error) {
+	d.scheduler.Load().timeline.noteOutage()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {

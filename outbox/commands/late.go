@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -124,6 +125,11 @@ func (d *Dispatcher) storeLate(ctx context.Context, db *pgxpool.Pool, late lateR
 		if err := db.QueryRow(ctx, d.expand(stepOverSQL), e.command.ID.String()).Scan(&over); err != nil || !over {
 			return err // an undo has yet to start, so it follows the handler's effects
 		}
+	} else {
+		var lost bool
+		if err := db.QueryRow(ctx, d.expand(lostSQL), e.position()).Scan(&lost); err != nil || lost {
+			return err // a failover has lost the command, and a new one may get its ID
+		}
 	}
 	if err := d.sealLateResult(ctx, db, e); err != nil {
 		return err
@@ -183,5 +189,6 @@ func (p *commitPlan) replaceFailure(ctx context.Context, tx pgx.Tx, id uuid.UUID
 
 const (
 	stepOverSQL     = `SELECT coalesce((SELECT c.closed FROM {schema}.saga_commands c WHERE c.command = $1::uuid), false)`
+	lostSQL         = `SELECT $1::bigint <@ ANY (` + eventlog.SkippedSQL + `::int8range[])`
 	reopenFailedSQL = `UPDATE {schema}.operations SET finished_at = NULL WHERE id = $1::uuid AND state IN ('failed', 'expired')`
 )

@@ -85,6 +85,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 // takeOver reads what earlier leaders have left, and makes l the scheduler's leader.
 func (l *leader) takeOver() error {
 	const horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
+	began := time.Now()
 	for {
 		var claimed bool
 		if err := l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
@@ -104,6 +105,7 @@ func (l *leader) takeOver() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.noteTimeline(l.term.Timeline, began)
 	l.leading = l
 	l.tookOver = time.Now()
 	l.switchesAt = time.Time{}
@@ -224,6 +226,9 @@ func (l *leader) resume() (last bool) {
 
 // step does the leader's work, and returns how long the loop may sleep unless it is woken.
 func (l *leader) step() (pause time.Duration, err error) {
+	if l.timeline.hasLeft(l.term.Timeline) {
+		return 0, lease.ErrFailover
+	}
 	pause, err = l.commit()
 	l.reportProgress(l.work, false, &l.nextReport)
 	if l.poll(); !l.nextPoll.IsZero() {

@@ -110,6 +110,7 @@ func (l *leader) commit() (pause time.Duration, err error) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.noteTimeline(l.term.Timeline, began) // a commit fails on any other
 	l.committed = c.number
 	l.handedOver -= c.handedOver
 	l.interrupts = slices.Delete(l.interrupts, 0, len(c.interrupts))

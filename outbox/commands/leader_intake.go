@@ -108,6 +108,7 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range entries {
+		e.timeline = l.term.Timeline
 		l.place(e, stored)
 	}
 	l.read = read
@@ -172,12 +173,14 @@ func (l *leader) lookUp(events []eventstore.RecordedEvent) (map[string]bool, err
 		b.Queue(indexPlansSQL)
 		l.table.Present(b, floor, keys, undone, stored)
 	}
+	sentAt := time.Now()
 	if err := l.db.SendBatch(l.work, b).Close(); err != nil {
 		return nil, fmt.Errorf("commands: look for waiting commands: %w", err)
 	}
 	if stale {
 		l.mu.Lock()
 		defer l.mu.Unlock()
+		l.noteTimeline(switches.Timeline, sentAt)
 		l.setSwitches(switches)
 	}
 	return stored, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
@@ -106,6 +107,9 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	}
 	if replay.Active(ctx) {
 		return c.ID, nil
+	}
+	if err := keydetail.CheckFence(ctx); err != nil {
+		return uuid.Nil, err
 	}
 	var db pgsql.DB = q.pool
 	callerTx := callertx.Writing(ctx)

@@ -37,6 +37,7 @@ type scheduler struct {
 	abandon  context.CancelFunc
 	group    sync.WaitGroup
 	timer    *time.Timer // calls review
+	timeline timelineWatch
 
 	mu          sync.Mutex
 	board       *fair.Board[*chain]
@@ -68,7 +69,8 @@ func (d *Dispatcher) newScheduler(ctx context.Context) (s *scheduler, stop conte
 	s = &scheduler{
 		Dispatcher: d,
 		entries:    map[*entry]struct{}{}, chains: map[*chain]struct{}{}, running: map[*entry]struct{}{},
-		claims: claimsState{wake: make(chan struct{}, 1)},
+		claims:   claimsState{wake: make(chan struct{}, 1)},
+		timeline: timelineWatch{asking: make(chan struct{}, 1)},
 	}
 	s.held, stop = context.WithCancel(ctx)
 	s.work, s.abandon = context.WithCancel(context.WithoutCancel(ctx))
@@ -113,6 +115,9 @@ func (s *scheduler) extend(c *chain, e *entry) *chain {
 
 // mayStart reports whether the source of a command still lets it start.
 func (s *scheduler) mayStart(e *entry) bool {
+	if s.timeline.hasLeft(e.timeline) {
+		return false
+	}
 	if e.claimed() {
 		return s.held.Err() == nil && time.Now().Before(e.claimedUntil)
 	}

@@ -92,7 +92,7 @@ type settlement struct {
 
 // settle cancels a command unless it already has an outcome. It dispatches the command with an expired deadline, so
 // bus.Idempotent either stores the expiry under the command's key or returns the earlier outcome. It tries up to
-// Config.Attempts times, and returns an error only if ctx ends.
+// Config.Attempts times, and returns an error only if ctx ends or a failover cannot be ruled out.
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, error) {
 	c.Deadline = instrument.SettleDeadline()
 	s, err := d.retrySettle(ctx, func() (settlement, bool) {
@@ -121,6 +121,9 @@ func (d *Dispatcher) settleWithoutHandler(ctx context.Context, c bus.Command, re
 func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, done bool)) (settlement, error) {
 	var outages backoff.Exponential
 	for attempt := 1; ctx.Err() == nil; {
+		if err := d.scheduler.Load().refreshTimeline(ctx); err != nil { // a saga may use the key of a lost command again
+			return settlement{}, err
+		}
 		s, done := try()
 		if ctx.Err() != nil || !done && d.waitIfUnavailable(ctx, s.err, &outages) {
 			continue

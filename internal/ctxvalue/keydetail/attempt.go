@@ -161,7 +161,7 @@ type Queued struct {
 
 // WithQueued returns the context in which a dispatcher dispatches a command. The command's handler does not inherit q.
 func WithQueued(ctx context.Context, q Queued) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{queued: q})
+	return context.WithValue(ctx, contextKey{}, command{queued: q, fence: fenceFrom(ctx)})
 }
 
 // QueuedFrom returns the argument of [WithQueued], or the zero value.

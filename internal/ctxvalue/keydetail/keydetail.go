@@ -29,11 +29,12 @@ type command struct {
 	attempt  *Attempt
 	queued   Queued
 	declared *Declared
+	fence    Fence
 }
 
 // With returns the context for the handler of a command that is addressed to target. attempt may be nil.
 func With(ctx context.Context, f Func, target string, private Private, attempt *Attempt, declared *Declared) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt, declared: declared})
+	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt, declared: declared, fence: fenceFrom(ctx)})
 }
 
 // From returns the Func that was passed to [With], or nil outside a handler.

@@ -106,7 +106,7 @@ func (t *Term) takeOver(ctx context.Context) error {
 		crash.Watch(t.Pool, t.lease.Duration)
 	}
 	t.parkedRev, t.Partitions = t.lease.ParkedRev, cmp.Or(t.w.spec.Partitions, t.Partitions)
-	if err := db.QueryRow(ctx, pgsql.Expand(timelineSQL, t.lease.Store)).Scan(&t.TimelineStart); err != nil {
+	if err := db.QueryRow(ctx, pgsql.Expand(timelineSQL, t.lease.Store)).Scan(&t.TimelineStart, &t.Timeline); err != nil {
 		return err
 	}
 	// This needs its own statement. The takeover may have waited for the previous owner's last commit, and its snapshot
@@ -202,6 +202,6 @@ func (t *Term) release(ctx context.Context) {
 }
 
 // timelineSQL records a failover that has not been recorded yet.
-const timelineSQL = `SELECT {schema}.ensure_timeline()`
+const timelineSQL = `SELECT {schema}.ensure_timeline(), {schema}.wal_timeline()`
 
 var aheadSQL = registry.AheadSQL("$1", "$2") + " AND partition BETWEEN $3 AND $4"

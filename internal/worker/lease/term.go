@@ -16,12 +16,17 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
+// ErrFailover ends a term whose server has moved to another timeline.
+var ErrFailover = fmt.Errorf("%w, or the database has failed over", ErrLost)
+
 // Term is one period in which a worker holds the lease. Only the goroutine of Spec.Run may use it, unless a method says
 // otherwise. Any goroutine may use Held, Work and the fields that describe the takeover.
 type Term struct {
 	registry.Takeover
 	// TimelineStart is where the log resumed after its latest failover.
 	TimelineStart int64
+	// Timeline is the PostgreSQL timeline on which the lease is valid, or 0 if the server hides it.
+	Timeline int64
 
 	Config *Config // with defaults
 	Pool   *service.Pool

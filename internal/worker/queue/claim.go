@@ -46,6 +46,8 @@ type Claimed struct {
 	Reason   string
 	// LastPosition is the highest position that the log has given out.
 	LastPosition int64
+	// Timeline is that of the server.
+	Timeline int64
 }
 
 // Claim claims commands, about one page of bytes at most, and adds them to into. It skips the positions in held. A
@@ -91,7 +93,7 @@ func collectClaimed(rows pgx.Rows, into *[]Claimed) (err error) {
 		var c Claimed
 		var failing, spent, left int64
 		c.Event, err = decoder.Event(rows, &c.Want, &c.Follows, &c.Expired, &c.Line, &c.Failures, &failing, &spent, &c.UsedUp,
-			&c.Hung.Through, &left, &c.Cancelled, &c.Finished, &c.Reason, &c.LastPosition)
+			&c.Hung.Through, &left, &c.Cancelled, &c.Finished, &c.Reason, &c.LastPosition, &c.Timeline)
 		if err != nil {
 			return err
 		}
@@ -156,7 +158,7 @@ claimed AS (
    WHERE q.position = ANY (ARRAY(SELECT c.position FROM chosen c)) RETURNING q.position)
 SELECT c.n, c.follows, c.expired, q.line, q.failures, coalesce(` + microsSQL(nowSQL+" - q.failing_since") + `, 0), ` + microsSQL("q.spent") + `, q.used_up,
        q.hung_through, ` + microsSQL("q.time_left") + `, q.cancelled, o.finished_at IS NOT NULL, CASE WHEN q.failures > 0 THEN coalesce(o.reason, '') ELSE '' END,
-       (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)), ` + MessageColumns + `
+       (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)), ` + eventlog.TimelineSQL + `, ` + MessageColumns + `
   FROM chosen c CROSS JOIN LATERAL (SELECT * FROM {schema}.queued_commands q WHERE q.position = c.position LIMIT 1) q
   LEFT JOIN LATERAL (SELECT o.finished_at, o.reason FROM {schema}.operations o WHERE o.id = q.id LIMIT 1) o ON true
  WHERE (c.position IN (SELECT position FROM claimed)) IS TRUE

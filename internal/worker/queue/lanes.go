@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -47,15 +48,18 @@ type Switches struct {
 	Paused []string
 	// HasLanes is set if commands may be waiting.
 	HasLanes bool
+	// Timeline is that of the server.
+	Timeline int64
 }
 
 // SwitchesSQL selects the fields of [Switches].
 var SwitchesSQL = `
-SELECT ` + runningSQL + ` IS NOT FALSE, ARRAY(SELECT t.type FROM {schema}.command_types t WHERE t.paused_at IS NOT NULL), EXISTS (SELECT FROM {schema}.command_lanes)`
+SELECT ` + runningSQL + ` IS NOT FALSE, ARRAY(SELECT t.type FROM {schema}.command_types t WHERE t.paused_at IS NOT NULL), EXISTS (SELECT FROM {schema}.command_lanes),
+       ` + eventlog.TimelineSQL
 
 // Scan reads the row of [SwitchesSQL].
 func (s *Switches) Scan(row pgx.Row) error {
-	return row.Scan(&s.Running, &s.Paused, &s.HasLanes)
+	return row.Scan(&s.Running, &s.Paused, &s.HasLanes, &s.Timeline)
 }
 
 // Survey is a dispatcher's view of the queue.
@@ -94,7 +98,7 @@ func (t Table) Survey(b *pgx.Batch, by Claimant, cursors map[LineOf]Cursor, now 
 	}
 	*into = Survey{Lanes: map[Lane]LaneState{}, Lines: map[LineOf]LineState{}}
 	b.Queue(t.sql(SwitchesSQL + ", " + nowSQL)).QueryRow(func(row pgx.Row) error {
-		return row.Scan(&into.Running, &into.Paused, &into.HasLanes, &into.At)
+		return row.Scan(&into.Running, &into.Paused, &into.HasLanes, &into.Timeline, &into.At)
 	})
 	b.Queue(t.sql(lanesSQL)).Query(func(rows pgx.Rows) error {
 		var lane Lane

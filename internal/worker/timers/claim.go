@@ -150,9 +150,11 @@ due AS MATERIALIZED (
      AND (owner = '' OR visible_at <= (SELECT now FROM n))
    ORDER BY visible_at, id + 0 LIMIT $4::int FOR UPDATE SKIP LOCKED),` + leaseDueSQL
 
+	// Each timeline has a range of tokens, so that no claim gets the token of one that a failover has lost.
 	leaseDueSQL = `
 claimed AS (
-  UPDATE {schema}.timers SET token = token + 1, owner = $5::text, visible_at = (SELECT now + $6::interval FROM n)
+  UPDATE {schema}.timers SET token = greatest(token, (SELECT ({schema}.wal_timeline() - 1) * 2147483648)) + 1,
+         owner = $5::text, visible_at = (SELECT now + $6::interval FROM n)
    WHERE ctid = ANY(ARRAY(SELECT ctid FROM due))
   RETURNING name, id, due_at, token, visible_at, attempts, does, payload, tenant)
 SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload, due.taken_over, c.tenant
