@@ -42,7 +42,8 @@ type Config struct {
 	// that have not started by then fail with [CodeTargetHung].
 	Timeout time.Duration
 	// Attempts is the number of times a command is tried if it fails with an error other than a refusal, such as a
-	// conflict or an unreachable service. Default 5.
+	// conflict or an unreachable service. Default 5. The default leaves out the pauses of [bus.RetryAfter] for up to a
+	// day, and so does RetryFor. If Attempts is set, every call and every pause counts.
 	Attempts int
 	// RetryFor is how long a failing command is retried, counted from its first failure. The dispatcher gives up when
 	// both RetryFor and Attempts are used up. The second attempt follows at once, unless it is a saga's call, and the

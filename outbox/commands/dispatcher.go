@@ -46,8 +46,9 @@ const (
 // # Retries
 //
 // A handler's error is retried under the same command ID, as set by Config.Attempts and Config.RetryFor. A step of a saga
-// that has a Retry uses that policy instead, for up to an hour. [bus.RetryAfter] sets the next delay. The operation shows
-// the latest error and the time of the next attempt, which survive a restart.
+// that has a Retry uses that policy instead, for up to an hour. [bus.RetryAfter] sets the next delay, and uses no retries
+// unless Attempts is set. The operation shows the latest error and the time of the next attempt, which survive a
+// restart.
 //
 // Refusals and errors marked by [bus.Permanent] are not retried. A panic is retried like an error if a saga or reactor
 // sent the command, and otherwise fails it. An error that needs a change of code, such as an [*eventstore.DecodeError],
@@ -88,6 +89,7 @@ type Dispatcher struct {
 	pool            *pgxpool.Pool
 	source          Source
 	cfg             Config
+	countsEveryCall bool // Config.Attempts was set, so it includes the calls that ask for a pause
 	log             *slog.Logger
 	schema          string
 	dispatch        func(context.Context, bus.Command) (bus.Reply, error)
@@ -103,6 +105,7 @@ type Dispatcher struct {
 	table     queue.Table
 	reporting atomic.Int32 // late returns that are being stored
 	clock     retryClock
+	timeline  timelineWatch
 	scheduler atomic.Pointer[scheduler] // of the latest call of Run
 
 	handledTypes    sync.Map // registered command types
@@ -150,11 +153,13 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
+	countsEveryCall := cfg.Attempts > 0
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b, table: queue.Table{Schema: source.Schema()},
 		slots: make(chan struct{}, cfg.Workers+maxHung),
-		clock: newRetryClock(cfg), retryLoggedAt: map[string]time.Time{},
+		clock: newRetryClock(cfg), retryLoggedAt: map[string]time.Time{}, countsEveryCall: countsEveryCall,
+		timeline: timelineWatch{asking: make(chan struct{}, 1)},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace

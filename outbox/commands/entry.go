@@ -136,6 +136,8 @@ func (e *entry) restore(c queue.Claimed, now time.Time) {
 	e.cancelled = c.Cancelled
 	if c.Failures > 0 {
 		e.retry = retryState{failures: c.Failures, since: now.Add(-c.Failing), due: now, reason: c.Reason, spent: c.Spent, usedUp: c.UsedUp}
+		e.retry.pauses = c.Pauses
+		e.retry.paused = c.Paused
 		e.retryLogged = true
 	}
 	if c.Hung.Through != 0 {

@@ -98,7 +98,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 	deadline := time.Now().Add(limit - e.retry.spent)
 	for admitted := e.turn.admitted; ctx.Err() == nil; admitted = admitted && !e.turn.limited {
 		left := time.Until(deadline)
-		if err := d.scheduler.Load().checkTimeline(ctx, e); err != nil {
+		if err := d.checkTimeline(ctx, e); err != nil {
 			return result{}, err
 		}
 		deadline = time.Now().Add(left) // the check may have waited for the database
@@ -202,7 +202,7 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeo
 		if e != nil {
 			var returned atomic.Bool
 			defer returned.Store(true)
-			ctx = d.scheduler.Load().fenceWrites(ctx, e, &returned)
+			ctx = d.fenceWrites(ctx, e, &returned)
 		}
 		reply, dispatchErr = dispatch(ctx, c)
 		if abandoned := decided.Swap(true); abandoned && e != nil {
@@ -280,7 +280,7 @@ ROLLBACK`
 // trackOutage records for Health that a command has started to wait because of err. A nil err records that it has
 // stopped waiting.
 func (d *Dispatcher) trackOutage(err error) {
-	d.scheduler.Load().timeline.noteOutage()
+	d.timeline.noteOutage()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {

@@ -28,7 +28,7 @@ var (
 	errInRecovery = outage.Mark(errors.New("the server is a standby"))
 )
 
-// timelineWatch is a scheduler's knowledge of the primary's timeline.
+// timelineWatch is a dispatcher's knowledge of the primary's timeline.
 type timelineWatch struct {
 	current atomic.Int64  // 0 before the first answer, and if the server hides it
 	asking  chan struct{} // a lock, so that concurrent callers share a query
@@ -97,34 +97,35 @@ func (s *scheduler) noteTimeline(timeline int64, sentAt time.Time) {
 }
 
 // checkTimeline returns errFailover unless the primary is still on the timeline of e.
-func (s *scheduler) checkTimeline(ctx context.Context, e *entry) error {
+func (d *Dispatcher) checkTimeline(ctx context.Context, e *entry) error {
 	if e.timeline == 0 {
 		return nil
 	}
 	var err error
-	if !e.readAt.After(s.timeline.trustedAfter()) {
-		err = s.refreshTimeline(ctx)
+	if !e.readAt.After(d.timeline.trustedAfter()) {
+		err = d.refreshTimeline(ctx)
 	}
-	if s.timeline.hasLeft(e.timeline) {
+	if d.timeline.hasLeft(e.timeline) {
 		return errFailover
 	}
 	return err
 }
 
 // refreshTimeline asks for the timeline, unless a recent statement has found it. It waits out an outage.
-func (s *scheduler) refreshTimeline(ctx context.Context) error {
-	after := s.timeline.trustedAfter()
-	if s.timeline.current.Load() == 0 || s.timeline.seenAfter(after) {
+func (d *Dispatcher) refreshTimeline(ctx context.Context) error {
+	after := d.timeline.trustedAfter()
+	if d.timeline.current.Load() == 0 || d.timeline.seenAfter(after) {
 		return nil
 	}
 	select {
-	case s.timeline.asking <- struct{}{}:
-		defer func() { <-s.timeline.asking }()
+	case d.timeline.asking <- struct{}{}:
+		defer func() { <-d.timeline.asking }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	s := d.scheduler.Load()
 	var delay backoff.Exponential
-	for !s.timeline.seenAfter(after) && s.work.Err() == nil { // a dispatcher that has stopped has no connections
+	for !d.timeline.seenAfter(after) && s.work.Err() == nil { // a dispatcher that has stopped has no connections
 		err := s.readTimeline(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -132,9 +133,9 @@ func (s *scheduler) refreshTimeline(ctx context.Context) error {
 		if err == nil || !service.Unavailable(err) {
 			return err
 		}
-		s.trackOutage(err)
+		d.trackOutage(err)
 		delay.Sleep(ctx)
-		s.trackOutage(nil)
+		d.trackOutage(nil)
 	}
 	return nil
 }
@@ -158,12 +159,12 @@ func (s *scheduler) readTimeline(ctx context.Context) error {
 
 // fenceWrites returns a context in which appends and enqueues fail after a failover. The fence ends when returned is set,
 // because a handler may pass the values of its context on to other work.
-func (s *scheduler) fenceWrites(ctx context.Context, e *entry, returned *atomic.Bool) context.Context {
+func (d *Dispatcher) fenceWrites(ctx context.Context, e *entry, returned *atomic.Bool) context.Context {
 	return keydetail.WithFence(ctx, func(ctx context.Context) error {
 		if returned.Load() {
 			return nil
 		}
-		return s.checkTimeline(ctx, e)
+		return d.checkTimeline(ctx, e)
 	})
 }
 

@@ -26,20 +26,23 @@ RETURNING o.id::text`
 
 const (
 	storeRetriesSQL = `
-INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at)
+INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at, pauses, paused)
 SELECT u.id::uuid, u.scope, u.type, 'running', u.reason, u.deadline, u.accepted, u.failures,
-       now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay)
-  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[], $7::int[], $8::double precision[], $9::double precision[])
-       AS u(id, scope, type, reason, deadline, accepted, failures, age, delay)
+       now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay),
+       u.pauses, make_interval(secs => u.paused)
+  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[], $7::int[], $8::double precision[], $9::double precision[],
+              $10::int[], $11::double precision[])
+       AS u(id, scope, type, reason, deadline, accepted, failures, age, delay, pauses, paused)
 ON CONFLICT (id) DO UPDATE
    SET state = 'running', reason = excluded.reason, failures = excluded.failures, retry_at = excluded.retry_at,
+       pauses = excluded.pauses, paused = excluded.paused,
        failing_since = coalesce(o.failing_since, excluded.failing_since), started_at = coalesce(o.started_at, excluded.started_at),
        changed_at = clock_timestamp(), revision = o.revision + 1
  WHERE o.finished_at IS NULL AND o.failures < excluded.failures`
 
 	statusesSQL = `
 SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NULL THEN reason ELSE '' END,
-       coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0')
+       coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0'), least(coalesce(pauses, 0), failures), coalesce(paused, '0')
   FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND (finished_at IS NOT NULL OR failures > 0)`
 )
 

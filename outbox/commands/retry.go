@@ -24,6 +24,10 @@ const (
 	// maxHold limits the retries under a step's policy, because the removal of idempotency keys waits for the command.
 	// The saga continues with the attempts that are left.
 	maxHold = time.Hour
+	// A provider may ask for pauses without end. They use no retries for maxPausing after the first failure, and at most
+	// maxPauses of them use no attempt.
+	maxPausing = 24 * time.Hour
+	maxPauses  = 100
 )
 
 // errWaits is the error of a command that gives up its worker until its next attempt is due and its limit admits it.
@@ -36,7 +40,26 @@ type retryState struct {
 	reason     string        // the latest error
 	spent      time.Duration // of Config.Timeout, if the attempts share it
 	usedUp     bool          // the command fails when it is due, without another attempt
+	pauses     int           // the failures that asked for a pause, and used no attempt
+	paused     time.Duration // the requested pauses that do not count as time for retries
 }
+
+// excusePause exempts the latest failure, and the pause that it has asked for, from the retries. It reports whether the
+// failure has used no attempt.
+func (r *retryState) excusePause(now time.Time, delay time.Duration) bool {
+	if delay <= 0 || now.Sub(r.since) >= maxPausing {
+		return false
+	}
+	r.paused += delay
+	if r.pauses >= maxPauses {
+		return false
+	}
+	r.pauses++
+	return true
+}
+
+// timeUsed returns how much of the time for retries is used up at t.
+func (r *retryState) timeUsed(t time.Time) time.Duration { return t.Sub(r.since) - r.paused }
 
 // verdict is the consequence of a failed attempt.
 type verdict int
@@ -69,26 +92,28 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricte
 	hasDelay = hasDelay && !late
 	r.failures++
 	r.since, r.due, r.reason = cmp.Or(r.since, now), now, safetext.Truncate(err.Error(), maxReason)
+	excused := hasDelay && !d.countsEveryCall && e.policy.Attempts <= 0 && r.excusePause(now, requested.Delay)
+	attempts := r.failures - r.pauses
 	patient := d.outlastsOutages(e) && !late && canHeal(err)
 	// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
 	// a server that is shutting down may still answer the ping. So does that of a call, which stores no refusal.
-	atOnce := r.failures == 1 && !consumer.IsOutage(err) && !d.bus.RouteInfo(e.command.Type).Call
+	atOnce := attempts == 1 && !consumer.IsOutage(err) && !d.bus.RouteInfo(e.command.Type).Call
 
-	usedUp := r.failures >= d.cfg.Attempts
+	usedUp := !excused && attempts >= d.cfg.Attempts
 	switch p := e.policy; {
 	case !patient:
 	case p.Attempts != 0:
-		r.due = now.Add(retry.Policy{Base: p.Base, Cap: p.Cap}.Delay(p.Failed+r.failures, nil))
+		r.due = now.Add(retry.Policy{Base: p.Base, Cap: p.Cap}.Delay(p.Failed+max(attempts, 1), nil))
 		usedUp, atOnce = false, false
 	default:
-		r.due = now.Add(backoff.Jitter(min(minRetryDelay<<min(max(r.failures-2, 0), 8), maxRetryDelay)))
-		usedUp = usedUp && now.Sub(r.since) >= d.cfg.RetryFor
+		r.due = now.Add(backoff.Jitter(min(minRetryDelay<<min(max(attempts-2, 0), 8), maxRetryDelay)))
+		usedUp = usedUp && r.timeUsed(now) >= d.cfg.RetryFor
 	}
 	if hasDelay {
 		r.due = now.Add(requested.Delay)
 	}
 	stepIsOver := e.policy.Attempts > 0 && r.failures >= e.policy.Attempts
-	usedUp = usedUp || stepIsOver || e.policy.Attempts != 0 && r.due.Sub(r.since) > maxHold
+	usedUp = usedUp || stepIsOver || e.policy.Attempts != 0 && r.timeUsed(r.due) > maxHold
 	if usedUp && hasDelay && e.fromSaga && !stepIsOver { // the saga may send it again at once, so the pause comes first
 		usedUp, r.usedUp = false, true
 	}
@@ -100,7 +125,7 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricte
 		return retryLater
 	case restricted, e.turn.limited && !late: // the attempt needs a turn of its own
 		if r.due = now; !atOnce {
-			r.due = now.Add(backoff.Nth(max(r.failures-1, 1)))
+			r.due = now.Add(backoff.Nth(max(attempts-1, 1)))
 		}
 		return retryLater
 	case atOnce:
@@ -113,7 +138,10 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late, restricte
 // the wait holds no worker and has no limit. All its attempts count as one failure, which makes it visible to operators.
 func (d *Dispatcher) waitForTags(e *entry, err error) error {
 	now, delay := d.clock.now(), min(max(time.Since(e.event.RecordedAt), minRetryDelay), maxRetryDelay)
-	e.retry = retryState{failures: max(e.retry.failures, 1), since: now, due: now.Add(backoff.Jitter(delay)), reason: safetext.Truncate(err.Error(), maxReason)}
+	e.retry = retryState{
+		failures: max(e.retry.failures, 1), pauses: e.retry.pauses, since: now, due: now.Add(backoff.Jitter(delay)),
+		reason: safetext.Truncate(err.Error(), maxReason),
+	}
 	d.logRetry(e)
 	return errWaits
 }

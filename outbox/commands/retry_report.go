@@ -59,8 +59,8 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, waiting []*entry) {
 	var ids, scopes, types, reasons []string
 	var deadlines []*time.Time
 	var accepted []time.Time
-	var failures []int
-	var ages, delays []float64
+	var failures, pauses []int
+	var ages, delays, paused []float64
 	now := d.clock.now()
 	entries = slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID })
 	for _, e := range entries {
@@ -68,8 +68,10 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, waiting []*entry) {
 		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, e.scope()), append(types, c.Type), append(reasons, r.reason)
 		deadlines, accepted, failures = append(deadlines, wire.DeadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
+		pauses = append(pauses, r.pauses)
+		paused = append(paused, r.paused.Seconds())
 	}
-	b.Queue(d.unlessDeleted(d.expand(storeRetriesSQL), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
+	b.Queue(d.unlessDeleted(d.expand(storeRetriesSQL), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays, pauses, paused)
 }
 
 // storedStatus is the part of an operation that a dispatcher needs to resume its command.
@@ -89,7 +91,7 @@ func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.U
 		var s storedStatus
 		var age, delay time.Duration
 		now := d.clock.now()
-		_, err := pgx.ForEachRow(rows, []any{&id, &s.finished, &s.retry.failures, &s.retry.reason, &age, &delay}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&id, &s.finished, &s.retry.failures, &s.retry.reason, &age, &delay, &s.retry.pauses, &s.retry.paused}, func() error {
 			s.retry.since, s.retry.due = now.Add(-age), now.Add(min(delay, maxHold)) // the database's clock may have been set back
 			found[id] = s
 			return nil

@@ -37,7 +37,6 @@ type scheduler struct {
 	abandon  context.CancelFunc
 	group    sync.WaitGroup
 	timer    *time.Timer // calls review
-	timeline timelineWatch
 
 	mu          sync.Mutex
 	board       *fair.Board[*chain]
@@ -69,8 +68,7 @@ func (d *Dispatcher) newScheduler(ctx context.Context) (s *scheduler, stop conte
 	s = &scheduler{
 		Dispatcher: d,
 		entries:    map[*entry]struct{}{}, chains: map[*chain]struct{}{}, running: map[*entry]struct{}{},
-		claims:   claimsState{wake: make(chan struct{}, 1)},
-		timeline: timelineWatch{asking: make(chan struct{}, 1)},
+		claims: claimsState{wake: make(chan struct{}, 1)},
 	}
 	s.held, stop = context.WithCancel(ctx)
 	s.work, s.abandon = context.WithCancel(context.WithoutCancel(ctx))

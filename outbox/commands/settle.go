@@ -121,7 +121,7 @@ func (d *Dispatcher) settleWithoutHandler(ctx context.Context, c bus.Command, re
 func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, done bool)) (settlement, error) {
 	var outages backoff.Exponential
 	for attempt := 1; ctx.Err() == nil; {
-		if err := d.scheduler.Load().refreshTimeline(ctx); err != nil { // a saga may use the key of a lost command again
+		if err := d.refreshTimeline(ctx); err != nil { // a saga may use the key of a lost command again
 			return settlement{}, err
 		}
 		s, done := try()

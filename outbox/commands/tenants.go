@@ -35,6 +35,7 @@ func (d *Dispatcher) checkTenant(ctx context.Context, e *entry, fresh bool) erro
 	}
 	if e.retry.failures > 0 && row.Since.After(e.retry.since) { // a pause does not use up RetryFor
 		e.retry.since = row.Since
+		e.retry.paused = 0
 	}
 	return err
 }

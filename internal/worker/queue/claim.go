@@ -44,6 +44,9 @@ type Claimed struct {
 	// Finished means that its operation has finished, and Reason is the latest error of one that has not.
 	Finished bool
 	Reason   string
+	// Pauses counts the Failures that used no attempt, and Paused is the part of Failing that used no retries.
+	Pauses int
+	Paused time.Duration
 	// LastPosition is the highest position that the log has given out.
 	LastPosition int64
 	// Timeline is that of the server.
@@ -91,14 +94,15 @@ func collectClaimed(rows pgx.Rows, into *[]Claimed) (err error) {
 	var decoder eventlog.Decoder
 	for rows.Next() {
 		var c Claimed
-		var failing, spent, left int64
+		var failing, spent, left, paused int64
 		c.Event, err = decoder.Event(rows, &c.Want, &c.Follows, &c.Expired, &c.Line, &c.Failures, &failing, &spent, &c.UsedUp,
-			&c.Hung.Through, &left, &c.Cancelled, &c.Finished, &c.Reason, &c.LastPosition, &c.Timeline)
+			&c.Hung.Through, &left, &c.Cancelled, &c.Finished, &c.Reason, &c.Pauses, &paused, &c.LastPosition, &c.Timeline)
 		if err != nil {
 			return err
 		}
 		c.Position = c.Event.Position.Ordinal()
 		c.Failing = fromMicros(failing)
+		c.Paused = fromMicros(paused)
 		c.Spent = fromMicros(spent)
 		c.Hung.Left = fromMicros(left)
 		*into = append(*into, c)
@@ -158,9 +162,10 @@ claimed AS (
    WHERE q.position = ANY (ARRAY(SELECT c.position FROM chosen c)) RETURNING q.position)
 SELECT c.n, c.follows, c.expired, q.line, q.failures, coalesce(` + microsSQL(nowSQL+" - q.failing_since") + `, 0), ` + microsSQL("q.spent") + `, q.used_up,
        q.hung_through, ` + microsSQL("q.time_left") + `, q.cancelled, o.finished_at IS NOT NULL, CASE WHEN q.failures > 0 THEN coalesce(o.reason, '') ELSE '' END,
+       least(coalesce(o.pauses, 0), q.failures), coalesce(` + microsSQL("o.paused") + `, 0),
        (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)), ` + eventlog.TimelineSQL + `, ` + MessageColumns + `
   FROM chosen c CROSS JOIN LATERAL (SELECT * FROM {schema}.queued_commands q WHERE q.position = c.position LIMIT 1) q
-  LEFT JOIN LATERAL (SELECT o.finished_at, o.reason FROM {schema}.operations o WHERE o.id = q.id LIMIT 1) o ON true
+  LEFT JOIN LATERAL (SELECT o.finished_at, o.reason, o.pauses, o.paused FROM {schema}.operations o WHERE o.id = q.id LIMIT 1) o ON true
  WHERE (c.position IN (SELECT position FROM claimed)) IS TRUE
  ORDER BY c.n, c.due_at, c.head, c.position`
 
