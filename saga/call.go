@@ -42,7 +42,8 @@ type Invocation struct {
 //     attempt, the outcome is unknown.
 //
 // A write to the store that f makes with its context takes effect once per key, if each attempt makes the same write.
-// If f ignores the end of its context and returns after the step was undone, the step is undone again.
+// If f ignores the end of its context and returns after the step was undone, the step is undone again. An undo that
+// begins after f has returned finds the result in its state, even if a cancellation or a deadline interrupted the step.
 //
 // fold returns the state after a successful call, and must be pure. It is applied once per result. If it is nil, the
 // result is discarded. It must be nil for an undo or a final command. If the step has Succeeded events, it is done when

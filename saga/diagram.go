@@ -127,12 +127,16 @@ func (c *processChart) drawStep(indent string, s *stepPlan) {
 	if s.cond != nil {
 		condition = "if its condition holds"
 	}
+	optional := ""
+	if s.optional {
+		optional = "optional"
+	}
 	shape := [2]string{"[", "]"}
 	pivot := ""
 	if s.pivot {
 		shape, pivot = [2]string{"{{", "}}"}, "no way back from here"
 	}
-	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.actionLabel(s.send), condition, s.attemptsLabel(), pivot), shape[1])
+	c.add("%s%s%s%s%s", indent, c.node[s], shape[0], label(s.name, s.actionLabel(s.send), condition, optional, s.attemptsLabel(), pivot), shape[1])
 }
 
 // actionLabel describes what a step does, or what its undo does.
@@ -170,6 +174,39 @@ func (c *processChart) drawForward() {
 			text = successLabel(e.steps[0])
 		}
 		c.add("%s -->|%s| %s", c.entryNode(n), label(text), to)
+		for _, s := range e.steps {
+			if s.optional {
+				c.drawLeftOut(s, to)
+			}
+		}
+	}
+}
+
+// drawLeftOut draws how the process reaches the node next without an optional step or item.
+func (c *processChart) drawLeftOut(s *stepPlan, next string) {
+	result := "left out"
+	if s.kind == flow.KindEach {
+		result = "the item is left out"
+	}
+	if names := answerNames(s, refused); s.kind != flow.KindWait || names != "" {
+		c.add("%s -.->|%s| %s", c.node[s], label(cmp.Or(names, "refused"), result), next)
+	}
+	if s.kind != flow.KindWait {
+		result += " and undone"
+	}
+	if s.deadline > 0 {
+		c.add("%s -.->|%s| %s", c.node[s], label("no outcome within "+s.deadline.String(), result), next)
+	}
+}
+
+// drawOptionalFailure draws how an optional step before the pivot starts compensation.
+func (c *processChart) drawOptionalFailure(s *stepPlan) {
+	switch s.kind {
+	case flow.KindWait:
+	case flow.KindEach:
+		c.add("%s -.->|%s| %s", c.node[s], label("all items are left out, or one fails for good"), c.onRefusal[s])
+	default:
+		c.add("%s -.->|%s| %s", c.node[s], label("fails for good"), cmp.Or(c.undo[s], c.onRefusal[s]))
 	}
 }
 
@@ -225,6 +262,10 @@ func (c *processChart) drawCompensation() {
 	c.add("%s([%s])", compensatedNode, label("compensated", c.m.compensated.name))
 	for _, s := range c.m.steps {
 		if s.afterPivot || s.kind == flow.KindUntil {
+			continue
+		}
+		if s.optional {
+			c.drawOptionalFailure(s)
 			continue
 		}
 		text := "refused"

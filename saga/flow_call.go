@@ -46,7 +46,10 @@ func (r Reaction[S]) WithRetry(policy Retry) Reaction[S] {
 }
 
 // WithUndo returns a copy of a [ReactCall] that [Effects.UndoCall] can compensate. undo is a [Call] without a fold. It
-// may run before the flow has the result, so it must identify the call by [Invocation.Undoes].
+// finds the call's key in [Invocation.Undoes].
+//
+// If the call returns after UndoCall, undo gets the state that the reaction to the result returns. The flow keeps neither
+// that state nor the reaction's effects. A call that never returns has no result.
 func (r Reaction[S]) WithUndo(undo Command[S]) Reaction[S] {
 	r.undo = undo
 	return r
@@ -91,7 +94,7 @@ func (fx *Effects) UndoCall(name string) {
 	case wasRefused(s), undoing(s), s.State == flow.Undone:
 		fx.note("skipped", s.Name, "nothing is left to undo")
 	default:
-		fx.startUndo(s, call)
+		fx.startUndo(s, call, nil)
 	}
 }
 
@@ -205,11 +208,11 @@ func (fx *Effects) startCall(s *flow.Step, call *flowCall) {
 		Outlives: s.Outlives, Call: true, LacksResult: len(call.returned) > 0, BeganAt: fx.now, SentAt: fx.now,
 	}
 	fx.clearStuck(s.Name)
-	fx.deferCall("sent", call.do, s.Intent, flow.Command{Step: s.Name, Direction: flow.Do, Intent: s.Intent, Retry: call.retry.remaining(0)})
+	fx.deferCall("sent", call.do, nil, s.Intent, flow.Command{Step: s.Name, Direction: flow.Do, Intent: s.Intent, Retry: call.retry.remaining(0)})
 }
 
-// startUndo undoes the latest call of a step.
-func (fx *Effects) startUndo(s *flow.Step, call *flowCall) {
+// startUndo undoes the latest call of a step. The undo gets state, or the instance's state if that is nil.
+func (fx *Effects) startUndo(s *flow.Step, call *flowCall, state any) {
 	fx.cancelRetries(s)
 	fx.closeDo(s.Name, s.Intent)
 	fx.clearStuck(s.Name)
@@ -218,7 +221,7 @@ func (fx *Effects) startUndo(s *flow.Step, call *flowCall) {
 	s.Undoes = s.Intent
 	s.UndoAttempts = 0
 	s.SentAt = fx.now
-	fx.deferCall("undo", call.undo, s.Intent, flow.Command{
+	fx.deferCall("undo", call.undo, state, s.Intent, flow.Command{
 		Step: s.Name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, s.Name, flow.Do, s.Intent),
 		Retry: call.retry.remaining(0),
 	})
@@ -227,12 +230,13 @@ func (fx *Effects) startUndo(s *flow.Step, call *flowCall) {
 // deferredCall is a call whose payload is unknown until the reaction has returned the state.
 type deferredCall struct {
 	plan           *callPlan
+	state          any // nil for the instance's state
 	keyIntent      int
 	command, entry int // its places among the commands and in the history
 }
 
-func (fx *Effects) deferCall(entryKind string, plan *callPlan, keyIntent int, c flow.Command) {
-	fx.deferred = append(fx.deferred, deferredCall{plan, keyIntent, len(fx.fx.Commands), len(fx.fx.History)})
+func (fx *Effects) deferCall(entryKind string, plan *callPlan, state any, keyIntent int, c flow.Command) {
+	fx.deferred = append(fx.deferred, deferredCall{plan, state, keyIntent, len(fx.fx.Commands), len(fx.fx.History)})
 	fx.fx.Commands = append(fx.fx.Commands, c)
 	fx.note(entryKind, c.Step, "")
 }
@@ -241,7 +245,10 @@ func (fx *Effects) deferCall(entryKind string, plan *callPlan, keyIntent int, c 
 func (fx *Effects) prepareCalls() error {
 	for _, d := range fx.deferred {
 		c := &fx.fx.Commands[d.command]
-		sent, err := fx.prepareCall(c, d.plan, fx.i.Data, d.keyIntent, "")
+		if d.state == nil {
+			d.state = fx.i.Data
+		}
+		sent, err := fx.prepareCall(c, d.plan, d.state, d.keyIntent, "")
 		if err != nil {
 			return err
 		}

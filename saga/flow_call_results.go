@@ -23,7 +23,7 @@ func (m *flowMachine) onCallReply(fx *Effects, s *flow.Step, o flow.Origin, r *f
 		fx.fx.Ignored++
 	case done && latest && (undoing(s) || s.State == flow.Undone) && call != nil && call.undo != nil:
 		fx.note("late", s.Name, "the call succeeded, and its undo may have come first")
-		fx.startUndo(s, call)
+		fx.undoLateCall(s, call, r)
 	case done && (!latest || call == nil || s.State == flow.Undone):
 		fx.report(flow.LateStep+s.Name, fmt.Sprintf("call %d of %s succeeded after it had been undone or answered: "+
 			"check its effect with the provider, and answer this step", o.Intent, s.Name))

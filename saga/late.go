@@ -68,7 +68,7 @@ func (t *transition) onIrreversibleSuccess(step *stepPlan, s *flow.Step, intent 
 		t.reportLatePivot(s)
 		return nil
 	}
-	completes := t.i.State == flow.Running && s.State != flow.Done &&
+	completes := t.i.State == flow.Running && s.State != flow.Done && !t.isLeftOut(s) &&
 		(t.in.Event == nil || !lacksResult(step, s)) // later steps need the result in the state
 	if s.KeyIntent == 0 || intent < s.KeyIntent {
 		t.reportLate(step.name, fmt.Sprintf("attempt %d of %s succeeded after another was sent, so it may have taken effect twice", intent, step.name))
@@ -85,13 +85,18 @@ func (t *transition) onIrreversibleSuccess(step *stepPlan, s *flow.Step, intent 
 // reportLate makes the instance stuck because of a late success of a step. The instance continues, but does not end until
 // an operator has answered. One that has ended is reopened.
 func (t *transition) reportLate(step, cause string) {
+	t.reopen()
+	t.report(flow.LateStep+step, cause+": check its effect with the provider, and answer this step")
+}
+
+// reopen lets an instance that has ended continue.
+func (t *transition) reopen() {
 	switch t.i.State {
 	case flow.Completed:
 		t.i.State = flow.Running
 	case flow.Compensated:
 		t.i.State = flow.Compensating
 	}
-	t.report(flow.LateStep+step, cause+": check its effect with the provider, and answer this step")
 }
 
 // dismissLate applies an operator's answer to the report of a late success.

@@ -95,7 +95,7 @@ func (w *model) do(c flow.Command, o flow.Origin) flow.ReplyState {
 	step := w.steps[c.Step]
 	hasAnswers := len(step.Succeeded) > 0
 	refusals := 12
-	if w.afterPivot[c.Step] {
+	if w.afterPivot[c.Step] && !step.Optional {
 		refusals = 2
 	}
 	state := w.pick(flow.ReplyDone, 86-refusals, flow.ReplyRefused, refusals, flow.ReplyFailed, 14)
@@ -117,6 +117,9 @@ func (w *model) do(c flow.Command, o flow.Origin) flow.ReplyState {
 }
 
 func (w *model) undo(c flow.Command) flow.ReplyState {
+	if w.closed[c.ID] && w.chance(70) { // otherwise it had begun when it was withdrawn
+		return flow.ReplyRefused
+	}
 	state := flow.ReplyDone
 	// The saga does not retry the undo of a replaced attempt, so it always succeeds here.
 	if c.Intent == w.i.Step(c.Step).UndoIntent {

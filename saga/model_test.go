@@ -67,15 +67,24 @@ func TestModelDetectsSabotage(t *testing.T) {
 
 func runModel(t *testing.T, seed uint64, disabled sabotage) (end, fault string) {
 	t.Helper()
-	w := &model{
+	return newModel(seed, disabled).play(t)
+}
+
+func newModel(seed uint64, disabled sabotage) *model {
+	return &model{
 		rand: rand.New(rand.NewPCG(seed, 7)), sabotage: disabled, timers: map[string]bool{}, sent: map[uuid.UUID]flow.Command{},
 		outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombstones: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
 		steps: map[string]saga.Step[modelState]{}, undoneForRetry: map[string]bool{}, undoes: map[string]uuid.UUID{},
 	}
+}
+
+// play runs a random process, and returns how it has ended or the first violation.
+func (w *model) play(t *testing.T) (end, fault string) {
+	t.Helper()
 	d := w.process()
 	parts, err := d.Parts()
 	if err != nil {
-		t.Fatalf("seed %d: %v", seed, err)
+		t.Fatal(err)
 	}
 	w.m = parts.Machine
 	if err := w.run(); err != nil {
@@ -88,7 +97,7 @@ func runModel(t *testing.T, seed uint64, disabled sabotage) (end, fault string) 
 }
 
 type (
-	modelState   struct{ Answers int }
+	modelState   struct{ Answers, Refusals int }
 	modelStart   struct{}
 	modelDone    struct{}
 	modelRefused struct{}
@@ -103,10 +112,11 @@ var modelEvents = eventstore.NewCatalog(
 
 func countAnswer[E any](s modelState, _ saga.Event[E]) modelState { s.Answers++; return s }
 
-func (s modelState) command() (string, modelCommand) { return "", modelCommand(s) }
+func (s modelState) command() (string, modelCommand) { return "", modelCommand{s.Answers} }
 
 type model struct {
 	sabotage
+	optional   bool // steps may be optional and have items, and operators cancel
 	rand       *rand.Rand
 	m          flow.Machine
 	i          *flow.Instance
@@ -199,6 +209,9 @@ func (w *model) step(name string, k, pivot int) saga.Step[modelState] {
 	if afterPivot && w.chance(50) {
 		s.Retry = saga.Retry{Forever: true}
 	}
+	if w.optional {
+		return w.varyStep(s)
+	}
 	w.steps[name] = s
 	return s
 }
@@ -229,6 +242,11 @@ func (w *model) run() error {
 	for range 5_000 {
 		if refusesEarly && !w.noEarlyRefusals && w.chance(10) {
 			if err := w.refuse(); err != nil {
+				return err
+			}
+		}
+		if w.optional && w.chance(1) && w.m.Cancellable(w.i) {
+			if err := w.react(operatorAction(flow.ActionCancel)); err != nil {
 				return err
 			}
 		}
@@ -277,7 +295,7 @@ func (w *model) repair() error {
 func (w *model) refuse() error {
 	for _, s := range w.i.Steps {
 		step, sends := w.steps[s.Name]
-		if !sends || s.State != flow.Waiting || w.i.State != flow.Running || w.afterPivot[s.Name] || !w.undoable(step) {
+		if !sends || s.State != flow.Waiting || w.i.State != flow.Running || w.afterPivot[s.Name] && !step.Optional || !w.undoable(step) {
 			continue
 		}
 		w.log("%s is refused by hand", s.Name)
@@ -303,9 +321,13 @@ func (w *model) react(in flow.Input) error {
 	if err := w.m.Restore(w.i, data, form, steps); err != nil {
 		return err
 	}
+	before, wasLeftOut := w.i.Data, w.leftOut(in.Origin.Step)
 	fx, err := w.m.React(context.Background(), stubPreparer{}, w.i, in)
 	if err != nil {
 		return err
+	}
+	if wasLeftOut && w.i.Data != before {
+		return fmt.Errorf("%s has changed the state after it was left out", in.Origin.Step)
 	}
 	return w.applyEffects(fx)
 }
@@ -350,6 +372,9 @@ func (w *model) applyEffects(fx flow.Effects) error {
 // checkUndoOrder checks an undo that compensation sends: no other undo is in progress, and all later steps are undone.
 func (w *model) checkUndoOrder(c flow.Command) error {
 	s := w.i.Step(c.Step)
+	if w.leftOut(c.Step) { // it is undone on its own
+		return nil
+	}
 	if c.Direction == flow.Undo && w.i.State == flow.Running {
 		w.undoneForRetry[c.Step] = true
 	}
@@ -359,12 +384,12 @@ func (w *model) checkUndoOrder(c flow.Command) error {
 	}
 	w.undoes[c.Step] = c.Undoes
 	for _, other := range w.i.Steps {
-		if _, sends := w.steps[other.Name]; sends && other.Name != c.Step && !w.undoneForRetry[other.Name] && (other.State == flow.Undoing || other.State == flow.UndoLater || other.State == flow.UndoFailed) {
+		if _, sends := w.steps[other.Name]; sends && !sameStep(other.Name, c.Step) && !w.leftOut(other.Name) && !w.undoneForRetry[other.Name] && (other.State == flow.Undoing || other.State == flow.UndoLater || other.State == flow.UndoFailed) {
 			return fmt.Errorf("%s is undone while %s is %s", c.Step, other.Name, other.State)
 		}
 	}
 	for n := len(w.done) - 1; n >= 0 && w.done[n] != c.Step && slices.Contains(w.done, c.Step); n-- {
-		if w.i.Step(w.done[n]).State == flow.Done {
+		if w.i.Step(w.done[n]).State == flow.Done && !w.hasItems(c.Step) {
 			return fmt.Errorf("%s is undone before %s, which was done later", c.Step, w.done[n])
 		}
 	}
@@ -413,9 +438,9 @@ func (w *model) checkEnd() error {
 		if effects != want {
 			return fmt.Errorf("the saga is %s, and %s took effect %d times, want %d", w.i.State, name, effects, want)
 		}
-		if w.i.State == flow.Completed && s.State != flow.Done && s.State != flow.Skipped {
+		if w.i.State == flow.Completed && s.State != flow.Done && s.State != flow.Skipped && !w.leftOut(name) {
 			return fmt.Errorf("the saga is completed, and %s is %s", name, s.State)
 		}
 	}
-	return nil
+	return w.checkLeftOut()
 }

@@ -15,7 +15,7 @@ const (
 
 // Process is a saga that runs a list of steps in order. If a step is refused, misses its deadline or uses up its
 // attempts, the process compensates: it undoes the steps in reverse order of completion, each after the previous undo
-// is confirmed. A step whose outcome is unknown is undone too.
+// is confirmed. A step whose outcome is unknown is undone too. See [Step.Optional] for steps that may be left out.
 //
 // If a step succeeds after it was given up, its answer is applied to the state and the step is undone again, even if
 // the instance has ended. If the late success belongs to an attempt that another has replaced, one undo is sent for it.
@@ -30,7 +30,8 @@ type Process[S any] struct {
 	// and does not end in "-replies".
 	Name string
 	// Version numbers the definition, from 1. Raise it when you add, remove, rename or move steps, or change their
-	// answers. Correcting a function needs no new version. Running instances keep the version that they started with.
+	// answers or their Optional. Correcting a function needs no new version. Running instances keep the version that
+	// they started with.
 	Version int
 	// Events is the catalog of the event types that the saga reads.
 	Events *eventstore.Catalog

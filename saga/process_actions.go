@@ -195,7 +195,7 @@ func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 		return nil
 	case flow.RetryLater:
 		t.noteAction(s.Name, "retrying the step now")
-		return t.sendDo(step, s, step.afterPivot)
+		return t.sendDo(step, s, step.renewsDeadline())
 	case flow.Undoing:
 		t.noteAction(s.Name, "resending the undo")
 		t.resend(s, flow.Undo, t.m.undoRetry.remaining(s.UndoAttempts))
@@ -234,7 +234,7 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	if a.Refuse {
 		want = refused
 	}
-	if a.Refuse && step.afterPivot {
+	if a.Refuse && step.afterPivot && !step.canLeaveOut() {
 		return t.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
 	text := "by hand"

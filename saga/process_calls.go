@@ -51,7 +51,7 @@ func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 		t.fx.Ignored++
 		return nil
 	}
-	state, err := t.foldResult(step.send.call)
+	state, err := t.foldResult(step.send.call, intent < s.Intent || t.isLeftOut(s))
 	if err != nil {
 		return t.onUnusableResult(step, s, err)
 	}
@@ -64,14 +64,21 @@ func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
 	return nil
 }
 
-// foldResult returns the state with the result in the input's reply. It fails if that state cannot be stored.
-func (t *transition) foldResult(call *callPlan) (state any, _ error) {
+// foldResult returns the state with the result in the input's reply. It fails if that state cannot be stored. Set
+// onCopy if the instance may keep its own state.
+func (t *transition) foldResult(call *callPlan, onCopy bool) (state any, _ error) {
 	result, err := call.resultOf(t.in.Reply)
 	if err != nil {
 		return nil, err
 	}
+	state = t.i.Data
+	if onCopy {
+		if state, err = t.m.copyState(state); err != nil {
+			return nil, err
+		}
+	}
 	err = catchPanic(func() error {
-		state = call.fold(t.i.Data, result)
+		state = call.fold(state, result)
 		_, err := stored.EncodeState(t.m.state, state, nil)
 		return err
 	})
@@ -90,7 +97,7 @@ func (t *transition) onUnusableResult(step *stepPlan, s *flow.Step, cause error)
 	s.Carried = s.Carried && !latest
 	text := cause.Error()
 	switch {
-	case latest && t.i.State == flow.Running && !undoSent(s):
+	case latest && t.i.State == flow.Running && !undoSent(s) && !t.isLeftOut(s):
 		t.reportEnd(s, flow.StepFailed, text)
 		s.State, s.EndedAt = flow.Waiting, time.Time{}
 		s.Text = "result_lost: " + text

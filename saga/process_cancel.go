@@ -84,7 +84,7 @@ func (s *stepPlan) canCompensate() bool {
 
 // tooLateToCancel reports whether the instance has passed its pivot, or has done all its steps.
 func (m *processMachine) tooLateToCancel(i *flow.Instance) bool {
-	if i.State == flow.Completed || i.State == flow.Running && i.Reopened || i.Step(string(flow.Completed)) != nil {
+	if i.State == flow.Completed || i.State == flow.Running && i.Reopened || isCompleting(i) {
 		return true
 	}
 	if m.pivot == nil {
@@ -92,6 +92,11 @@ func (m *processMachine) tooLateToCancel(i *flow.Instance) bool {
 	}
 	s := i.Step(m.pivot.name)
 	return s != nil && (s.State == flow.Done || s.State == flow.Skipped)
+}
+
+// isCompleting reports whether all steps were done before the instance could end.
+func isCompleting(i *flow.Instance) bool {
+	return i.Step(string(flow.Completed)) != nil || i.Extra[stepsDoneExtra] != ""
 }
 
 // owesCancelRefusal reports whether the command CancelRefused was sent and has yet to be executed.
@@ -105,7 +110,7 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 	if i.State != flow.Running {
 		return "", "the instance is " + string(i.State), "nothing is left to cancel"
 	}
-	if i.Step(string(flow.Completed)) != nil || m.pivot == nil && (i.Reopened || i.Step(flow.CancelRefusedStep) != nil) {
+	if isCompleting(i) || m.pivot == nil && (i.Reopened || i.Step(flow.CancelRefusedStep) != nil) {
 		return "", "all steps are done", "wait for the instance to complete"
 	}
 	for n := range i.Steps {

@@ -83,7 +83,7 @@ func (t *transition) undoNext() error {
 		var next *flow.Step
 		for n := range t.i.Steps {
 			s := &t.i.Steps[n]
-			if t.m.declared(s.Name) == nil {
+			if t.m.declared(s.Name) == nil || t.isLeftOut(s) {
 				continue
 			}
 			switch s.State {
@@ -94,6 +94,9 @@ func (t *transition) undoNext() error {
 					next = s
 				}
 			}
+		}
+		if t.awaitsLeftOut(next) {
+			return nil
 		}
 		if next == nil {
 			return t.finish(flow.Compensated)
@@ -114,28 +117,47 @@ func (t *transition) undoNext() error {
 
 // sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
 func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
+	if t.i.Extra[lateResultExtra+s.Name] != "" {
+		t.repeatUndo(s, restart)
+		return nil
+	}
+	state, err := t.stateForUndo(step)
+	if err != nil {
+		return err
+	}
+	return t.sendUndoFrom(state, step, s, restart)
+}
+
+// sendUndoFrom is sendUndo with the state from which the undo is built.
+func (t *transition) sendUndoFrom(state any, step *stepPlan, s *flow.Step, restart bool) error {
+	if s.State == flow.Waiting && !s.Answered {
+		t.i.Extra[unansweredExtra+s.Name] = "1"
+	}
+	t.cancelRetries(s)
 	s.Undos++
 	s.UndoIntent = s.Undos
 	s.Undoes, s.KeyIntent = max(1, s.Intent), 0
 	s.State, s.SentAt = flow.Undoing, t.now
-	t.cancelRetries(s)
 	if restart {
-		s.UndoAttempts = 0
-		delete(t.i.Extra, lateExtra+step.name)
+		t.restartUndo(s)
 	}
-	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, s.UndoAttempts, t.i.Data)
+	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, s.UndoAttempts, state)
 	if err != nil {
 		return err
 	}
 	s.Sent = sent
 	t.closeDo(step.name, s.Undoes)
-	if step.deadline > 0 && (t.i.State != flow.Running || step.afterPivot) {
+	if step.deadline > 0 && (t.i.State != flow.Running || step.renewsDeadline() || step.afterPivot && !s.Again) {
 		t.cancelTimers(step.name + deadlineTimer)
 	}
-	if restart {
-		t.setUndoDeadline(s)
-	}
 	return nil
+}
+
+// restartUndo resets the attempts and the deadline of a step's undo.
+func (t *transition) restartUndo(s *flow.Step) {
+	s.UndoAttempts = 0
+	delete(t.i.Extra, lateExtra+s.Name)
+	t.setUndoDeadline(s)
 }
 
 func (t *transition) setUndoDeadline(s *flow.Step) {
@@ -159,6 +181,9 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	if t.i.Extra[sideUndoExtra(step.name, t.in.Origin.Intent)] != "" {
 		t.onSideUndoReply(step, text)
 		return nil
+	}
+	if t.in.Origin.Intent == s.UndoIntent && s.ReplacesUndo() {
+		return t.sendUndo(step, s, false)
 	}
 	if t.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
 		t.fx.Ignored++
@@ -186,6 +211,10 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 }
 
 func (t *transition) giveUpUndo(step *stepPlan, s *flow.Step, text string) error {
+	if t.i.Extra[lateExtra+s.Name] != "" && t.i.Extra[unansweredExtra+s.Name] != "" { // it may have come before the effect
+		t.note("failed", step.name, flow.UndoPrefix+text)
+		return t.sendUndo(step, s, true)
+	}
 	t.endByReply(text)
 	s.State, s.Text = flow.UndoFailed, text
 	t.cancelRetries(s)
@@ -204,6 +233,8 @@ func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 	if _, late := t.i.Extra[lateExtra+step.name]; late {
 		return t.sendUndo(step, s, true)
 	}
+	delete(t.i.Extra, unansweredExtra+s.Name)
+	delete(t.i.Extra, lateEventExtra+s.Name)
 	if t.i.State == flow.Running && s.Again {
 		s.Again = false
 		t.scheduleRetry(step, s)
@@ -212,6 +243,9 @@ func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 	s.State, s.EndedAt = flow.Undone, t.now
 	if t.i.State != flow.Running {
 		return t.undoNext()
+	}
+	if t.isLeftOut(s) {
+		return t.advance()
 	}
 	reason := cmp.Or(t.i.Extra[reasonExtra+step.name], flow.DeadLetter)
 	// Package flow decodes this stored text.
@@ -233,13 +267,13 @@ func (t *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPl
 		return nil
 	}
 	switch s.State {
-	case flow.Undoing:
-		t.i.Extra[lateExtra+step.name] = "1" // one undo at a time
-	case flow.UndoLater, flow.UndoFailed: // the next undo is built from the new state
+	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
+		return t.renewUndo(step, s)
 	case flow.RetryLater:
 		s.Again = true
 		return t.sendUndo(step, s, true)
 	default:
+		t.withdrawUndo(s)
 		if t.i.State == flow.Running {
 			return t.sendUndo(step, s, true)
 		}
@@ -247,7 +281,6 @@ func (t *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPl
 		s.State, s.Place, s.EndedAt = flow.Done, t.nextPlace(), time.Time{}
 		return t.undoNext()
 	}
-	return nil
 }
 
 // onSupersededSuccess handles the success of an intent that a later one has replaced. That intent was undone or
@@ -263,8 +296,11 @@ func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent in
 		return nil
 	}
 	t.note("late", step.name, text)
-	state, err := answer.fold(t.i.Data, t.in.Payload, t.in.Event)
+	state, err := t.m.copyState(t.i.Data)
 	if err != nil {
+		return err
+	}
+	if state, err = answer.fold(state, t.in.Payload, t.in.Event); err != nil {
 		return err
 	}
 	s.Undos++

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -61,6 +62,10 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 		name: s.Name, kind: command.kind, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
 		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
 		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
+	}
+	if s.Optional {
+		plan.optional = true
+		m.optional = strings.TrimSpace(m.optional + " " + s.Name)
 	}
 	if fold := s.OnRefusal; fold != nil {
 		plan.onRefusal = func(state any, _, code string) any { return fold(state.(S), code) }

@@ -7,15 +7,28 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Copy implements [flow.Copier]. It copies the state by encoding it, because a fold may change the state's maps.
+// Copy implements [flow.Copier].
 func (m *processMachine) Copy(i *flow.Instance) (*flow.Instance, error) {
-	data, err := stored.EncodeState(m.state, i.Data, nil)
+	state, err := m.copyState(i.Data)
 	if err != nil {
 		return nil, err
 	}
 	copied := *i
 	copied.Steps = append(make([]flow.Step, 0, len(i.Steps)+len(m.entries)), i.Steps...) // the copy starts further steps
 	copied.Extra = maps.Clone(i.Extra)
-	copied.Data, _, err = stored.DecodeState(m.state, stored.ContentType(m.state), data)
-	return &copied, err
+	copied.Data = state
+	return &copied, nil
+}
+
+// copyState copies a state by encoding it, because a fold may change the state's maps.
+func (m *baseMachine) copyState(state any) (any, error) {
+	data, err := stored.EncodeState(m.state, state, nil)
+	if err != nil {
+		return nil, err
+	}
+	copied, _, err := stored.DecodeState(m.state, stored.ContentType(m.state), data)
+	if err != nil {
+		return nil, err
+	}
+	return copied, nil
 }

@@ -79,9 +79,12 @@ func (t *transition) enterEach(step *stepPlan) (bool, error) {
 		return false, nil
 	}
 	for item := range itemsOf(t.i, step.name) {
-		if item.State != flow.Done {
+		if item.State != flow.Done && !t.isLeftOut(item) {
 			return false, nil
 		}
+	}
+	if err := t.compensateIfAllLeftOut(step); err != nil || t.i.State != flow.Running {
+		return false, err
 	}
 	s.State, s.EndedAt = flow.Done, t.now
 	return true, nil

@@ -145,7 +145,7 @@ func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 	}
 	for _, part := range parts {
 		answer, ok := step.answers[part.Event.Type]
-		if ok && part.Split {
+		if ok && part.Split && t.m.byKey[part.Event.Type] == step {
 			keys, err := t.m.Keys(part.Event, part.Payload)
 			if err != nil {
 				return found, err

@@ -94,9 +94,10 @@ func needsUndo(s *flow.Step) bool {
 	return s.State != flow.Refused && s.State != flow.Skipped && s.State != flow.Undone
 }
 
-// end ends the instance, unless it has yet to refuse a cancellation, or reports a late success.
+// end ends the instance, unless it has yet to refuse a cancellation or to undo a step that was left out, or reports a
+// late success.
 func (t *transition) end(state flow.State) {
-	if owesCancelRefusal(t.i) || slices.ContainsFunc(t.i.Steps, isLateReport) {
+	if owesCancelRefusal(t.i) || t.undoesLeftOut() || slices.ContainsFunc(t.i.Steps, isLateReport) {
 		return
 	}
 	t.i.State = state

@@ -28,6 +28,9 @@ func (t *transition) advance() error {
 	if t.i.State != flow.Running {
 		return nil
 	}
+	if t.undoesLeftOut() {
+		t.i.Extra[stepsDoneExtra] = "1"
+	}
 	return t.finish(flow.Completed)
 }
 
@@ -60,7 +63,7 @@ func (t *transition) enter(entry *entryPlan) (bool, error) {
 		}
 	}
 	for _, step := range entry.steps {
-		if s := t.i.Step(step.name); t.i.State != flow.Running || s.State != flow.Done && s.State != flow.Skipped {
+		if s := t.i.Step(step.name); t.i.State != flow.Running || s.State != flow.Done && s.State != flow.Skipped && !t.isLeftOut(s) {
 			return false, nil
 		}
 	}
@@ -110,6 +113,10 @@ func (t *transition) startStep(step *stepPlan) error {
 		t.markDone(step, s, earlyType+", which arrived before the step started")
 		return nil
 	case refused:
+		if step.optional {
+			t.leaveOutRefused(step, s, "", earlyType)
+			return nil
+		}
 		return t.refuse(step, s, earlyType)
 	default:
 		return t.fail(step, s, earlyType)
@@ -150,6 +157,10 @@ func (t *transition) setDeadline(step *stepPlan) {
 	}
 	does := "undoes " + step.name + ", then compensates"
 	switch {
+	case step.kind == flow.KindWait && step.optional:
+		does = "stops waiting for " + step.name + ", and leaves it out"
+	case step.optional:
+		does = "undoes " + step.name + ", and leaves it out"
 	case step.kind == flow.KindWait && step.afterPivot:
 		does = "reports that " + step.name + " has no answer"
 	case step.kind == flow.KindWait:
@@ -193,7 +204,18 @@ func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 }
 
 func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
+	expired := t.in.Reply != nil && t.in.Reply.State == flow.ReplyExpired // nobody has decided against the step
+	if step.canLeaveOut() && t.i.State == flow.Running && !expired {
+		return t.onOptionalRefusal(step, s, text)
+	}
 	return t.giveUp(step, s, flow.StepRefused, text)
+}
+
+// foldRefusal calls the step's OnRefusal or OnItemRefusal, if it has one.
+func (t *transition) foldRefusal(step *stepPlan, code string) {
+	if step.onRefusal != nil {
+		t.i.Data = step.onRefusal(t.i.Data, step.item, code)
+	}
 }
 
 // giveUp records that a step definitely did not happen and will not be retried. Before the pivot this starts

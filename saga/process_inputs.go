@@ -121,6 +121,8 @@ func (t *transition) onSuccess(step *stepPlan, s *flow.Step, intent int, answer 
 	case s.State == flow.Done || s.State == flow.Skipped:
 		t.ignore(step.name, fmt.Sprintf("%s, when the step was %s", t.successText(), s.State))
 		return nil
+	case t.isLeftOut(s):
+		return t.onLeftOutSuccess(step, s, answer)
 	case !pending:
 		return t.onLateSuccess(step, s, answer)
 	}
@@ -177,8 +179,8 @@ func (t *transition) onReply() error {
 		return t.onUnknownOutcome(step, s, text)
 	}
 	s.KeyIntent = 0
-	if step.onRefusal != nil && r.State == flow.ReplyRefused {
-		t.i.Data = step.onRefusal(t.i.Data, step.item, r.Code)
+	if r.State == flow.ReplyRefused {
+		t.foldRefusal(step, r.Code)
 	}
 	return t.refuse(step, s, text)
 }
@@ -227,7 +229,7 @@ func (t *transition) onTimer() error {
 	}
 	switch {
 	case suffix == flow.RetryTimer && s.State == flow.RetryLater && t.i.State == flow.Running:
-		return t.sendDo(step, s, step.afterPivot)
+		return t.sendDo(step, s, step.renewsDeadline())
 	case suffix == untilTimer && s.State == flow.Waiting:
 		return t.succeed(step, s, "its time has come")
 	case suffix == flow.UndoTimer && s.State == flow.UndoLater:
@@ -246,6 +248,9 @@ func (t *transition) onTimer() error {
 // onDeadline handles a step's expired deadline, which makes its outcome unknown.
 func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 	text := flow.DeadlinePrefix + step.deadline.String()
+	if step.optional {
+		return t.onOptionalDeadline(step, s, text)
+	}
 	switch s.State {
 	case flow.Waiting, flow.RetryLater:
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:

@@ -25,6 +25,7 @@ type processMachine struct {
 	compensated   commandPlan
 	cancelOn      map[string]answerPlan // by event type
 	cancelRefused commandPlan
+	optional      string // the value of [flow.OptionalExtra]
 	undoRetry     Retry
 	undoDeadline  time.Duration
 }
@@ -54,6 +55,7 @@ type stepPlan struct {
 	retry             Retry
 	nothingToUndo     string
 	pivot, afterPivot bool
+	optional          bool
 }
 
 // declared returns the declaration of a step in an instance's progress. All items of a step share one. It returns nil
@@ -109,6 +111,9 @@ func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow
 		return nil, flow.Effects{}, err
 	}
 	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	if m.optional != "" {
+		i.Extra[flow.OptionalExtra] = m.optional
+	}
 	t.note("started", "", in.Event.Type)
 	if err := t.advance(); err != nil {
 		return nil, flow.Effects{}, err
@@ -171,11 +176,14 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 			return mismatchError(i, "the same choice of Send or Call in step", s.Name)
 		}
 	}
+	if step := m.ChangedOptional(i.Extra); step != "" {
+		return mismatchError(i, "the same Optional in step", step)
+	}
 	if !m.cancelRefused.isSet() && (i.Extra[flow.CancelExtra] != "" || owesCancelRefusal(i)) {
 		return mismatchError(i, "field", "CancelRefused")
 	}
 	for key := range i.Extra {
-		if step, early := strings.CutPrefix(key, earlyExtra); early && m.byName[step] == nil {
+		if step, early := strings.CutPrefix(key, earlyExtra); early && m.declared(strings.TrimPrefix(step, flow.LateStep)) == nil {
 			return mismatchError(i, "step", step)
 		}
 	}
@@ -237,7 +245,7 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 // describeWait describes what a step is waiting for, or returns "" if it is not waiting.
 func describeWait(i *flow.Instance, s *flow.Step) string {
 	switch {
-	case s.State == flow.Undoing:
+	case s.State == flow.Undoing, s.ReplacesUndo():
 		return s.Name + " to be undone (" + s.Sent + ")"
 	case s.State == flow.UndoLater:
 		return "the next attempt to undo " + s.Name

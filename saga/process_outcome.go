@@ -18,15 +18,21 @@ func (t *transition) blame(outcome flow.Outcome, step string) {
 	}
 }
 
-// missDeadline records the end of a step before the pivot that has reached its deadline. The deadline of a [Wait] is a
-// business rule, such as the time that a customer has to pay. Any other step has sent a command and got no answer.
+// missDeadline records the end of a step before the pivot that has reached its deadline.
 func (t *transition) missDeadline(step *stepPlan, s *flow.Step, text string) {
-	result := flow.StepTimedOut
-	if step.kind == flow.KindWait {
-		result = flow.StepRefused
-	} else if s.State == flow.Waiting && s.Carried {
-		result = flow.StepUnanswered
-	}
+	result := deadlineResult(step, s)
 	t.reportEnd(s, result, text)
 	t.blame(result.Outcome(), step.name)
+}
+
+// deadlineResult classifies a missed deadline. That of a [Wait] is a business rule, such as the time that a customer has
+// to pay. Any other step has sent a command and got no answer.
+func deadlineResult(step *stepPlan, s *flow.Step) flow.Result {
+	switch {
+	case step.kind == flow.KindWait:
+		return flow.StepRefused
+	case s.State == flow.Waiting && s.Carried:
+		return flow.StepUnanswered
+	}
+	return flow.StepTimedOut
 }

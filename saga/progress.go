@@ -52,7 +52,7 @@ type StepProgress struct {
 	// Until is the deadline of a waiting [Wait], or the end of a waiting [Until].
 	Until time.Time
 	// Items has the items of a step with Each once it has started, or the members of a Together group. The step is
-	// refused, failed or compensating as soon as one of them is.
+	// refused, failed or compensating as soon as one of them is. It is left out if all of them are.
 	Items []StepProgress
 	// StartedAt is zero until the step has started.
 	StartedAt time.Time
@@ -75,8 +75,9 @@ const (
 	Skipped    Status = "skipped" // its condition was false
 	Waiting    Status = "waiting" // a Wait or an Until has started
 	Refused    Status = "refused"
-	Failed     Status = "failed" // it was given up without a refusal
-	Closed     Status = "closed" // a flow ended before it had the result of this command, which may have run
+	LeftOut    Status = "left out" // it is optional, and was refused or has missed its deadline
+	Failed     Status = "failed"   // it was given up without a refusal
+	Closed     Status = "closed"   // a flow ended before it had the result of this command, which may have run
 )
 
 // ReadProgress implements daybook.ReadSaga; applications do not need it. It reads the latest run of ref, whose key is in

@@ -38,6 +38,12 @@ func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[
 		return StepProgress{Name: name, Status: NotStarted}
 	}
 	p := storedProgress(s)
+	if why, ok := flow.LeftOut(i.Extra, name); ok {
+		p.Status = LeftOut
+		p.Code = why.Code
+		p.TimedOut = why.TimedOut
+		return p
+	}
 	step := m.declared(name)
 	switch {
 	case s.Kind == flow.KindEach && s.State == flow.Refused: // its list of items is invalid
@@ -85,6 +91,8 @@ func statusWithItems(p StepProgress) Status {
 		return Compensating
 	case has(Compensated):
 		return Compensated
+	case has(LeftOut) && !has(Completed) && !has(Running) && !has(Waiting):
+		return LeftOut
 	}
 	return p.Status
 }

@@ -147,7 +147,7 @@ func (r *recorder) cancelRetries(s *flow.Step) {
 	if s.Attempts > 0 {
 		r.cancelTimers(s.Name + flow.RetryTimer)
 	}
-	if s.UndoAttempts > 0 {
+	if s.UndoAttempts > 0 || s.ReplacesUndo() {
 		r.cancelTimers(s.Name + flow.UndoTimer)
 	}
 }

@@ -22,11 +22,25 @@ type Step[S any] struct {
 	//
 	// All items start at once. Each is stored as a step named "NAME:KEY", with its own answers, retries and deadline. The
 	// step is done when all items are, or if there are none. If an item is refused, the saga waits up to 10 s for the
-	// answers of the others, and then undoes together all that were not refused.
+	// answers of the others, and then undoes together all that were not refused. See also Optional.
 	//
 	// A list has at most [MaxItems] distinct keys, each with 1 to 200 bytes of printable text. Keys are stored
 	// unencrypted, so they must not be personal values. Any other list makes the instance stuck before an item starts.
 	Each func(S) []string
+	// Optional lets the process go on without this step, or without one of its items, if that is refused or misses its
+	// deadline. It applies before and after the pivot, which cannot be optional itself. A fault is no refusal: it is
+	// retried and given up as in any step. If all items of a step before the pivot are left out, the process compensates.
+	//
+	// The state learns once of each step or item that is left out:
+	//   - A Refused event calls its fold.
+	//   - A handler's or an operator's refusal calls OnRefusal or OnItemRefusal, with the handler's code or [CodeOperator].
+	//   - A missed deadline calls them with [CodeDeadline], except in a step that has OnDeadline and no Each.
+	//
+	// An optional step with Each therefore needs OnItemRefusal.
+	//
+	// After a missed deadline, the step or item alone is undone while the process goes on. So is one that succeeds after it
+	// was left out; only its Undo sees that answer. The instance ends when these undos are confirmed.
+	Optional bool
 	// Do performs the step. It is a [Call] of a function, a command created by [Send] or [SendEach], a [Wait] for an
 	// event, or a pause created by [Until].
 	Do Command[S]
@@ -35,8 +49,8 @@ type Step[S any] struct {
 	// Succeeded lists the events that report success. If it is empty, the step succeeds when its command has been
 	// executed.
 	Succeeded []Answer[S]
-	// Refused lists the events that report a permanent failure, which makes the saga compensate. It is not allowed
-	// after the pivot.
+	// Refused lists the events that report a permanent failure, which makes the saga compensate. After the pivot,
+	// only an optional step may have them.
 	Refused []Answer[S]
 	// OnRefusal optionally returns the state after the step's handler or function has refused, so that a later command
 	// can say why. code is the refusal's code, such as the argument of bus.Refuse. It must be pure.

@@ -62,7 +62,7 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
 	if g.Do.isSet() || g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
-		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.OnDeadline != nil || g.Each != nil {
+		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.OnDeadline != nil || g.Each != nil || g.Optional {
 		c.addError(g.Name, "set the other fields on its members", "a group may set only Name, If and Together")
 	}
 	if g.Pivot {
@@ -107,6 +107,7 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	c.checkAnswers(step)
 	c.checkEach(step)
+	c.checkOptional(step)
 	if command.kind == flow.KindUntil {
 		c.checkUntil(step)
 	} else {
@@ -117,6 +118,19 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	if n > c.pivot && step.Pivot {
 		c.addError(step.Name, "keep one pivot", "field Pivot: an earlier step is already the pivot")
+	}
+}
+
+func (c *stepValidator[S]) checkOptional(step *Step[S]) {
+	switch command, _ := step.command(); {
+	case !step.Optional:
+	case step.Pivot:
+		c.addError(step.Name, "remove Optional, or make another step the pivot", "field Optional: the pivot decides whether the saga completes, so it cannot be left out")
+	case command.kind == flow.KindUntil:
+		c.addError(step.Name, "remove Optional; to skip the pause, use If", "field Optional: nothing refuses a step with Until")
+	case step.Each != nil && step.OnItemRefusal == nil:
+		c.addError(step.Name, "set OnItemRefusal to a function that records the item in the state",
+			"field Optional: later steps would not learn of an item that a handler, an operator or a deadline leaves out")
 	}
 }
 
@@ -162,7 +176,7 @@ func (c *stepValidator[S]) checkWait(n int, step *Step[S]) {
 	if slices.ContainsFunc(slices.Concat(step.Succeeded, step.Refused), func(a Answer[S]) bool { return a.event != nil && a.key == nil }) {
 		c.addError(step.Name, "use OnKey", "the step is a Wait, so it has no command whose events On could match")
 	}
-	if len(step.Failed) > 0 || step.Retry != (Retry{}) || step.OnRefusal != nil {
+	if len(step.Failed) > 0 || step.Retry != (Retry{}) || step.OnRefusal != nil && !step.Optional {
 		c.addError(step.Name, "remove Failed, Retry and OnRefusal", "the step is a Wait, so it has no command that could fail")
 	}
 	if n == c.pivot && !step.Undo.isSet() && step.NothingToUndo == "" {
@@ -226,7 +240,7 @@ func (c *stepValidator[S]) checkCompensation(n int, step *Step[S]) {
 		}
 		c.addError(step.Name, remedy, "the step has a Deadline and no Undo, but may still succeed after the deadline")
 	}
-	if n > c.pivot && len(step.Refused) > 0 {
+	if n > c.pivot && len(step.Refused) > 0 && !step.Optional {
 		c.addError(step.Name, "move the step before the pivot, or remove Refused", "the step can be refused after the pivot, where the saga cannot compensate")
 	}
 	if n < c.pivot && step.Retry.Forever {

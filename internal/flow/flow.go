@@ -283,7 +283,7 @@ type Timer struct {
 
 // Entry is an entry in the history of an instance.
 type Entry struct {
-	Kind string // started, sent, sent again, waiting, cancel, answered, late, refused, failed, retry, timer, skipped, undo, undone, stuck, completed, compensated, action, ignored
+	Kind string // started, sent, sent again, waiting, cancel, answered, late, refused, failed, retry, timer, skipped, left out, undo, undone, stuck, completed, compensated, action, ignored
 	Step string
 	Text string
 	// These fields identify the event or operator action that caused the entry, if any.
@@ -303,6 +303,8 @@ type Effects struct {
 	Ended     []StepEnd
 	// Closed lists the commands whose step is over. Dispatchers check for this, and do not execute them.
 	Closed []uuid.UUID
+	// Withdrawn lists closed commands that may be waiting for a retry. The manager sends them again, which ends that wait.
+	Withdrawn []Command
 	// Ignored counts inputs that changed nothing.
 	Ignored int
 	// Duplicate is set if an ignored start event asks only for what the instance will do anyway.

@@ -245,7 +245,7 @@ func (r *inspection) addSteps(e *Explanation) {
 		info := StepInfo{
 			Name: s.Name, State: string(s.State), Intent: s.Intent, Attempts: s.Attempts, Undos: s.UndoAttempts, Carried: s.Carried, Marked: s.Marked,
 			Text: s.Text, BeganAt: s.BeganAt, SentAt: s.SentAt, EndedAt: s.EndedAt, LacksResult: s.LacksResult,
-			Kind: string(s.Kind),
+			Kind: string(s.Kind), LeftOut: r.whyLeftOut(s.Name),
 		}
 		if r.isItem(s.Name) {
 			info.Of, info.Item = flow.SplitItem(s.Name)
@@ -262,7 +262,11 @@ func (r *inspection) addSteps(e *Explanation) {
 		case flow.Waiting, flow.RetryLater, flow.Undoing, flow.UndoLater:
 			e.Now = append(e.Now, info)
 		case flow.Undone:
-			e.Compensated = append(e.Compensated, info)
+			if info.LeftOut != "" {
+				e.Other = append(e.Other, info)
+			} else {
+				e.Compensated = append(e.Compensated, info)
+			}
 		default:
 			e.Other = append(e.Other, info)
 		}

@@ -19,7 +19,7 @@ func (r *inspection) sentence(e Explanation) string {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
 	if r.ended() {
-		return text + r.describeEnd(e) + describeCancellation(e) + "."
+		return text + r.describeEnd(e) + r.describeLeftOut() + describeCancellation(e) + "."
 	}
 	switch {
 	case e.Stuck && e.Reason == ReasonPaused:
@@ -49,7 +49,7 @@ func (r *inspection) sentence(e Explanation) string {
 		text += "; it is being compensated" + r.compensationCause(e)
 	}
 	text += r.sentCommands(e)
-	return text + describeCancellation(e) + r.nextTimer(e) + "."
+	return text + r.describeLeftOut() + describeCancellation(e) + r.nextTimer(e) + "."
 }
 
 // describeCancellation returns the clause about a cancellation that has not led to compensation, if there is one.

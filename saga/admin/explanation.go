@@ -56,8 +56,8 @@ type Explanation struct {
 	Cancellation string `json:"cancellation,omitempty"`
 
 	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command.
-	// Compensated is in the order of undoing. Other holds the steps that were skipped or refused, or whose compensation
-	// failed. ToCome names the steps that have not started; it is nil if they are unknown.
+	// Compensated is in the order of undoing. Other holds the steps that were skipped, refused or left out, or whose
+	// compensation failed. ToCome names the steps that have not started; it is nil if they are unknown.
 	Done        []StepInfo `json:"done"`
 	Now         []StepInfo `json:"now"`
 	ToCome      []string   `json:"to_come"`
@@ -124,6 +124,10 @@ type StepInfo struct {
 	SentAt   time.Time `json:"sent_at,omitzero"`
 	EndedAt  time.Time `json:"ended_at,omitzero"`
 
+	// LeftOut is set for an optional step or item that was left out: "refused" or "missed its deadline". State then
+	// follows its undo, if it needs one.
+	LeftOut string `json:"left_out,omitempty"`
+
 	// LacksResult reports that the state needs the result of the step's function, so a [HandAnswer] must supply it.
 	LacksResult bool `json:"lacks_result,omitempty"`
 
@@ -143,6 +147,13 @@ func (s StepInfo) StateText() string {
 	verb, why := s.State, s.Text
 	if verb == string(flow.Refused) {
 		verb, why = describeRefusal(s.Text)
+	}
+	switch {
+	case s.LeftOut == "":
+	case s.State == string(flow.Undone):
+		return "left out: " + s.LeftOut
+	default:
+		verb = "left out, " + verb
 	}
 	return joinReason(verb, why)
 }

@@ -75,6 +75,8 @@ func (r *inspection) offerOutcomes(p *Problem, refusable bool) {
 	then := "the saga compensates"
 	if r.row.kind == "flow" {
 		then = "the flow reacts to a refusal, or is stuck if it has no such reaction"
+	} else if flow.IsOptional(r.progress.Extra, p.Step) {
+		then = "the saga leaves it out"
 	}
 	p.Remedy += "; with --refused it records that the step had no effect, so " + then
 	p.Commands = append(p.Commands, r.storeCommand(flow.ActionCommand+"answer %s %s --step %s --reason WHY --refused", r.row.saga, r.row.key, p.Step))
@@ -86,7 +88,7 @@ func (r *inspection) canRefuse(step string) bool {
 	case flow.IsFinalStep(step):
 		return false
 	case r.row.kind == "process":
-		return r.beforePivot() || r.progress.Extra[flow.OpenPivotExtra] == step
+		return r.beforePivot() || r.progress.Extra[flow.OpenPivotExtra] == step || flow.IsOptional(r.progress.Extra, step)
 	}
 	return r.row.kind == "flow"
 }
@@ -219,7 +221,7 @@ func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
 		f := s.Failure(r.now)
-		if f == (flow.Failure{}) || r.awaitsUndo(s) {
+		if f == (flow.Failure{}) || r.awaitsUndo(s) || s.ReplacesUndo() {
 			continue
 		}
 		prefix, failed := "", f.Attempts

@@ -104,7 +104,7 @@ func (s *Scenario) lastCommand(step string) *sentCommand {
 	switch {
 	case flow.IsFinalStep(step):
 		return s.commandsByID[flow.CommandID(s.instance.Ref, step, flow.End, p.Intent)]
-	case p.State == flow.Undoing:
+	case p.State == flow.Undoing, p.ReplacesUndo():
 		return s.commandsByID[flow.CommandID(s.instance.Ref, step, flow.Undo, p.UndoIntent)]
 	}
 	return s.commandsByID[flow.CommandID(s.instance.Ref, step, flow.Do, p.Intent)]

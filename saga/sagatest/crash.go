@@ -73,7 +73,8 @@ type State = flow.State
 // The instance must always end, in the same state and with the same effects as without faults. The exception is an
 // expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
 // must then have been undone. A cancelled [saga.Process] must be compensated in that way too, or else complete and
-// execute CancelRefused exactly once.
+// execute CancelRefused exactly once. An optional step or item that misses its deadline must have been undone too, and
+// only Crashes.Check judges the other effects of that run.
 //
 // By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. Of a step with
 // Each, only the first and the last item get faults of their own, and cancellations surround at most five commands of

@@ -20,13 +20,15 @@ type result struct {
 	state         State
 	effects       []string
 	notUndone     []string // steps that were executed and not undone
+	timedOut      []string // optional steps that were left out at their deadline
+	kept          []string // their commands that were executed and not undone
 	isProcess     bool
 	cancelled     bool  // Crashes.Cancel has appended its event
 	cancelRefused int64 // how often CancelRefused was executed
 }
 
 // checkAgainst compares a run under the faults d with the run without faults. If a deadline expired or the instance was
-// cancelled, a complete compensation is acceptable too.
+// cancelled, a complete compensation is acceptable too. So is the absence of an optional step whose deadline expired.
 func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 	t.Helper()
 	if t.Failed() || got.cancelled && !got.isProcess { // only Crashes.Check knows what a flow owes its canceller
@@ -39,6 +41,12 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 		if got.cancelRefused > want.cancelRefused {
 			t.Error("the saga is compensated, but has also executed CancelRefused")
 		}
+		return
+	}
+	if len(got.kept) > 0 {
+		t.Errorf("these steps were left out, but not undone: %s", strings.Join(got.kept, ", "))
+	}
+	if d.expiresDeadline() && !slices.Equal(got.timedOut, want.timedOut) { // only Crashes.Check knows what later steps do then
 		return
 	}
 	if got.state != want.state {
@@ -68,7 +76,12 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 	r.must("read the effects", err)
 	got.effects = subtract(got.effects, r.secondAnswer)
 	got.isProcess = r.parts.Machine.Kind() == "process"
-	got.notUndone = r.notUndone(ctx, got.isProcess)
+	progress := r.readProgress()
+	got.timedOut = timedOutSteps(progress)
+	got.notUndone = r.notUndone(ctx, func(step string) bool { return !got.isProcess || declares(r.parts, declaredName(step), "Undo") })
+	if len(got.timedOut) > 0 {
+		got.kept = r.notUndone(ctx, func(step string) bool { return slices.Contains(got.timedOut, step) })
+	}
 	got.cancelled = r.cancelled.Load()
 	got.cancelRefused = r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE step = $1 AND state = 'done'", flow.CancelRefusedStep)
 	if r.scenario.Check != nil {
@@ -80,7 +93,7 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 }
 
 // notUndone lists the commands that were executed, and need an undo that was not.
-func (r *crashRun) notUndone(ctx context.Context, isProcess bool) (commands []string) {
+func (r *crashRun) notUndone(ctx context.Context, needsUndo func(step string) bool) (commands []string) {
 	r.t.Helper()
 	// A step whose command was executed but whose answer was a refusal has nothing to undo.
 	rows, _ := r.world.Pool.Query(ctx, `SELECT step, intent FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
@@ -90,7 +103,7 @@ func (r *crashRun) notUndone(ctx context.Context, isProcess bool) (commands []st
 	var step string
 	var intent int
 	_, err := pgx.ForEachRow(rows, []any{&step, &intent}, func() error {
-		if !isProcess || declares(r.parts, declaredName(step), "Undo") {
+		if needsUndo(step) {
 			commands = append(commands, fmt.Sprintf("%s (intent %d)", step, intent))
 		}
 		return nil

@@ -87,7 +87,7 @@ func (r *crashRun) startWithEarlyEvent(ctx context.Context) {
 func (r *crashRun) serveWaits(ctx context.Context) {
 	served := map[string]bool{}
 	r.poll(ctx, runTimeout, func() bool {
-		for _, step := range r.readSteps() {
+		for _, step := range r.readProgress().Steps {
 			if step.State != flow.Waiting || step.Kind != flow.KindWait && step.Kind != flow.KindUntil || served[step.Name] {
 				continue
 			}
@@ -108,7 +108,7 @@ func (r *crashRun) awaitsCommand() bool {
 	return r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed") > 0
 }
 
-func (r *crashRun) readSteps() []flow.Step {
+func (r *crashRun) readProgress() flow.Progress {
 	var progress flow.Progress
 	var stored []byte
 	err := r.world.Pool.QueryRow(context.Background(), "SELECT (SELECT progress FROM daybook.sagas ORDER BY run LIMIT 1)").Scan(&stored)
@@ -118,7 +118,7 @@ func (r *crashRun) readSteps() []flow.Step {
 	if err != nil {
 		r.t.Errorf("sagatest: read the instance's steps: %v", err)
 	}
-	return progress.Steps
+	return progress
 }
 
 func (r *crashRun) serveWait(ctx context.Context, step flow.Step) {

@@ -48,7 +48,7 @@ func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
 		found = append(found, s.numberedCommand(name))
 	}
 	return slices.DeleteFunc(found, func(c *sentCommand) bool {
-		return c == nil || s.hasItems(name) && (c.result != "" || c.closed)
+		return c == nil || s.hasItems(name) && (c.result != "" || c.closed && !s.instance.Step(c.Step).ReplacesUndo())
 	})
 }
 

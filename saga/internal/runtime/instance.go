@@ -231,6 +231,12 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	}
 	t.markChanged(inst, in.index)
 	inst.history = append(inst.history, fx.History...)
+	for _, c := range fx.Withdrawn {
+		// A command of this transaction is stored as closed, so it never waits.
+		if !slices.ContainsFunc(t.sends, func(sent store.Command) bool { return sent.ID == c.ID }) {
+			fx.Commands = append(fx.Commands, c)
+		}
+	}
 	for _, c := range fx.Commands {
 		meta := eventstore.Metadata{
 			Tenant: inst.Header.Tenant, CorrelationID: inst.Header.CorrelationID, CausationID: in.causation, Actor: actorOf(t.name), Headers: in.trace,
