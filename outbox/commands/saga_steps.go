@@ -129,6 +129,12 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 		if err := d.awaitUndone(ctx, e); err != nil {
 			return result{}, err
 		}
+		if err := d.awaitLateResult(ctx, e); err != nil {
+			return result{}, err
+		}
+		if res, final := e.sagaRow.finalResult(); final {
+			return res, nil
+		}
 		status, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
 		switch {
 		case err != nil:
