@@ -126,7 +126,7 @@ func (r *request) hideTraceErrors(ctx context.Context, t browse.Trace) {
 }
 
 // errorFreeEntries are the kinds of timeline entries whose text only names a type or a delay.
-var errorFreeEntries = []string{"started", "sent", "sent again", "undo", "skipped", "retry", "waiting", "cancel"}
+var errorFreeEntries = []string{"started", "sent", "sent again", "undo", "skipped", "retry", "waiting", "cancel", leftOut}
 
 func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
 	for i, p := range v.Problems {

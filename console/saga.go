@@ -120,7 +120,7 @@ func sagaTone(word string) string {
 		return "ok"
 	case "stuck", "failed", "refused", "expired":
 		return "bad"
-	case "retrying", "retry", "paused", "undone", "compensating", "compensated":
+	case "retrying", "retry", "paused", "undone", "compensating", "compensated", leftOut:
 		return "warn"
 	case "not started", "skipped", "ignored":
 		return "muted"
@@ -190,6 +190,9 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 			d.Do.State = "compensated"
 		case d.Undo.State != "":
 			d.Do.State, current = "compensating", &d.Undo
+		}
+		if s.LeftOut != "" {
+			d.Do.State = leftOut
 		}
 		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return v.declaredStep(p.Step) == name && p.Reason != admin.ReasonRetrying }) {
 			current.State = "stuck"

@@ -12,6 +12,9 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
+// leftOut is the state in which an optional step or item is shown once the process has gone on without it.
+const leftOut = flow.LeftOutEntry
+
 // declaredStep returns the step of the definition that a step or an item belongs to.
 func (v sagaView) declaredStep(name string) string {
 	if v.Kind != "process" {
@@ -60,9 +63,12 @@ func (v sagaView) targetLabel(step string) string {
 // stateOfItems returns the state in which a step with items is drawn, or "" if it has none.
 func stateOfItems(items []admin.StepInfo) string {
 	for _, state := range []flow.StepState{flow.UndoFailed, flow.UndoLater, flow.Undoing, flow.RetryLater, flow.Waiting, flow.Undone, flow.Refused, flow.Done} {
-		if slices.ContainsFunc(items, func(s admin.StepInfo) bool { return s.State == string(state) }) {
+		if slices.ContainsFunc(items, func(s admin.StepInfo) bool { return s.State == string(state) && s.LeftOut == "" }) {
 			return string(state)
 		}
+	}
+	if len(items) > 0 {
+		return leftOut
 	}
 	return ""
 }
@@ -86,6 +92,13 @@ func countItems(items []admin.StepInfo) string {
 
 // itemState tells an item that has failed or expired from one that was refused.
 func itemState(s admin.StepInfo) string {
+	switch {
+	case s.LeftOut == "":
+	case s.State == string(flow.Refused) || s.State == string(flow.Undone):
+		return leftOut
+	default:
+		return leftOut + " (" + s.State + ")"
+	}
 	return overview.EntryKind(admin.Entry{Kind: s.State, Text: s.Text})
 }
 
@@ -112,7 +125,7 @@ type itemTable struct {
 
 type itemRow struct {
 	Key, State, Tone string
-	Text             string // why it was refused, or why its undo has failed
+	Text             string // why it was refused or left out, or why its undo has failed
 	Actions          []button
 }
 
@@ -134,7 +147,7 @@ func (v sagaView) ItemTables() (tables []itemTable) {
 }
 
 func (v sagaView) itemRow(s admin.StepInfo) itemRow {
-	row := itemRow{Key: s.Item, State: itemState(s)}
+	row := itemRow{Key: s.Item, State: itemState(s), Text: s.LeftOut}
 	row.Tone = sagaTone(cmp.Or(undoStates[flow.StepState(s.State)], row.State))
 	if s.State == string(flow.Refused) || s.State == string(flow.UndoFailed) { // hideSagaErrors covers these states
 		row.Text = overview.EntryText(admin.Entry{Kind: s.State, Text: s.Text})
@@ -147,9 +160,9 @@ func (v sagaView) itemRow(s admin.StepInfo) itemRow {
 	return row
 }
 
-// Refusals returns the steps that were refused, and the first few such items.
+// Refusals returns the steps that were refused or left out, and the first few such items.
 func (v sagaView) Refusals() []admin.StepInfo {
-	refused := slices.DeleteFunc(slices.Clone(v.Other), func(s admin.StepInfo) bool { return s.State != string(flow.Refused) })
+	refused := slices.DeleteFunc(slices.Clone(v.Other), func(s admin.StepInfo) bool { return s.State != string(flow.Refused) && s.LeftOut == "" })
 	shown, _ := overview.FewPerStep(refused, func(s admin.StepInfo) (string, string) { return s.Name, "" })
 	return shown
 }

@@ -50,3 +50,21 @@ func TestRemediesOfferOnlyBlockingDeadLetter(t *testing.T) {
 		t.Errorf("got remedies %+v, want one redrive of the blocking dead letter", remedies)
 	}
 }
+
+func TestSagaPageShowsWhatWasLeftOut(t *testing.T) {
+	v := sagaView{Explanation: admin.Explanation{
+		Kind: "process", Order: []string{"reserve", "wrap"},
+		Done: []admin.StepInfo{{Name: "reserve", State: "done"}, {Name: "reserve:a", Of: "reserve", Item: "a", State: "done"}},
+		Other: []admin.StepInfo{
+			{Name: "reserve:b", Of: "reserve", Item: "b", State: "undone", LeftOut: "missed its deadline"},
+			{Name: "wrap", State: "refused", LeftOut: "refused"},
+		},
+	}}
+	want := []drawnStep{{Name: "reserve", Do: stepBox{State: "done"}, Items: "1 left out, 1 done"}, {Name: "wrap", Do: stepBox{State: "left out"}}}
+	if got := v.Drawing(); !slices.Equal(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+	if row := v.ItemTables()[0].Rows[0]; row.State != "left out" || row.Text != "missed its deadline" || len(v.Refusals()) != 2 {
+		t.Errorf("got %+v and %+v, want both causes", row, v.Refusals())
+	}
+}

@@ -103,7 +103,7 @@ func describeSteps(listed, all []admin.StepInfo) string {
 		group := [2]string{s.Of, s.State}
 		named[group]++
 		switch n := named[group]; {
-		case s.State == "done" || s.State == "undone":
+		case s.State == "done" || s.State == "undone" && s.LeftOut == "":
 			if n == 1 {
 				names = append(names, fmt.Sprintf("%s (%s)", s.Of, pluralize(total, "item")))
 			}
@@ -121,7 +121,7 @@ func describeStep(s admin.StepInfo) string {
 	switch {
 	case !s.Until.IsZero():
 		name += " (waiting until " + s.Until.Format(time.RFC3339) + ")"
-	case s.State != "done" && s.State != "undone":
+	case s.State != "done" && s.State != "undone", s.LeftOut != "":
 		name += " (" + s.StateText() + ")"
 	}
 	if s.Marked {

@@ -42,3 +42,12 @@ func TestStuckSagaHintNamesShard(t *testing.T) {
 	}
 	wantContains(t, out.String(), "daybook --shard s2 saga list", "daybook --shard s2 saga why")
 }
+
+func TestWhyNamesWhatWasLeftOut(t *testing.T) {
+	t.Parallel()
+	steps := []admin.StepInfo{
+		{Name: "reserve:b", Of: "reserve", Item: "b", State: "undone", LeftOut: "missed its deadline"},
+		{Name: "wrap", State: "refused", Text: "refused (no_paper)", LeftOut: "refused"},
+	}
+	wantContains(t, describeSteps(steps, steps), "reserve:b (left out: missed its deadline)", "wrap (left out, refused: no_paper)")
+}
