@@ -98,6 +98,7 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 	for _, c := range []string{
 		`basket: a line is sold out +[1-9]\d* +0 `, `review: approved early +[1-9]`, `review: approved twice +[1-9]`, `review: approved late +[1-9]`,
 		`review: rejected +[1-9]\d* +0 `, `review: never +[1-9]\d* +0 `, `cancel: before the reservation +[1-9]\d* +0 `,
+		`partial: a line is left out +[1-9]\d* +[1-9]`, `partial: every line is sold out +[1-9]\d* +0 `,
 		`cancel: after the confirmation +[1-9]\d* +[1-9]\d* +0 +[1-9]`,
 	} {
 		if !regexp.MustCompile("(?m)^" + c).MatchString(top) {

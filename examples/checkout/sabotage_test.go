@@ -90,19 +90,22 @@ func TestAuditFindsASabotagedSaga(t *testing.T) {
 	t.Parallel()
 	nothing := saga.Call(func(context.Context, checkout.Order, saga.Invocation) (struct{}, error) { return struct{}{}, nil }, nil)
 	app, p := startShop(t, func(process *saga.Process[checkout.Order]) {
-		reserve, review, pay := &process.Steps[0], &process.Steps[1], &process.Steps[2]
+		reserve, review, pay := &process.Steps[0], &process.Steps[2], &process.Steps[3]
 		reserve.Succeeded = append(reserve.Succeeded, reserve.Refused...)
 		reserve.Refused = nil
 		reserve.Undo = nothing
+		process.Steps[1].Refused = []saga.Answer[checkout.Order]{saga.On(func(o checkout.Order, _ saga.Event[stock.Rejected]) checkout.Order { return o })}
 		review.If = func(checkout.Order) bool { return false }
 		pay.Undo = nothing
 		process.CancelRefused = nothing
 	})
+	partial := basketOf(cups, order.Line{SKU: "lamp", Quantity: 1, Cents: 10})
+	partial.Partial = true
 	tooFar := basketOf(cups)
 	tooFar.Country = shipping.NoCarrier
 	for id, b := range map[string]order.Basket{
 		"sold-out": basketOf(cups, order.Line{SKU: basket.SoldOut, Quantity: 1, Cents: 10}), "large": basketOf(samovar), "far": tooFar,
-		"regretted": basketOf(cups), "plain": basketOf(cups),
+		"regretted": basketOf(cups), "plain": basketOf(cups), "partial": partial,
 	} {
 		p.decide(t, id, order.Submit{Basket: b}.Decide)
 	}
@@ -124,6 +127,7 @@ func TestAuditFindsASabotagedSaga(t *testing.T) {
 		"item sold-out: shipped for confirmed orders: got 0, want 1",
 		"order large is not approved: cents charged: got 200000, want 0",
 		"order far: cents held by the provider: got 1790, want 0",
+		"order partial: cents held by the provider: got 1800, want 1790",
 		"item cup: reserved: got 2, want 0",
 		`order regretted: answers of "too late": got 0, want 1`,
 	} {

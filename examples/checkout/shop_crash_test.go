@@ -236,6 +236,10 @@ func TestCrashEverywhere(t *testing.T) {
 	if testscale.Factor() >= 1 {
 		scenarios["confirmed"] = scenario{events: []order.Event{submitted(func(*order.Basket) {})}, withPeople: true}
 		scenarios["declined"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Card = provider.CardDeclined }), order.Approved{}}}
+		scenarios["partial"] = scenario{withPeople: true, events: []order.Event{submitted(func(b *order.Basket) {
+			b.Partial = true
+			b.Lines = append(b.Lines, order.Line{SKU: "lamp", Quantity: 1, Cents: 8940})
+		})}}
 		scenarios["out of stock"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Lines[0].Quantity = initialStock + 1 })}}
 	}
 	for name, s := range scenarios {

@@ -57,21 +57,22 @@ func (s cli) leaveOrder(t *testing.T, id string, earlier func(checkout.Provider)
 	}
 }
 
-// A run finishes the orders that versions 1 and 2 of the saga left at their payments. New orders use version 3.
+// A run finishes the orders that versions 1 to 3 of the saga left at their payments. New orders use version 4.
 func TestFinishesOrdersOfEarlierVersions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newCLI(t)
 	s.leaveOrder(t, "0-0001", func(checkout.Provider) []saga.Definition { return checkout.All() })
 	s.leaveOrder(t, "0-0002", func(p checkout.Provider) []saga.Definition { return append(checkout.All(), checkout.New(p)) })
+	s.leaveOrder(t, "0-0003", func(p checkout.Provider) []saga.Definition { return append(checkout.Earlier(p), checkout.TakeOut) })
 
 	r := s.mustRun(t, writeOrders(t, "bob,cup,1,895,visa,DE"))
-	if want := "money  26.85 taken = 0.00 refunded + 26.85 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
+	if want := "money  35.80 taken = 0.00 refunded + 35.80 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
 		t.Errorf("got\n%s\nwant the line %s", r.stdout, want)
 	}
 	var versions string
 	const sql = "SELECT string_agg(version::text, ' ' ORDER BY key) FROM daybook.sagas WHERE saga = 'checkout'"
-	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2 3" {
-		t.Errorf("got versions %q, %v; want 1, 2 and 3", versions, err)
+	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2 3 4" {
+		t.Errorf("got versions %q, %v; want 1 to 4", versions, err)
 	}
 }

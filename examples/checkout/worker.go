@@ -54,7 +54,7 @@ func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, cfg s
 	s.shop = shop.Register(app, s.client)
 	payments := reportingClient{s.client, refusals} // only -chaos needs the wrapper
 	app.Sagas(saga.Define(checkout.Process(payments, cfg.reviewWithin)), checkout.TakeOut)
-	app.Sagas(checkout.Earlier(payments)...)
+	app.Sagas(checkout.EarlierWithin(payments, cfg.reviewWithin)...)
 
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
 	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)

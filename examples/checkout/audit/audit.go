@@ -149,8 +149,8 @@ func (b *Books) checkShipped(f *faults) {
 	for sku := range b.Items {
 		ordered[sku] = 0
 	}
-	for _, o := range b.Orders {
-		for _, line := range o.Contents().Lines {
+	for id, o := range b.Orders {
+		for _, line := range b.due(id).Lines {
 			if o.Status == order.StatusConfirmed {
 				ordered[line.SKU] += line.Quantity
 			}
@@ -196,13 +196,14 @@ func (b *Books) checkOrder(f *faults, id string, o order.Order, held int64) {
 	}
 	var wantCount, cents, quantity int64
 	if o.Status == order.StatusConfirmed {
-		wantCount, cents, quantity = 1, o.Cents, o.Quantity
+		wantCount = 1
+		quantity, cents = b.due(id).Total()
 	}
 	parcel := b.Shipments[id].Items()
 	var parcels int64
 	if parcel != nil {
 		parcels = 1
-		if want := o.Contents().Quantities(); !maps.Equal(parcel, want) {
+		if want := b.due(id).Quantities(); !maps.Equal(parcel, want) {
 			f.add("%s: the parcel has %s, want %s", name, formatItems(parcel), formatItems(want))
 		}
 	}

@@ -22,6 +22,9 @@ func (b *Books) Surprises(prefix string) []string {
 		if want := b.expect(o, t); !slices.Contains(want, o.Reason) {
 			f.add("order %s is %s %q, want %s", id, o.Status, o.Reason, formatReasons(want))
 		}
+		if o.Contents().Partial && o.Status == order.StatusConfirmed {
+			f.checkEqual("order "+id+": lines in stock that were shipped", int64(len(b.due(id).Lines)), int64(len(inStock(o))))
+		}
 		if waited := t.endedAt.Sub(t.answeredAt); o.Reason == checkout.NotReviewed && waited < b.ReviewWithin {
 			f.add("order %s waited %s for its review, want %s", id, waited, b.ReviewWithin)
 		}
@@ -36,7 +39,7 @@ func (b *Books) Surprises(prefix string) []string {
 // if a late verdict or the customer's request races with the saga.
 func (b *Books) expect(o order.Order, t trail) (reasons []string) {
 	switch {
-	case basket.HasSoldOut(o.Contents()):
+	case basket.HasSoldOut(o.Contents()) && (!o.Contents().Partial || len(inStock(o)) == 0):
 		reasons = []string{checkout.OutOfStock}
 	case needsReview(o) && o.Verdict == "":
 		reasons = []string{checkout.NotReviewed}
@@ -53,6 +56,8 @@ func (b *Books) expect(o order.Order, t trail) (reasons []string) {
 	}
 	return reasons
 }
+
+func inStock(o order.Order) []order.Line { return o.Contents().Without(basket.SoldOut).Lines }
 
 func formatReasons(reasons []string) string {
 	texts := make([]string, len(reasons))
@@ -91,7 +96,9 @@ func (b *Books) caseRules() []caseRule {
 		{"basket: 2 to 9 lines", lines(2, 9)},
 		{"basket: 10 to 19 lines", lines(10, 19)},
 		{"basket: 20 lines or more", lines(20, order.MaxLines)},
-		{"basket: a line is sold out", func(_ order.Order, t trail) bool { return t.soldOut }},
+		{"basket: a line is sold out", func(o order.Order, t trail) bool { return t.soldOut && !o.Contents().Partial }},
+		{"partial: a line is left out", func(_ order.Order, t trail) bool { return t.rejected > 0 && !t.soldOut }},
+		{"partial: every line is sold out", func(o order.Order, t trail) bool { return t.soldOut && o.Contents().Partial }},
 		{"review: approved early", approved(func(t trail) bool { return t.early })},
 		{"review: approved in time", approved(func(t trail) bool { return !t.early && !t.lateVerdict(b.ReviewWithin) })},
 		{"review: approved twice", approved(func(t trail) bool { return t.verdicts > 1 })},

@@ -28,9 +28,10 @@ func (b *Books) Totals() (t Totals) {
 			t.Refunded += c.Refunded
 		}
 	}
-	for _, o := range b.Orders {
+	for id, o := range b.Orders {
 		if o.Status == order.StatusConfirmed {
-			t.Confirmed += o.Cents
+			_, cents := b.due(id).Total()
+			t.Confirmed += cents
 		}
 	}
 	return t
@@ -50,10 +51,11 @@ func (b *Books) Outcomes(prefix string) map[string]Outcome {
 		if !strings.HasPrefix(id, prefix) || o.Status != order.StatusConfirmed && o.Status != order.StatusCancelled {
 			continue
 		}
+		quantity, cents := b.due(id).Total()
 		sum := outcomes[o.Reason]
 		sum.Orders++
-		sum.Items += int(o.Quantity)
-		sum.Cents += o.Cents
+		sum.Items += int(quantity)
+		sum.Cents += cents
 		outcomes[o.Reason] = sum
 	}
 	return outcomes

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -27,8 +28,10 @@ const (
 // trail holds what the aggregates do not keep: when the events of an order happened, and in which order.
 type trail struct {
 	grace    time.Duration
-	answered int // lines that were reserved or sold out
-	soldOut  bool
+	answered int      // lines that were reserved or sold out
+	soldOut  bool     // so much is sold out that the order must be cancelled
+	rejected int      // lines that were sold out
+	kept     []string // SKUs that were reserved and not released
 	verdicts int
 	early    bool   // the first verdict came before the last line was answered
 	request  moment // empty without a request
@@ -44,6 +47,8 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 		id = e.Order
 	case stock.Rejected:
 		id = e.Order
+	case stock.Released:
+		id = e.Order
 	}
 	t, o := b.trails[id], b.Orders[id]
 	switch e := event.(type) {
@@ -52,9 +57,13 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 	case stock.Reserved:
 		t.answered++
 		t.answeredAt = at
+		t.kept = append(t.kept, recorded.Stream.ID)
+	case stock.Released:
+		t.kept = slices.DeleteFunc(t.kept, func(sku string) bool { return sku == recorded.Stream.ID })
 	case stock.Rejected:
 		t.answered++
-		t.soldOut = true
+		t.rejected++
+		t.soldOut = !o.Contents().Partial || t.rejected == len(o.Contents().Lines)
 	case order.Approved, order.Rejected:
 		t.verdicts++
 		if t.verdicts == 1 {
@@ -103,3 +112,14 @@ func (t trail) lateVerdict(within time.Duration) bool {
 }
 
 func needsReview(o order.Order) bool { return o.Basket != nil && o.Basket.NeedsReview() }
+
+// due returns the lines for which an order counts. For a confirmed partial order, they are those that the warehouse has
+// kept for it, whatever was charged and put into the parcel.
+func (b *Books) due(id string) order.Basket {
+	o := b.Orders[id]
+	due := o.Contents()
+	if due.Partial && o.Status == order.StatusConfirmed {
+		due.Lines = slices.DeleteFunc(slices.Clone(due.Lines), func(l order.Line) bool { return !slices.Contains(b.trails[id].kept, l.SKU) })
+	}
+	return due
+}

@@ -76,6 +76,23 @@ var shares = []struct {
 	{3, cancelled(InHandOver)},
 	{2, cancelled(AfterHandOver)},
 	{2, cancelled(AfterEnd)},
+	{6, partlySoldOut},
+	{2, func(o *Order) {
+		partlySoldOut(o)
+		o.Cancel = InGrace
+	}},
+	{2, func(o *Order) {
+		partlySoldOut(o)
+		o.Basket.Lines = o.Basket.Lines[:1]
+	}},
+	{2, func(o *Order) { o.Basket.Partial = true }},
+}
+
+// partlySoldOut puts a sold-out line first, and lets the customer accept the rest.
+func partlySoldOut(o *Order) {
+	rest := o.Basket.Lines[:min(len(o.Basket.Lines), maxLines-1)]
+	o.Basket.Lines = append([]order.Line{{SKU: SoldOut, Quantity: 1, Cents: 1500}}, rest...)
+	o.Basket.Partial = true
 }
 
 // anyTimeOneIn is the chance that the customer of any other order, also a failing one, cancels at a random time.
@@ -93,7 +110,8 @@ func cancelled(m Moment) func(*Order) { return func(o *Order) { o.Cancel = m } }
 // GenerateOrders returns n random orders of 1 to 20 lines. The same n and seed give the same orders.
 //
 // Of 100 orders, 12 fail by their contents, 12 get one of the kinds of [Review], and 19 are cancelled at a chosen
-// [Moment]. Each share is rounded to the nearest whole order. A few more are cancelled at [AnyTime].
+// [Moment]. Another 12 accept a partial order. Each share is rounded to the nearest whole order.
+// A few more are cancelled at [AnyTime].
 func GenerateOrders(n int, seed uint64) []Order {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	orders := make([]Order, n)

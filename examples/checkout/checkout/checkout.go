@@ -44,16 +44,23 @@ type (
 // Process returns the saga of an order. It charges cards through p, and waits for a review at most reviewWithin.
 func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
 	return saga.Process[Order]{
-		Name: Name, Version: 3, Events: Events,
+		Name: Name, Version: 4, Events: Events,
 		Start:         saga.StartOnAny(saga.StartOn(begin), saga.StartOn(beginOneLine)),
 		CancelOn:      answers{saga.OnKey(withdrawn, Order.withdrawn)},
 		CancelRefused: saga.Send(Order.tooLate),
 		Steps: steps{{
-			Name: "reserve", Each: Order.skus, Deadline: 5 * time.Minute,
+			Name: "reserve", If: Order.wantsAll, Each: Order.skus, Deadline: 5 * time.Minute,
 			Do:        saga.SendEach(Order.reserve),
 			Undo:      saga.SendEach(Order.release),
 			Succeeded: answers{saga.On(Order.reserved)},
 			Refused:   answers{saga.On(Order.soldOut)},
+		}, {
+			Name: "reserve-some", If: Order.acceptsPart, Each: Order.skus, Optional: true, Deadline: 5 * time.Minute,
+			Do:            saga.SendEach(Order.reserve),
+			Undo:          saga.SendEach(Order.release),
+			Succeeded:     answers{saga.On(Order.reserved)},
+			Refused:       answers{saga.On(Order.unavailable)},
+			OnItemRefusal: Order.leaveOut,
 		}, {
 			Name: "review", If: Order.needsReview, Deadline: reviewWithin,
 			Do:            saga.Wait[Order](),
@@ -62,7 +69,7 @@ func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
 			OnDeadline:    Order.notReviewed,
 			NothingToUndo: "only waits",
 		}, {
-			Name: "pay", Deadline: 8 * time.Minute, // errors are retried until then
+			Name: "pay", If: Order.costsMoney, Deadline: 8 * time.Minute, // errors are retried until then
 			Do:        saga.Call(payments{p}.charge, nil),
 			Undo:      saga.Call(payments{p}.refund, nil),
 			Succeeded: answers{saga.OnKey(paid, Order.paid)}, // arrives by webhook

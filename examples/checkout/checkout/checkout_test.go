@@ -71,6 +71,19 @@ func TestSoldOutLineReleasesTheOthers(t *testing.T) {
 		ThenCompensated()
 }
 
+func TestPartialOrderShipsWhatIsInStock(t *testing.T) {
+	t.Parallel()
+	partial := submitted
+	partial.Basket.Partial = true
+	withoutSamovar := func() *sagatest.Scenario {
+		return newScenario(t).Given(partial, order.Approved{}).In("item-samovar").WhenCausedBy("reserve-some:samovar", stock.Rejected{Order: id}).In("item-cup")
+	}
+	withoutSamovar().WhenCausedBy("reserve-some:cup", reserved).ThenSends(sagatest.Call("pay")).
+		WhenKeyed(taken).After(grace).ThenSends(shipping.Dispatch{Order: id, Items: map[string]int64{"cup": 2}, Country: "DE"}).
+		When(shipping.Refused{Order: id}).ThenCompensates("pay", "reserve-some:cup").ThenSends(cancel(checkout.NoCarrier))
+	withoutSamovar().WhenCausedBy("reserve-some:cup", stock.Rejected{Order: id}).ThenSends(cancel(checkout.OutOfStock)).ThenCompensated()
+}
+
 func TestApprovalComesEarlyAndTwice(t *testing.T) {
 	t.Parallel()
 	atReserve(t).

@@ -11,7 +11,8 @@
 //
 //   - An order is confirmed only when it is paid and handed over, and cancelled only when it holds no stock and no
 //     money. If the saga can reach neither outcome, it is reported as stuck at the failing step.
-//   - A card is charged only when every line is reserved, and a large order is approved.
+//   - A card is charged only when every line is reserved, and a large order is approved. A customer who accepts a
+//     partial order gets the lines that are in stock, and pays only for those.
 //   - A payment outlasts an outage of the provider until the step's deadline. A charge whose outcome is unknown is
 //     refunded.
 //   - The hand-over is the pivot: after it, steps are retried and never compensated.

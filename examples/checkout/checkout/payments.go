@@ -22,7 +22,7 @@ type payments struct{ provider Provider }
 // region payments
 
 func (p payments) charge(ctx context.Context, o Order, in saga.Invocation) (struct{}, error) {
-	_, cents := o.Basket.Total()
+	_, cents := o.toShip().Total()
 	charge := provider.Charge{Order: o.ID, Account: o.Basket.Account, Card: o.Basket.Card, Cents: cents}
 	return struct{}{}, classify(p.provider.Take(ctx, in.Key, charge))
 }

@@ -50,7 +50,23 @@ func (o Order) skus() []string {
 	return skus
 }
 
+// toShip returns the lines that are charged and shipped.
+func (o Order) toShip() order.Basket {
+	if o.wantsAll() {
+		return o.Basket
+	}
+	return o.Basket.Without(o.SoldOut...)
+}
+
+func (o Order) wantsAll() bool    { return !o.Basket.Partial }
+func (o Order) acceptsPart() bool { return o.Basket.Partial }
 func (o Order) needsReview() bool { return o.Review }
+
+// costsMoney is false if only free lines are left.
+func (o Order) costsMoney() bool {
+	_, cents := o.toShip().Total()
+	return cents > 0
+}
 
 func (o Order) graceEnds() time.Time { return o.PaidAt.Add(o.Grace) }
 
@@ -65,7 +81,7 @@ func (o Order) release(sku string) (string, stock.Release) {
 }
 
 func (o Order) dispatch() (string, shipping.Dispatch) {
-	return o.ID, shipping.Dispatch{Order: o.ID, Items: o.Basket.Quantities(), Country: o.Basket.Country}
+	return o.ID, shipping.Dispatch{Order: o.ID, Items: o.toShip().Quantities(), Country: o.Basket.Country}
 }
 
 func (o Order) invoice() (string, order.Invoice)   { return o.ID, order.Invoice{Order: o.ID} }
@@ -104,6 +120,17 @@ func (o Order) reserved(saga.Event[stock.Reserved]) Order { return o }
 func (o Order) soldOut(e saga.Event[stock.Rejected]) Order {
 	o.SoldOut = append(o.SoldOut, e.Stream.ID)
 	return o.because(OutOfStock)
+}
+
+func (o Order) unavailable(e saga.Event[stock.Rejected]) Order { return o.leaveOut(e.Stream.ID, "") }
+
+// leaveOut drops a line of a partial order. The saga compensates if none is left.
+func (o Order) leaveOut(sku, _ string) Order {
+	o.SoldOut = append(o.SoldOut, sku)
+	if len(o.toShip().Lines) == 0 {
+		return o.because(OutOfStock)
+	}
+	return o
 }
 
 func (o Order) approved(saga.Event[order.Approved]) Order { return o }

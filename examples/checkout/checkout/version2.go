@@ -15,9 +15,12 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Earlier returns the definitions that finish the orders of earlier versions of the saga.
-func Earlier(p Provider) []saga.Definition {
-	return []saga.Definition{New(p), Definition, CancelUnpaid}
+// Earlier returns the definitions that finish the orders of earlier versions of the saga, with 48 hours for a review.
+func Earlier(p Provider) []saga.Definition { return EarlierWithin(p, 48*time.Hour) }
+
+// EarlierWithin is like [Earlier], but waits for a review at most reviewWithin.
+func EarlierWithin(p Provider, reviewWithin time.Duration) []saga.Definition {
+	return []saga.Definition{version3(p, reviewWithin), New(p), Definition, CancelUnpaid}
 }
 
 // New returns version 2 of the saga, which takes only the orders of [order.Place]. New code uses [Process].

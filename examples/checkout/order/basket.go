@@ -32,6 +32,7 @@ type Basket struct {
 	Lines   []Line
 	Card    string
 	Country string // the destination
+	Partial bool   // the customer accepts the order without the lines that are sold out
 }
 
 // Total returns the number of items and their price.
@@ -50,6 +51,12 @@ func (b Basket) Quantities() map[string]int64 {
 		quantities[l.SKU] += l.Quantity
 	}
 	return quantities
+}
+
+// Without returns a copy of the basket that lacks the lines of these SKUs.
+func (b Basket) Without(skus ...string) Basket {
+	b.Lines = slices.DeleteFunc(slices.Clone(b.Lines), func(l Line) bool { return slices.Contains(skus, l.SKU) })
+	return b
 }
 
 // NeedsReview reports whether a person must approve the order before its card is charged.
@@ -106,7 +113,8 @@ func (b Basket) validate() error {
 }
 
 func (b Basket) equal(other Basket) bool {
-	return b.Account == other.Account && b.Card == other.Card && b.Country == other.Country && slices.Equal(b.Lines, other.Lines)
+	return b.Account == other.Account && b.Card == other.Card && b.Country == other.Country && b.Partial == other.Partial &&
+		slices.Equal(b.Lines, other.Lines)
 }
 
 // Submit places an order for a basket.
