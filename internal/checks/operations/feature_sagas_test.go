@@ -79,18 +79,27 @@ type checkoutState struct {
 	Person    string `privacy:"subject"`
 	Email     string `privacy:"personal"`
 	ShipAfter time.Duration
+	LeftOut   string
 }
 
 func startCheckout(e saga.Event[Placed]) checkoutState {
-	return checkoutState{e.Stream.ID, e.Payload.Order, e.Payload.Person, e.Payload.Email, e.Payload.ShipAfter}
+	return checkoutState{e.Stream.ID, e.Payload.Order, e.Payload.Person, e.Payload.Email, e.Payload.ShipAfter, ""}
 }
 
 // items are picked only for the orders that need them, to keep the test short.
 func (o checkoutState) items() []string {
 	if o.ID == "waiting" || o.ID == "unpaid" {
-		return []string{"green tea", "milk"}
+		return []string{"green tea", "milk", soldOutItem}
 	}
 	return nil
+}
+
+// soldOutItem is refused and left out. It is neither shipped nor put back.
+const soldOutItem = "honey"
+
+func (o checkoutState) leaveOut(item, _ string) checkoutState {
+	o.LeftOut += " without " + item
+	return o
 }
 
 // checkout picks an order's items, bills it, waits for its payment and its time, and ships it. It cancels an order that is
@@ -99,6 +108,9 @@ func checkout(s *shop) saga.Definition {
 	type state = checkoutState
 	forItem := func(action string) saga.Command[state] {
 		return saga.Call(func(ctx context.Context, o state, call saga.Invocation) (struct{}, error) {
+			if action == "pick" && call.Item == soldOutItem {
+				return struct{}{}, bus.Refuse("sold_out", fmt.Errorf("there is no %s", call.Item))
+			}
 			s.outside.record(tenantOf(ctx), action+" "+call.Item+" of "+o.Order, o.Email)
 			return struct{}{}, nil
 		}, nil)
@@ -107,7 +119,7 @@ func checkout(s *shop) saga.Definition {
 		if o.ID == "undecided" && s.outside.rejects("bad shipment of "+o.Order) {
 			return struct{}{}, bus.Permanent(fmt.Errorf("cannot reach %s", o.Email))
 		}
-		s.outside.record(tenantOf(ctx), "shipment of "+o.Order, o.Email)
+		s.outside.record(tenantOf(ctx), "shipment"+o.LeftOut+" of "+o.Order, o.Email)
 		return struct{}{}, nil
 	}
 	offerReturn := func(o state) (string, Task) {
@@ -138,7 +150,7 @@ func checkout(s *shop) saga.Definition {
 		CancelOn:      []saga.Answer[state]{saga.OnKey(regrettedOrder, regret)},
 		CancelRefused: saga.Send(offerReturn),
 		Steps: []saga.Step[state]{
-			{Name: "pick", Each: state.items, Do: forItem("pick"), Undo: forItem("put back")},
+			{Name: "pick", Each: state.items, Optional: true, OnItemRefusal: state.leaveOut, Do: forItem("pick"), Undo: forItem("put back")},
 			{
 				Name: "bill",
 				Do:   saga.Send(func(o state) (string, Bill) { return o.ID, Bill{} }),
@@ -300,6 +312,9 @@ func (t *tenant) retryCredit() error {
 func describeSteps(e sagaadmin.Explanation) string {
 	var parts []string
 	for _, s := range slices.Concat(e.Done, e.Now, e.Other, e.Compensated) {
+		if s.LeftOut != "" {
+			s.State = "left out"
+		}
 		if s.Item != "" || s.State != "done" {
 			parts = append(parts, s.Name+" "+s.State)
 		}
