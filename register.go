@@ -95,6 +95,7 @@ func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.
 	var repository *aggregate.Repository[S, E]
 	app.registerAggregate(opts, func(store Store, opts []aggregate.Option) registeredAggregate {
 		repository = aggregate.NewRepository(store, typ, opts...)
+		typ.DeclareRefusals(app.bus.Refusals())
 		return newRegisteredAggregate(typ.Category(), repository, repository.Snapshots(), aggregateView(typ))
 	})
 	return repository
@@ -166,6 +167,9 @@ func (a *App) registerCommand(name string, repository any, option bus.TypeOption
 // Handle registers a command with its own handler, for example one that changes several aggregates or calls a service.
 // The handler receives the id that the command was sent to. It may run more than once, and must append through one
 // Repository.Handle or [aggregate.Transact]; pass [bus.WithoutKey] if it appends nothing.
+//
+// To refuse the command, return a decision's error, an error that the App's aggregates or commands declare with
+// [aggregate.Refuses], or [bus.Refuse]. Any other error is a fault.
 func Handle[C any](app *App, name string, handler func(ctx context.Context, id string, command C) (bus.Reply, error),
 	opts ...bus.TypeOption) {
 	app.register(func(*wiring) error {

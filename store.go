@@ -8,6 +8,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -43,6 +45,7 @@ func (l lazyStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r
 	if err != nil {
 		return failedRead(err)
 	}
+	readtoken.NoteCurrent(ctx)
 	return s.ReadStream(prefetch.Forward(ctx, l, s), stream, r)
 }
 
@@ -153,6 +156,11 @@ func (l lazyStore) Chains(store any) *chain.Table {
 	}
 	return s.Chains(s)
 }
+
+var _ refusals.Keeper = lazyStore{}
+
+// Refusals lets a duplicate find the error of its stored code, without running its unit of work.
+func (l lazyStore) Refusals() *refusals.Set { return l.app.bus.Refusals() }
 
 // CachesByDefault is a marker method. It gives repositories a cache unless they have [aggregate.WithCache].
 func (lazyStore) CachesByDefault() {}

@@ -99,14 +99,15 @@ func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, err
 }
 
 func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
+	streams := outcome.Streams
 	if outcome.Kind == eventstore.OutcomeRefused {
-		outcome.Streams = nil // the first refusal reports no versions either
+		streams = nil // the first refusal reports no versions either
 	}
 	receipt := Receipt{
 		Token: outcome.Token, RecordedAt: outcome.RecordedAt, Result: outcome.Result, Repeated: outcome.Repeated,
 		Versions: make(map[eventstore.StreamID]eventstore.Version, len(outcome.Streams)), events: map[eventstore.StreamID]int{},
 	}
-	for _, s := range outcome.Streams {
+	for _, s := range streams {
 		receipt.events[s.Stream], receipt.Versions[tenancy.Short(c.tenant, s.Stream)] = s.Events, s.Version
 	}
 	if c.key == nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
@@ -68,6 +69,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	if err != nil {
 		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
 	}
+	readtoken.NoteCurrent(ctx)
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)
 	c := command{
@@ -98,6 +100,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 		return ref.decide(decide)
 	}
 	receipt, err := c.execute(ctx)
+	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	result := Result[stateBox]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}
 	switch {

@@ -126,6 +126,8 @@ type commandKey struct {
 	// the copies of that text.
 	private bool
 	resends int // the limit for resending an unconfirmed append
+	// unidentified is a stored refusal whose code has no known error; see [command.identifyRefusal].
+	unidentified *eventstore.Outcome
 }
 
 func newCommandKey(ctx context.Context, store any, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
@@ -222,7 +224,7 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 		outcome.Code = marked.Code
 		return outcome, true
 	}
-	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals)
+	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals, appRefusals(k.store, nil))
 	return outcome, true
 }
 
@@ -262,11 +264,9 @@ func (k *commandKey) outcomeError(outcome eventstore.Outcome) error {
 		return &ExpiredError{Scope: k.claim.Scope, Key: k.claim.Key, At: outcome.At}
 	}
 	refused := &RefusedError{Code: outcome.Code, Text: outcome.Text, At: outcome.At}
-	for _, r := range slices.Concat(k.refusals, builtinRefusals) {
-		if r.code == outcome.Code && outcome.Code != "" {
-			refused.sentinel = r.err
-			break
-		}
+	refused.sentinel = errorOf(outcome, k.refusals, builtinRefusals, appRefusals(k.store, outcome.Streams))
+	if refused.sentinel == nil && outcome.Code != "" {
+		k.unidentified = new(outcome)
 	}
 	return refused
 }
@@ -283,8 +283,8 @@ type Refusal struct {
 // the code and matches err with [errors.Is]. An HTTP response has the code as its member "rule". Never change the
 // meaning of a code. If several declarations match an error, the first one applies.
 //
-// Transact takes the code from its options or from the types of its members. For a duplicate it uses only its options,
-// so pass the declaration to Transact as well.
+// Transact takes the code from its options or from the types of its members. In an App, the declarations of all other
+// aggregates and commands apply after those. A handler that returns a declared error itself has also refused its command.
 //
 // An inline projection can also refuse a command with a declared error. The append is rolled back, and the refusal is
 // stored.

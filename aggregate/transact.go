@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
@@ -82,8 +83,8 @@ type Receipt struct {
 // except through the Work. If run returns an error, Transact returns it unchanged. If run panics, the panic propagates.
 // Nothing is written in either case.
 //
-// Return a value from run with [Work.SetResult], and not through a variable. For a duplicate, run is skipped or sees a
-// later state, and only [Receipt.Result] has the first value.
+// Return a value from run with [Work.SetResult], and not through a variable. For a duplicate, run is skipped or runs
+// again, and only [Receipt.Result] has the first value.
 //
 // On PostgreSQL, the commands of a process that wait for the same aggregate share a transaction. Each is decided on the
 // state that the previous one leaves, before that is committed. If it is not, run is called again, which does not count
@@ -107,6 +108,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	if err != nil {
 		return Receipt{}, wrapStoreError("transact", err)
 	}
+	readtoken.NoteCurrent(ctx)
 	c := command{store: store, tenant: tenant, operation: "transact", name: "transact", run: run}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
@@ -122,6 +124,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 		}
 	}
 	receipt, err := c.execute(ctx)
+	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	return receipt, err
 }

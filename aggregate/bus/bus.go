@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // Config configures a [Bus]. The zero value is ready to use.
@@ -51,6 +52,8 @@ type Bus struct {
 
 	mu     sync.Mutex // serializes registration
 	routes atomic.Pointer[routes]
+
+	refusals refusals.Set
 }
 
 // routes is an immutable routing table. Registration replaces it with a copy, so lookups need no lock.
@@ -95,6 +98,9 @@ func New(config Config, middleware ...Middleware) *Bus {
 // The handler may run more than once; see [Retry] and [Idempotent]. The idempotency key covers only the events that the
 // handler appends, so a side effect such as an email may happen twice. A command that the handler sends commits
 // separately and needs its own key. Derive that key from the outer command's ID; see [CommandFrom].
+//
+// An error of the handler is a refusal if it is marked with [Refuse], or if an aggregate or command of the bus declares it
+// with [aggregate.Refuses].
 //
 // Handle panics if an argument is missing, or if the name or the Go type already has a handler.
 func Handle[C any](b *Bus, t CommandType[C], h func(ctx context.Context, c C) (Reply, error)) {

@@ -34,6 +34,8 @@ type dispatchState struct {
 	attempts int
 	// keyed is set by Idempotent. It makes a retry after an unconfirmed append safe.
 	keyed bool
+	// outcomes is the store of Idempotent, if keyed is set.
+	outcomes eventstore.OnceAppender
 	// private holds the command's key if Send generated it and no other call can use it.
 	private keydetail.Private
 	// late is set if the last run skipped the handler because the deadline had passed.
@@ -281,7 +283,11 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		}
 	}()
 	defer b.recoverPanic(ctx, c, &err)
-	return state.route.handle(handlerCtx, c.withServerFields())
+	reply, err = state.route.handle(handlerCtx, c.withServerFields())
+	if err != nil {
+		return state.refuseIfDeclared(handlerCtx, reply, err)
+	}
+	return reply, nil
 }
 
 // withRecovery converts a panic in h into an error, so that the outer middleware sees it like any other failure.

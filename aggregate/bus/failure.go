@@ -17,7 +17,8 @@ const maxCode = 200
 // code is a short, stable name for the reason, such as "card_declined", and becomes Reply.Code. It is cut to 200 bytes
 // of valid text. The result wraps err and has the same text. Refuse returns nil if err is nil.
 //
-// The error of an aggregate's decision is already a refusal; see [aggregate.Refuses].
+// The error of an aggregate's decision is already a refusal. So is a handler's error that [aggregate.Refuses] declares,
+// except in the function of a saga.Call.
 func Refuse(code string, err error) error {
 	if err == nil {
 		return nil

@@ -78,6 +78,7 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 		options = append(options, aggregate.TellIfRunning())
 	}
 	state.keyed = true
+	state.outcomes = i.store
 	if c.Key != state.private.Key { // middleware has replaced the generated key
 		state.private.Key = ""
 	}

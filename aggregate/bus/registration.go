@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // registration adds the handler of a command type to a bus. Its methods panic on a mistake.
@@ -65,6 +66,7 @@ func (r *registration) addForAggregate(b *Bus, command aggregateCommand, id func
 		ofAggregate:    true,
 	}
 	r.add(b, addressing, command.handler(func(c *Command) string { return id(c.Payload) }))
+	command.typ.DeclareRefusals(&b.refusals, command.opts...)
 }
 
 // addAddressed implements [HandleAddressed].
@@ -78,22 +80,26 @@ func (r *registration) addAddressed(b *Bus, command aggregateCommand) {
 		r.fail("the type has a Target, but HandleAddressed always targets the aggregate's stream: remove the option, or use HandleAggregate")
 	}
 	r.add(b, routing{stream: command.typ.Stream, ofAggregate: true}, command.handler(idInTarget))
+	command.typ.DeclareRefusals(&b.refusals, command.opts...)
 }
 
-// streamNamer is an [aggregate.Type] of any state and event type.
-type streamNamer interface {
+// aggregateType is an [aggregate.Type] of any state and event type.
+type aggregateType interface {
 	Stream(id string) eventstore.StreamID
+	DeclareRefusals(*refusals.Set, ...aggregate.HandleOption)
 }
 
 // aggregateCommand is the untyped form of a repository and a decision.
 type aggregateCommand struct {
-	typ streamNamer // nil if the repository is
+	typ  aggregateType // nil if the repository is
+	opts []aggregate.HandleOption
 	// execute handles a payload. refusal is the error of the last decision. execute is nil if the decision is.
 	execute func(ctx context.Context, id string, payload any) (reply Reply, refusal, err error)
 }
 
 func aggregateCommandOf[C, S, E any](repository *aggregate.Repository[S, E], decide func(C, S) ([]E, error),
 	opts []aggregate.HandleOption) (a aggregateCommand) {
+	a.opts = opts
 	if repository != nil {
 		a.typ = repository.Type()
 	}
