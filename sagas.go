@@ -26,6 +26,7 @@ var ErrNoInstance = sentinel.ErrNoInstance
 //
 // A saga starts shortly after its start event is stored. To see your own write, pass its token. ReadSaga then first waits
 // until the saga has reacted to the write, so give ctx a deadline. The wait fails like [projection.Waiter.WaitFor].
+// In a route of package commandhttp, ReadSaga also waits for the request's token.
 //
 // ReadSaga works in every role, and takes no lock. It uses the pool passed to [New], for one round trip apart from the wait
 // and from keys that are not cached.
@@ -53,10 +54,8 @@ func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []
 		return p, ErrNoInstance
 	}
 	events := sagaEvents{Store: app.cfg.Schema, Name: registry.SagaConsumer(name), Version: sagaConsumerVersion}
-	for _, token := range atLeast {
-		if err := projection.NewWaiter(app.pool, projection.WaiterConfig{}).WaitFor(ctx, token, events); err != nil {
-			return p, fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
-		}
+	if err := events.wait(ctx, app.pool, atLeast); err != nil {
+		return p, fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
 	}
 	return saga.ReadProgress[S](ctx, r.sagas, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)})
 }
@@ -84,3 +83,14 @@ const sagaConsumerVersion = 1
 type sagaEvents consumer.Ref
 
 func (e sagaEvents) ConsumerRef() consumer.Ref { return consumer.Ref(e) }
+
+// wait waits for the tokens, and for those of the request of ctx.
+func (e sagaEvents) wait(ctx context.Context, db projection.Querier, tokens []eventstore.Token) error {
+	waiter := projection.NewWaiter(db, projection.WaiterConfig{})
+	for _, token := range tokens {
+		if err := waiter.WaitFor(ctx, token, e); err != nil {
+			return err
+		}
+	}
+	return waiter.WaitForRequest(ctx, e)
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -42,7 +43,10 @@ func (a *App) attachTelemetry(*wiring) error {
 // admission gates. An App with telemetry is registered at once. An App without it is registered when it opens, so that
 // its calls are not attributed to another App.
 func (a *App) identifyTelemetry() {
-	a.identity = instrument.App{Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally}
+	a.identity = instrument.App{
+		Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally,
+		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept,
+	}
 	if a.pool == nil { // Migrate and Run report the nil pool
 		return
 	}
@@ -50,6 +54,13 @@ func (a *App) identifyTelemetry() {
 	if a.hooks != nil {
 		a.identity.Register()
 	}
+}
+
+func (a *App) epoch() uuid.UUID {
+	if r := a.opened.Load(); r != nil {
+		return r.store.Epoch()
+	}
+	return uuid.Nil
 }
 
 func (c *Config) observers() []*eventstore.Observer {

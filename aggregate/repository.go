@@ -7,6 +7,7 @@ import (
 	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/snapshot"
@@ -130,8 +131,9 @@ type transactionBound interface{ BoundToTransaction() }
 // Type returns the type of the repository's aggregates.
 func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
 
-// stream returns the stored ID of an aggregate of the tenant of ctx.
+// stream returns the stored ID of an aggregate of the tenant of ctx, which the caller is about to load.
 func (r *repository) stream(ctx context.Context, id string) (eventstore.StreamID, error) {
+	readtoken.NoteCurrent(ctx)
 	tenant, err := tenancy.Check(ctx, r.store)
 	return r.typ.stream(id).InTenant(tenant), err
 }

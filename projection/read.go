@@ -32,7 +32,7 @@ type readOptions struct {
 }
 
 // AtLeast makes a read wait until the view has applied the write that returned token. The wait fails with the errors of
-// [Waiter.WaitFor].
+// [Waiter.WaitFor]. In a route of package commandhttp or viewhttp, every read waits for the request's token without it.
 //
 // On a standby the read waits for replay. The rows come from the server that has confirmed the token, even if the
 // Querier reaches several. Do not read in a REPEATABLE READ transaction, whose snapshot hides the view's progress.
@@ -198,29 +198,43 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if r.lenient = o.lenient; o.token.IsZero() {
+	r.lenient = o.lenient
+	if err := r.waitForRequest(ctx, view, o); err != nil || o.token.IsZero() {
+		return err
+	}
+	err := r.waitForToken(ctx, view, o.token, o.within)
+	_, stale := errors.AsType[*StaleError](err)
+	if o.lenient && ctx.Err() == nil && (stale || errors.Is(err, ErrParked)) {
 		return nil
 	}
-	waiting := ctx
-	if o.within > 0 {
+	if err != nil && r.release != nil {
+		r.release()
+	}
+	return err
+}
+
+// waitForToken waits for one token, for at most within if that is positive. The wait for a further token runs on the same
+// connection.
+func (r *reader) waitForToken(ctx context.Context, view Named, token eventstore.Token, within time.Duration) error {
+	if within > 0 {
 		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(ctx, o.within)
+		ctx, cancel = context.WithTimeout(ctx, within)
 		defer cancel()
 	}
-	q := newTokenWait(o.token)
+	q := newTokenWait(token)
 	q.reading, q.inTx = true, r.failures > 0
-	err := NewWaiter(r.db, WaiterConfig{}).observedWait(waiting, q, []Named{view})
-	if q.pinned.db != nil {
+	if err := NewWaiter(r.db, WaiterConfig{}).observedWait(ctx, q, []Named{view}); err != nil {
+		return err
+	}
+	if q.pinned.db != nil && r.release == nil {
 		r.db, r.server, r.release = q.pinned.db, q.pinned.server, q.pinned.release
 	}
-	_, stale := errors.AsType[*StaleError](err)
-	switch {
-	case err == nil && q.servingBuild != nil:
+	r.fallback = 0 // an earlier token may have chosen another version
+	r.unchanged = ""
+	if q.servingBuild != nil {
 		r.use(*q.servingBuild)
-	case err == nil:
+	} else {
 		r.from, r.active = r.own, true
-	case !o.lenient || ctx.Err() != nil || !stale && !errors.Is(err, ErrParked):
-		return err
 	}
 	return nil
 }

@@ -65,6 +65,7 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projection
 	if token.IsZero() || len(projections) == 0 {
 		return nil
 	}
+	noteOwnWait(ctx, token, projections...)
 	if !w.catchingUp {
 		counted := countRead(ctx, w.db, projections[0].ConsumerRef())
 		defer counted.end(ctx, &err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
@@ -107,11 +108,12 @@ func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflec
 
 	// Read a token's row as Get does. Also try a key that may not fit the narrower column of an earlier release, because
 	// that key would fail the shared read.
+	hasToken := !o.token.IsZero() || readtoken.From(ctx) != nil
 	var first watch.Row
 	var seen watch.Snapshot
-	if !o.token.IsZero() || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
+	if hasToken || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
 		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
-		if err != nil && (!o.token.IsZero() || pgsql.Is(err, "22")) { // class 22 is "data exception"
+		if err != nil && (hasToken || pgsql.Is(err, "22")) { // class 22 is "data exception"
 			return t.Keys.ExplainNarrowKey(err)
 		}
 		first, seen = rows[stored], snapshot

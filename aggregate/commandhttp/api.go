@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -15,7 +16,7 @@ import (
 // for concurrent use.
 //
 // Each request is first authenticated by Config.Caller, then admitted by Config.Gate. The API then parses the headers,
-// waits for the consistency token, reads the body, and executes the command or query.
+// calls the [WaitFunc] if there is one, reads the body, and executes the command or query.
 //
 // Set http.Server.WriteTimeout to limit clients that read slowly. It must exceed Config.MaxPatience plus Config.Time.
 // Event streams set their own write deadlines and can outlast it.
@@ -24,6 +25,7 @@ type API struct {
 	mux     *http.ServeMux
 	waiting chan struct{} // semaphore for the requests that wait for a token or an operation
 	streams streamLimiter
+	ignored ignoredTokens
 	closing context.Context // cancelled by Close
 	cancel  context.CancelFunc
 }
@@ -48,9 +50,11 @@ func New(cfg Config) (*API, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+	logger := cfg.Logger
 	cfg = cfg.withDefaults()
 	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting)}
 	a.closing, a.cancel = context.WithCancel(context.Background())
+	a.ignored = ignoredTokens{logger: logger, routes: map[string]ignoredCount{}}
 	a.streams = streamLimiter{maxTotal: cfg.Streams, maxPerScope: cfg.StreamsEach, byScope: make(map[string]int)}
 	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.serveList)
 	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.serveOne)
@@ -124,7 +128,11 @@ func (a *API) adapt(h handler) http.HandlerFunc {
 		p := a.cfg.Problems.complete(a.toProblem(err))
 		disconnected := errors.Is(p.Err, context.Canceled) && r.Context().Err() != nil
 		if p.Err != nil && p.Status >= http.StatusInternalServerError && !disconnected {
-			a.cfg.Logger.Error("request failed", "route", r.Pattern, "status", p.Status, "problem", p.Kind, "error", p.Err.Error())
+			attributes := []any{"route", r.Pattern, "status", p.Status, "problem", p.Kind, "error", p.Err.Error()}
+			if p.Kind == kindFault && errors.As(err, new(handlerError)) {
+				attributes = append(attributes, "remedy", refusals.Remedy)
+			}
+			a.cfg.Logger.Error("request failed", attributes...)
 		}
 		if e, ok := errors.AsType[*eventstore.InvalidError](err); ok && p.Kind == kindSyntax { // the cause may be a bug in the application
 			a.cfg.Logger.Info("request has invalid input", "route", r.Pattern, "field", Shorten(e.Field), "reason", e.Reason)
@@ -150,10 +158,10 @@ func (a *API) serveUnmatched(w http.ResponseWriter, r *http.Request) error {
 	return &Problem{Kind: kindNotFound}
 }
 
-// workContext returns the context in which a command or query runs. It ends after Config.Time, or Config.Grace after
+// workContext returns the context in which a command or query runs. It ends after limit, or Config.Grace after
 // ctx ends. The grace period keeps a command's outcome from depending on the moment at which its client disconnects.
-func (a *API) workContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.cfg.Time)
+func (a *API) workContext(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	stop := context.AfterFunc(ctx, func() {
 		grace := time.AfterFunc(a.cfg.Grace, cancel)
 		context.AfterFunc(work, func() { grace.Stop() })

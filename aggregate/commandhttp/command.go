@@ -151,6 +151,11 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	if _, err := req.awaitToken(headers.consistency, req.api.cfg.Wait, new(appliedPreferences)); err != nil {
 		return err
 	}
+	reads := req.passToken(headers.consistency, req.api.cfg.Wait)
+	if reads != nil {
+		reads.keepsSlot = true
+		defer reads.end()
+	}
 	c, filled, err := e.readCommand(req, w)
 	if err != nil {
 		return err
@@ -164,9 +169,10 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	}
 	// A queued command holds only one expected version, so a list of versions is executed synchronously.
 	if headers.prefer.respondAsync && req.api.cfg.Operations != nil && len(headers.versions) < 2 {
-		return e.enqueue(req, w, headers, c, filled, opts)
+		reads.end()
+		return e.enqueue(req, w, headers, c, filled, opts, reads)
 	}
-	ctx, cancel := req.api.workContext(req.r.Context())
+	ctx, cancel := req.workContext(reads)
 	defer cancel()
 	judge := &clientJudge[C]{api: req.api, endpoint: &e, command: c}
 	var reply bus.Reply
@@ -174,14 +180,24 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 		reply, err = req.send(instrument.WithJudge(ctx, judge), c, append(slices.Clip(opts), mask), headers.versions)
 		return err
 	})
+	reads.end()
 	if err != nil {
 		if reply.Repeated || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, aggregate.ErrExpired) { // a stored outcome
 			w.Header().Set(ReplayedHeader, "true")
 		}
-		return judge.explain(reply, err)
+		if !reply.Stream.IsZero() || isAny(err, bus.ErrUnknownCommand, bus.ErrKeyUnused) || errors.As(err, new(*bus.PanicError)) {
+			return judge.explain(reply, err)
+		}
+		return handlerError{judge.explain(reply, err)}
 	}
+	reads.reportIfIgnored(noRead)
 	return e.writeReply(req, w, c, reply)
 }
+
+// handlerError marks the error of a custom handler, which may be a refusal that the program has not declared.
+type handlerError struct{ error }
+
+func (e handlerError) Unwrap() error { return e.error }
 
 // readCommand builds the command from the request. Call it after checking the headers, because it reads the body.
 func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, filled filledTimes, err error) {
@@ -276,7 +292,8 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 
 // enqueue queues the command and responds with 202 and the URL of its operation. If the client asked to wait and the
 // command finishes in time, it responds with the command's result instead.
-func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption) error {
+func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption,
+	reads *tokenReads) error {
 	// Reject an invalid command now, as a synchronous request would.
 	if err := validate(&c); err != nil {
 		return &bus.InvalidCommandError{Err: err}
@@ -287,7 +304,7 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	if e.Within > 0 {
 		opts = append(opts, bus.WithDeadline(time.Now().Add(e.Within)))
 	}
-	ctx, cancel := req.api.workContext(req.r.Context())
+	ctx, cancel := req.workContext(nil)
 	defer cancel()
 	var id uuid.UUID
 	err := filled.send(func(mask bus.SendOption) error {
@@ -297,6 +314,9 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 			return err
 		}
 		id, err = req.api.cfg.Operations.Enqueue(ctx, prepared)
+		if err == nil && !req.api.cfg.Bus.RouteInfo(prepared.Type).Pure {
+			reads.reportIfIgnored(queuedHandler)
+		}
 		return err
 	})
 	if err != nil {

@@ -46,9 +46,10 @@ type Config struct {
 
 	// Tokens identifies the store, so that consistency tokens of other stores are rejected. By default all are accepted.
 	Tokens Tokens
-	// Wait waits for a request's Consistency-Token before its command or query runs. By default requests do not wait.
+	// Wait waits for a request's Consistency-Token before its command or query runs. By default, each read of a view or
+	// saga that has the request's context waits for the token. A Wait replaces that, and [NoWait] turns it off.
 	Wait WaitFunc
-	// Patience is the timeout of Wait for a request that does not specify one. MaxPatience is the longest wait that a
+	// Patience is how long a request waits for its token, by default. MaxPatience is the longest wait that a
 	// request can ask for, whether for a token or an operation. The defaults are 2 s and 30 s.
 	Patience, MaxPatience time.Duration
 	// WaitParameter names a query parameter that overrides Prefer: wait. Its value is a number of seconds, or a duration

@@ -2,6 +2,7 @@ package commandhttp
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"net/http"
 	"strconv"
@@ -29,12 +30,13 @@ type Read[T any] struct {
 	// Stale replaces Render when the value is older than the request's token and the client prefers handling=lenient.
 	// By default Render is used, and only the headers show that the value is stale.
 	Stale func(T, Lag) any
-	// Wait waits for the request's token. The default is Config.Wait. Use [NoWait] if Load reads the event log.
+	// Wait waits for the request's token before Load runs. The default is Config.Wait. Without either, each view or saga
+	// that Load reads waits for the token. Before your own SQL, call projection.Waiter.WaitForRequest. A route that neither
+	// waits nor loads an aggregate is logged as the finding token-ignored.
 	Wait WaitFunc
 }
 
-// NoWait is a [WaitFunc] that returns immediately. Use it for reads that are always current, such as an aggregate
-// loaded from its events.
+// NoWait is a [WaitFunc] that returns immediately. Use it for a route that needs no token, or may serve stale data.
 func NoWait(context.Context, eventstore.Token) error { return nil }
 
 // Query adds a route that serves a read. The pattern is an [http.ServeMux] pattern with the method GET. The route
@@ -68,16 +70,21 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	}
 	var applied appliedPreferences
 	lag, err := req.awaitToken(want, q.Wait, &applied)
-	applied.write(w.Header())
-	if lag != nil && lag.Behind >= 0 {
-		w.Header().Set(LagHeader, strconv.FormatInt(lag.Behind, 10))
-	}
+	writeConsistency(w.Header(), applied, lag)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.workContext(r.Context())
+	reads := req.passToken(want, q.Wait)
+	ctx, cancel := req.workContext(reads)
 	defer cancel()
-	found, err := q.Load(ctx, r)
+	defer reads.end()
+	found, err := q.Load(ctx, req.r)
+	if reads != nil {
+		lag, err = reads.endQuery(w.Header(), err)
+	}
+	if errors.As(err, new(failedWait)) {
+		return err
+	}
 	// Load may wait for the token itself. Any other HistoryError concerns the store, and is not the client's fault.
 	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && sentinel.IsTokenRemedy(history.Remedy) {
 		return waitProblem(err, want.token, a.cfg.Tokens)
@@ -114,4 +121,26 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 		writeBody(w, http.StatusOK, text)
 		return nil
 	})
+}
+
+// endQuery ends the reads of a query whose Load has returned err. It sets their headers, and returns their lag and the
+// error for the response.
+func (t *tokenReads) endQuery(h http.Header, err error) (*Lag, error) {
+	t.end()
+	writeConsistency(h, t.applied(), t.lag)
+	if err != nil && t.failure != nil { // Load may have mistaken it for a missing row
+		return nil, t.failure
+	}
+	p, isProblem := errors.AsType[*Problem](err)
+	if err == nil || isProblem && p.Kind == kindNotFound || isAny(err, sentinel.ErrNoRow, sql.ErrNoRows) {
+		t.reportIfIgnored(noRead)
+	}
+	return t.lag, err
+}
+
+func writeConsistency(h http.Header, applied appliedPreferences, lag *Lag) {
+	applied.write(h)
+	if lag != nil && lag.Behind >= 0 {
+		h.Set(LagHeader, strconv.FormatInt(lag.Behind, 10))
+	}
 }

@@ -66,8 +66,9 @@ type ProblemType struct {
 // Every 503 except expired has a Retry-After header. 429 is used only when the client can help by sending less.
 //
 // An error that an aggregate stores under an idempotency key is a refusal, even if it was not declared: the client gets
-// 422 and the error's text. Mark temporary errors with [aggregate.Transient]. Without a key, a custom handler signals a
-// refusal with bus.Reply.Refused, or returns an error that is in the registry. Unknown errors become 500.
+// 422 and the error's text. Mark temporary errors with [aggregate.Transient]. Outside a decision, a custom handler
+// refuses with bus.Refuse, or with an error that is declared with [aggregate.Refuses] or is in the registry. Unknown
+// errors become 500.
 type Problems struct {
 	base  string
 	types []ProblemType

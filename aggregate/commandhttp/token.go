@@ -250,7 +250,7 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 			applied.add("handling=lenient")
 			return &lag, nil
 		}
-		return nil, staleProblem(&lag, ctx.Err() != nil)
+		return nil, staleProblem(&lag, errors.Is(ctx.Err(), context.Canceled))
 	}
 	return nil, waitProblem(err, want.token, a.cfg.Tokens)
 }

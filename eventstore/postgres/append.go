@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -193,7 +194,7 @@ func (s *Store) runHooks(ctx context.Context, tx pgx.Tx, p *plan) error {
 		return err
 	}
 	for _, hook := range s.cfg.Hooks {
-		if err := hook(ctx, tx, events); err != nil {
+		if err := hook(readtoken.Without(ctx), tx, events); err != nil {
 			switch {
 			case pgsql.IsTransient(err):
 				return markOutage(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -186,7 +187,7 @@ func (s *Store) runImportHooks(ctx context.Context, tx pgx.Tx, events []eventsto
 			hookCtx = replay.Mark(ctx)
 		}
 		for _, hook := range s.cfg.Hooks {
-			if err := hook(hookCtx, tx, events[:n:n]); err != nil {
+			if err := hook(readtoken.Without(hookCtx), tx, events[:n:n]); err != nil {
 				return err
 			}
 		}

@@ -2,6 +2,8 @@ package consumer
 
 import (
 	"context"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
 type (
@@ -15,7 +17,7 @@ type (
 
 // markInside marks the context of a consumer's Applier.
 func markInside(ctx context.Context, ref Ref) context.Context {
-	return context.WithValue(ctx, insideKey{}, ref)
+	return context.WithValue(readtoken.Without(ctx), insideKey{}, ref)
 }
 
 // Inside reports whether ctx belongs to a handler of the given consumer, which must not wait for itself.

@@ -2,9 +2,12 @@ package instrument
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/google/uuid"
 )
 
 // App describes an open daybook.App. Calls that are not given an App, such as a token wait, use it to find their
@@ -19,6 +22,11 @@ type App struct {
 	// Schema is the schema of that store, and Tally the App's *report.Tally.
 	Schema string
 	Tally  any
+	// Epoch returns that of the store, or uuid.Nil before the store is open.
+	Epoch func() uuid.UUID
+	// Logger and Accept are those of the App's Config, for the findings of an API on its bus.
+	Logger *slog.Logger
+	Accept []string
 }
 
 // registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.
@@ -71,6 +79,11 @@ func ForBus(ctx context.Context, bus any) context.Context {
 		}
 	}
 	return ctx
+}
+
+// OfBus returns the open App that owns bus, or nil.
+func OfBus(bus any) *App {
+	return newest(openApps(), func(a *App) bool { return a.Bus == bus })
 }
 
 // OfStore returns the hooks of the App that owns the store behind db. If several Apps share the store, it prefers the

@@ -17,6 +17,9 @@
 //
 // An event's ID is a hash of its content. A client that reconnects to any process therefore gets the current row, unless
 // it has that row already.
+//
+// If the request has a Consistency-Token header, the first message reflects that write. After ten seconds without it, the
+// stream ends with the problem "stale". A malformed token gets 400, and one that is not in the log 410.
 package viewhttp
 
 import (
@@ -90,6 +93,11 @@ func (h *Handler[K, S]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusMethodNotAllowed)
 		return
 	}
+	r, ok := withTokens(r, h.log)
+	if !ok {
+		refuse(w, http.StatusBadRequest)
+		return
+	}
 	age := backoff.Jitter(maxAge)
 	if w.Header().Get("Connection") == "close" { // daybook.Serve is draining, and shutdownOf may come too late for Shutdown
 		age = drainAge
@@ -157,6 +165,9 @@ func (h *Handler[K, S]) report(s *stream, err error) {
 	if errors.Is(err, eventstore.ErrInvalid) && s.refuse(http.StatusBadRequest) {
 		return
 	}
+	if isUnknownToken(err) && s.refuse(http.StatusGone) {
+		return
+	}
 	if errors.Is(err, eventstore.ErrNoTenant) || errors.Is(err, eventstore.ErrUnknownTenant) || errors.Is(err, eventstore.ErrTenantSuspended) {
 		s.refuse(http.StatusForbidden) // a stream that has begun ends, and the next request gets the status
 		return
@@ -208,12 +219,12 @@ func kindOf(err error) string {
 		return "stopped"
 	case errors.Is(err, projection.ErrParked):
 		return "parked"
+	case errors.As(err, new(*projection.StaleError)):
+		return "stale"
 	case outage.Suspected(err), errors.Is(err, context.DeadlineExceeded), errors.Is(err, eventstore.ErrTenantMoved):
 		return "unavailable"
 	case errors.Is(err, eventstore.ErrBusy), errors.Is(err, sentinel.ErrOverloaded):
 		return "busy"
-	case errors.As(err, new(*projection.StaleError)):
-		return "stale"
 	}
 	return kindFault
 }
@@ -225,6 +236,8 @@ func statusOf(err error) int {
 		return http.StatusBadRequest
 	case errors.Is(err, projection.ErrNotFound):
 		return http.StatusNotFound
+	case isUnknownToken(err):
+		return http.StatusGone
 	}
 	return http.StatusForbidden
 }

@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
@@ -16,26 +14,25 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // registerQueries registers the GET routes. Entries and accounts are read from the log, so they need no token and their
-// version can be used in If-Match. Balances come from a read model.
+// version can be used in If-Match. Balances come from a read model, whose reads wait for the request's token.
 func (a *API) registerQueries() {
 	commandhttp.Query(a.API, "GET /entries/{key}", commandhttp.Read[resource[entry.Entry]]{
-		Load: a.loadEntry, Version: resource[entry.Entry].version, Wait: commandhttp.NoWait,
+		Load: a.loadEntry, Version: resource[entry.Entry].version,
 		Render: func(res resource[entry.Entry]) any { return renderEntry(res) },
 	})
 	commandhttp.Query(a.API, "GET /accounts/{name}", commandhttp.Read[resource[account.Account]]{
-		Load: a.loadAccount, Version: resource[account.Account].version, Wait: commandhttp.NoWait,
+		Load: a.loadAccount, Version: resource[account.Account].version,
 		Render: func(res resource[account.Account]) any { return renderAccount(res) },
 	})
 	stale := func(b balancesResponse, lag commandhttp.Lag) any {
 		b.Stale = &lag
 		return b
 	}
-	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Wait: a.waitForBalances, Stale: stale})
-	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{Load: a.loadAccountBalances, Wait: a.waitForBalances, Stale: stale})
+	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Stale: stale})
+	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{Load: a.loadAccountBalances, Stale: stale})
 }
 
 // resource is a loaded aggregate with its ID.
@@ -128,6 +125,9 @@ func (a *API) loadBalances(ctx context.Context, _ *http.Request) (balancesRespon
 }
 
 func (a *API) loadAccountBalances(ctx context.Context, r *http.Request) (balancesResponse, error) {
+	if err := a.waiter.WaitForRequest(ctx, reports.Balances); err != nil { // reports.Of runs its own SQL
+		return balancesResponse{}, err
+	}
 	name := r.PathValue("account")
 	lines, err := reports.Of(ctx, a.db, name)
 	return renderBalances(name, lines), err
@@ -139,35 +139,4 @@ func renderBalances(account string, lines []reports.Line) balancesResponse {
 		response.Balances[i] = balance{Account: line.Account, Amount: line.Balance.String(), Commodity: line.Commodity}
 	}
 	return response
-}
-
-// waitForBalances waits until the balances include the writes that token covers. It converts projection errors to their
-// commandhttp equivalents.
-func (a *API) waitForBalances(ctx context.Context, token eventstore.Token) error {
-	err := a.waiter.WaitFor(ctx, token, reports.Balances)
-	var stale *projection.StaleError
-	var stopped *projection.StoppedError
-	var parked *projection.ParkedError
-	switch {
-	case errors.As(err, &stale):
-		return &commandhttp.StaleError{Lag: commandhttp.Lag{Want: stale.Want, Have: stale.Have, Behind: stale.Behind, Working: !stale.Idle}}
-	case errors.As(err, &stopped): // omit the reason, which may quote an event
-		return &commandhttp.StoppedError{What: "the projection " + stopped.Projection, State: stopped.State, Since: stopped.Since}
-	case errors.As(err, &parked): // omit the partition key, which may name another caller's account
-		return &commandhttp.SetAsideError{
-			Lag: blockedLag(parked, token), What: "the projection " + parked.Projection, Since: parked.Since, RetryAfter: parked.RetryAfter(time.Now()),
-		}
-	}
-	return err
-}
-
-// blockedLag returns the lag in the partition of a blocked key. The number of missing events is unknown.
-func blockedLag(parked *projection.ParkedError, token eventstore.Token) commandhttp.Lag {
-	lag := commandhttp.Lag{Have: eventstore.PositionAt(parked.Position.Ordinal() - 1), Behind: -1, Working: true}
-	for _, m := range token.Marks() {
-		if m.Partition == parked.Partition {
-			lag.Want = m.Position
-		}
-	}
-	return lag
 }

@@ -84,8 +84,12 @@ func TestLiveViewsAndTokensFollowAMove(t *testing.T) {
 				return projection.NewWaiter(pool, projection.WaiterConfig{}).WaitFor(ctx, token, view)
 			},
 		})
+		commandhttp.Query(api, "GET /plain", commandhttp.Read[apptest.Order]{
+			Load: func(ctx context.Context, _ *http.Request) (apptest.Order, error) { return view.Get(ctx, pool, "1") },
+		})
 		mux := http.NewServeMux()
 		mux.Handle("/order", api)
+		mux.Handle("/plain", api)
 		mux.Handle("/live", viewhttp.NewHandler(view, pool, func(*http.Request) (string, error) { return "1", nil }))
 		return mux, nil
 	})
@@ -147,6 +151,11 @@ func TestLiveViewsAndTokensFollowAMove(t *testing.T) {
 		w := httptest.NewRecorder()
 		if handler.ServeHTTP(w, r); w.Code != c.want {
 			t.Errorf("%s token: got %d, want %d: %s", name, w.Code, c.want, w.Body)
+		}
+		r.URL.Path = "/plain"
+		w = httptest.NewRecorder()
+		if handler.ServeHTTP(w, r); w.Code != c.want {
+			t.Errorf("%s token without a Wait: got %d, want %d: %s", name, w.Code, c.want, w.Body)
 		}
 	}
 	livetest.Check(t, s.Add(acme, "native", "s2"))

@@ -1,0 +1,185 @@
+package commandhttp
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/instrument"
+)
+
+// tokenReads implements [readtoken.Request] for a route without a [WaitFunc]. Each read waits for its own view, and all
+// share the request's timeout.
+type tokenReads struct {
+	req    *request
+	want   consistency
+	life   context.Context // ends when the client disconnects, or the route's functions have returned
+	cancel context.CancelFunc
+	// keepsSlot is set for a command. Its handler may hold a stream for which the other admitted requests wait.
+	keepsSlot bool
+	ended     atomic.Bool
+	current   atomic.Bool // see NoteCurrent
+	ownWaits  sync.Map    // see NoteOwnWait
+
+	mu      sync.Mutex // held during a wait; guards the fields below, and the request's slot
+	timer   *workTimer // nil until the work begins
+	spent   time.Duration
+	stale   map[string]bool // has each read model that was waited for; true if its stale rows were accepted
+	lag     *Lag            // the largest among those
+	failure error           // of the first wait that failed
+	denied  bool            // see [readtoken.ErrDenied]
+}
+
+// passToken adds the request's token to its context. It returns nil if there is no token, or if the route has a wait.
+// Otherwise the caller must call end before it uses the request's slot again.
+func (req *request) passToken(want consistency, wait WaitFunc) *tokenReads {
+	if wait != nil || want.token.IsZero() {
+		return nil
+	}
+	t := &tokenReads{req: req, want: want, stale: map[string]bool{}}
+	t.life, t.cancel = context.WithCancel(req.r.Context())
+	req.r = req.r.WithContext(readtoken.With(req.r.Context(), t))
+	return t
+}
+
+// end detaches the goroutines that outlive the request. The fields of t then no longer change. t may be nil.
+func (t *tokenReads) end() {
+	if t == nil {
+		return
+	}
+	t.ended.Store(true)
+	t.cancel()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.timer = nil
+}
+
+func (t *tokenReads) Tokens() []eventstore.Token {
+	return append([]eventstore.Token{t.want.token}, t.want.others...)
+}
+
+func (t *tokenReads) IsOwn(token eventstore.Token) bool {
+	cfg := &t.req.api.cfg
+	if app := instrument.OfBus(cfg.Bus); app != nil {
+		return token.Epoch() == app.Epoch()
+	}
+	return token.Epoch() == cfg.Tokens.Epoch
+}
+
+func (t *tokenReads) NoteCurrent() { t.current.Store(true) }
+
+func (t *tokenReads) NoteOwnWait(model string) {
+	t.NoteCurrent()
+	t.ownWaits.Store(model, true)
+}
+
+func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, error) {
+	if _, own := t.ownWaits.Load(read.Model); own {
+		return false, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	stale, again := t.stale[read.Model]
+	if t.ended.Load() || stale && (t.want.lenient || read.Lenient) {
+		return false, nil
+	}
+	if t.timer != nil && !again {
+		defer t.timer.pause()()
+	}
+	// A further read of the same model rarely has to wait, so it does not queue for admission again.
+	yields := !again && !t.keepsSlot && !read.HoldsConnection
+	if yields {
+		t.req.release(errUnmeasured)
+	} else if !again {
+		t.req.unmeasured = true
+	}
+	lag, err := t.wait(ctx, read)
+	if t.ended.Load() {
+		return false, nil
+	}
+	denied := errors.Is(err, readtoken.ErrDenied)
+	if denied {
+		t.denied = true
+		err = nil
+	}
+	if yields && err == nil {
+		err = t.req.admit()
+	}
+	t.stale[read.Model] = lag != nil
+	if lag != nil && (t.lag == nil || lag.Behind > t.lag.Behind) {
+		t.lag = lag
+	}
+	if t.failure == nil {
+		t.failure = err
+	}
+	// A decision that returns the error must not store it as a refusal.
+	return err == nil && lag == nil && !denied, aggregate.Transient(err)
+}
+
+// wait is [API.callWait] for one read, with the time that earlier reads have left.
+func (t *tokenReads) wait(ctx context.Context, read readtoken.Read) (lag *Lag, err error) {
+	want := t.want
+	want.timeout -= t.spent
+	want.lenient = want.lenient || read.Lenient
+	began := time.Now()
+	defer func() { t.spent += time.Since(began) }()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.life, cancel)()
+	var cause error
+	wait := func(ctx context.Context, token eventstore.Token) error {
+		cause = read.Wait(ctx, token)
+		return asWaitError(cause)
+	}
+	err = t.req.api.runWait(ctx, func(ctx context.Context) (err error) {
+		lag, err = t.req.api.callWait(ctx, want, wait, new(appliedPreferences))
+		return err
+	})
+	if p, ok := errors.AsType[*Problem](err); ok && cause != nil {
+		return nil, failedWait{p, cause}
+	}
+	return lag, err
+}
+
+// applied returns the preferences that the waits have honoured. Call it after end.
+func (t *tokenReads) applied() (applied appliedPreferences) {
+	if t.want.fromPrefer && len(t.stale) > 0 {
+		applied.addWait(t.want.timeout)
+	}
+	if t.want.lenient && t.lag != nil {
+		applied.add("handling=lenient")
+	}
+	return applied
+}
+
+// failedWait is the error of a read whose wait has failed. The program sees the cause, and the client the problem.
+type failedWait struct {
+	problem *Problem
+	cause   error
+}
+
+func (e failedWait) Error() string   { return e.cause.Error() }
+func (e failedWait) Unwrap() []error { return []error{e.problem, e.cause} }
+
+// asWaitError converts the error of a read's wait to that of a [WaitFunc].
+func asWaitError(err error) error {
+	e, ok := errors.AsType[*readtoken.Behind](err)
+	if !ok {
+		return err
+	}
+	what := "the projection " + e.Projection
+	lag := Lag{Want: e.Want, Have: e.Have, Behind: e.Missing, Working: !e.Idle}
+	switch e.Reason {
+	case readtoken.Stopped:
+		return &StoppedError{What: what, State: e.State, Since: e.Since}
+	case readtoken.Blocked:
+		return &SetAsideError{Lag: lag, What: what, Since: e.Since, RetryAfter: e.RetryAfter}
+	}
+	return &StaleError{lag}
+}
