@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,7 @@ type shop struct {
 	database string
 	address  string // replaces shopAddress
 	env      []string
+	token    string // the variable TOKEN
 }
 
 // newShop creates the module in a workspace with this repository, so that the two share their compiled packages. It
@@ -112,8 +114,16 @@ func (s *shop) runScript(t *testing.T, step tutorialStep) string {
 		case command == "./shop serve":
 			s.serve(t, command)
 			continue
+		case strings.HasPrefix(command, "TOKEN=$(curl "):
+			header, answer := s.request(t, command)
+			s.token = header.Get("Consistency-Token")
+			output.WriteString(answer)
+			continue
+		case strings.Contains(command, "$TOKEN"): // sent once, with patience for a slow machine
+			_, answer := s.request(t, command+" -H 'Prefer: wait=30'")
+			return output.String() + answer
 		case strings.HasPrefix(command, "curl "):
-			return s.curl(t, step, strings.Trim(strings.TrimPrefix(command, "curl "), "'"))
+			return s.curl(t, step, command)
 		case develops:
 			command = `"$CLI" dev --database "$DATABASE" --listen 127.0.0.1:0 -- ` + program
 		case strings.HasPrefix(command, "go tool daybook "):
@@ -146,29 +156,53 @@ func (s *shop) serve(t *testing.T, command string) {
 }
 
 // curl repeats the request until the answer is the page's, because the server starts and rebuilds in the background.
-func (s *shop) curl(t *testing.T, step tutorialStep, url string) string {
+func (s *shop) curl(t *testing.T, step tutorialStep, command string) string {
 	t.Helper()
 	var answer string
 	livetest.Eventually(t, step.where+": the answer that the page shows", func() bool {
-		answer = get(strings.Replace(url, shopAddress, s.address, 1))
+		_, answer = s.request(t, command)
 		return step.shows(answer)
 	}, func() string { return answer })
 	return answer
 }
 
-// get returns the body of the response, or the text of the error.
-func get(url string) string {
+// curlArgument matches a quoted argument, and the flag that takes it.
+var curlArgument = regexp.MustCompile(`(-H|-w|--json)? ('[^']*'|"[^"]*")`)
+
+// request sends the request of a curl command. It returns the header and body of the response, or the text of the error.
+func (s *shop) request(t *testing.T, command string) (http.Header, string) {
+	t.Helper()
+	var url, data string
+	method := http.MethodGet
+	header := http.Header{}
+	for _, match := range curlArgument.FindAllStringSubmatch(command, -1) {
+		argument := strings.NewReplacer(shopAddress, s.address, "$TOKEN", s.token).Replace(strings.Trim(match[2], `'"`))
+		switch match[1] {
+		case "":
+			url = argument
+		case "-H":
+			name, value, _ := strings.Cut(argument, ": ")
+			header.Set(name, value)
+		case "--json":
+			method = http.MethodPost
+			data = argument
+			header.Set("Content-Type", "application/json")
+		}
+	}
+	r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(data))
+	livetest.Check(t, err)
+	r.Header = header
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Get(url)
+	response, err := client.Do(r)
 	if err != nil {
-		return err.Error()
+		return nil, err.Error()
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
-		return err.Error()
+		return nil, err.Error()
 	}
-	return string(body)
+	return response.Header, string(body)
 }
 
 func (s *shop) run(t *testing.T, command string) (stdout, stderr string, err error) {
