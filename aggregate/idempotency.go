@@ -126,7 +126,7 @@ type commandKey struct {
 	// the copies of that text.
 	private bool
 	resends int // the limit for resending an unconfirmed append
-	// unidentified is a stored refusal whose code has no known error; see [command.identifyRefusal].
+	// unidentified is a stored refusal whose code does not identify its error; see [command.identifyRefusal].
 	unidentified *eventstore.Outcome
 }
 
@@ -224,7 +224,8 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 		outcome.Code = marked.Code
 		return outcome, true
 	}
-	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals, appRefusals(k.store, nil))
+	_, ofApp := appRefusals(k.store, nil)
+	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals, ofApp)
 	return outcome, true
 }
 
@@ -263,12 +264,7 @@ func (k *commandKey) outcomeError(outcome eventstore.Outcome) error {
 	case eventstore.OutcomeExpired:
 		return &ExpiredError{Scope: k.claim.Scope, Key: k.claim.Key, At: outcome.At}
 	}
-	refused := &RefusedError{Code: outcome.Code, Text: outcome.Text, At: outcome.At}
-	refused.sentinel = errorOf(outcome, k.refusals, builtinRefusals, appRefusals(k.store, outcome.Streams))
-	if refused.sentinel == nil && outcome.Code != "" {
-		k.unidentified = new(outcome)
-	}
-	return refused
+	return &RefusedError{Code: outcome.Code, Text: outcome.Text, At: outcome.At, sentinel: k.declaredError(outcome)}
 }
 
 // Refusal is the option that [Refuses] returns. Pass it to [Define] for all commands of a type, or to one call of

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -31,46 +30,51 @@ func (d *definition) declareRefusals(set *refusals.Set, opts []HandleOption) {
 	}
 }
 
-// appRefusals returns the declarations of the App that owns store, if any. Those for the given streams come first.
-func appRefusals(store any, streams []eventstore.OutcomeStream) []Refusal {
+// appRefusals returns the declarations of the App that owns store, if any. used has those for the given streams.
+func appRefusals(store any, streams []eventstore.OutcomeStream) (used, all []Refusal) {
 	keeper, ok := store.(refusals.Keeper)
 	if !ok {
-		return nil
+		return nil, nil
 	}
-	var used, others []Refusal
 	for _, d := range keeper.Refusals().All() {
+		all = append(all, Refusal{d.Code, d.Err})
 		if slices.ContainsFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.Category == d.Category }) {
 			used = append(used, Refusal{d.Code, d.Err})
-		} else {
-			others = append(others, Refusal{d.Code, d.Err})
 		}
 	}
-	return append(used, others...)
+	return used, all
 }
 
-// errorOf returns the declared error of a stored refusal, or nil. Errors can share a code. The one with the longest text
-// that the refusal quotes then applies, or else the first.
-func errorOf(outcome eventstore.Outcome, declared ...[]Refusal) (found error) {
-	longest := -1
+// errorsOf returns the distinct errors that are declared with code.
+func errorsOf(code string, declared ...[]Refusal) (found []error) {
 	for _, r := range slices.Concat(declared...) {
-		if r.code != outcome.Code {
-			continue
-		}
-		quoted := 0
-		if text := r.err.Error(); strings.Contains(outcome.Text, text) {
-			quoted = len(text)
-		}
-		if quoted > longest {
-			found = r.err
-			longest = quoted
+		if r.code == code && !slices.ContainsFunc(found, func(other error) bool { return errors.Is(other, r.err) }) {
+			found = append(found, r.err)
 		}
 	}
 	return found
 }
 
-// identifyRefusal completes the error of a duplicate whose code neither the options nor an App declare. The code then
-// came from the type of a member, or from bus.Refuse. Only the command's function can tell, so it runs on the states that
-// the first call saw.
+// declaredError returns the first error that is declared with the code of a stored refusal, or nil. If it may be the wrong
+// one, declaredError leaves the outcome to [command.identifyRefusal].
+func (k *commandKey) declaredError(outcome eventstore.Outcome) error {
+	used, all := appRefusals(k.store, outcome.Streams)
+	candidates := errorsOf(outcome.Code, k.refusals, builtinRefusals, used)
+	if len(candidates) == 0 {
+		candidates = errorsOf(outcome.Code, all)
+	}
+	if len(candidates) != 1 && outcome.Code != "" {
+		k.unidentified = &outcome
+	}
+	if len(candidates) == 0 {
+		return nil
+	}
+	return candidates[0]
+}
+
+// identifyRefusal completes the error of a duplicate whose code stands for no known error, or for several. The code may
+// come from bus.Refuse, or without an App from the type of a member. Only the command's function can tell, so it runs on
+// the states that the first call saw.
 func (c *command) identifyRefusal(ctx context.Context, err error) error {
 	if c.key == nil || c.key.unidentified == nil {
 		return err
@@ -91,7 +95,13 @@ func (c *command) identifyRefusal(ctx context.Context, err error) error {
 	if w.failed != nil && (IsTransient(w.failed) || ctx.Err() != nil) {
 		return w.failed
 	}
-	refused.sentinel = errorOf(outcome, w.refusals())
+	_, ofApp := appRefusals(c.store, nil)
+	candidates := errorsOf(outcome.Code, c.config.refusals, w.refusals(), ofApp)
+	if i := slices.IndexFunc(candidates, func(declared error) bool { return errors.Is(again, declared) }); i >= 0 {
+		refused.sentinel = candidates[i]
+	} else if refused.sentinel == nil && len(candidates) > 0 { // an inline projection has refused, or the decision has changed
+		refused.sentinel = candidates[0]
+	}
 	if marked, ok := errors.AsType[*sentinel.Refusal](again); ok && marked.Code == outcome.Code {
 		refused.sentinel = marked.Err
 	}

@@ -26,9 +26,11 @@ func TestRepeatGetsTheFirstCallsError(t *testing.T) {
 	errFunds := errors.New("no funds")
 	errLimit := errors.New("over the limit")
 	errElsewhere := errors.New("no funds")
+	errFrozen := errors.New("frozen")
 	errMarked := errors.New("declined")
 	tills := aggregate.Define("till", apptest.Order.Evolve, apptest.Events, aggregate.Refuses("funds", errElsewhere))
-	wallets := aggregate.Define("wallet", apptest.Order.Evolve, apptest.Events, aggregate.Refuses("funds", errFunds), aggregate.Refuses("funds", errLimit))
+	wallets := aggregate.Define("wallet", apptest.Order.Evolve, apptest.Events,
+		aggregate.Refuses("funds", errFunds), aggregate.Refuses("shared", errFrozen), aggregate.Refuses("shared", errLimit))
 	app := apptest.NewWithTenants(t, pgtest.New(t), func(app *daybook.App) {
 		daybook.Aggregate(app, tills)
 		daybook.Aggregate(app, wallets)
