@@ -137,9 +137,10 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 				pollCtx, cancel = backoff.Outlast(ctx)
 			}
 			now, err := q.pollOneServer(pollCtx, w.db, behind)
+			interrupted := pollCtx.Err() != nil // a first poll that has outlasted ctx keeps its own error
 			cancel()
 			if err != nil {
-				if ctx.Err() != nil {
+				if interrupted {
 					return q.staleError(behind, ctx.Err())
 				}
 				return explainAccess(err, q.store)

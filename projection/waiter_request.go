@@ -121,6 +121,8 @@ func requestRead(request readtoken.Request, db Querier, p Named, wait func(conte
 		}
 		history, ok := errors.AsType[*eventstore.HistoryError](err)
 		if ok && history.Remedy == sentinel.RemedyOtherEpoch && request.IsOwn(token) {
+			ctx, cancel := backoff.Outlast(ctx)
+			defer cancel()
 			// Unless it was restored just now, this is another store, in which the token's write has no effect.
 			if restored, failure := standby.EpochEnded(ctx, db, ref.Store, token); !restored {
 				return pgsql.MarkOutage(failure)

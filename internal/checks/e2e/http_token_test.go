@@ -74,7 +74,9 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 	livetest.Check(t, app.Migrate(t.Context()))
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, MaxWaitNormal: time.Minute})
 	livetest.Check(t, err)
-	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Gate: gate, Patience: time.Hour, MaxPatience: time.Hour, Time: time.Hour})
+	api, err := commandhttp.New(commandhttp.Config{
+		Bus: app.Bus(), Operations: app.Queue(), Gate: gate, Patience: livetest.Timeout, MaxPatience: livetest.Timeout, Time: livetest.Timeout,
+	})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
 	commandhttp.Command(api, "POST /ship/{id}", commandhttp.Endpoint[apptest.Ship]{To: pathID[apptest.Ship]})
