@@ -33,7 +33,25 @@ func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOptio
 // Transact checks the version only in the handler of a bus command that has a key. It checks the aggregate that the
 // command was sent to, provided that exactly one member has that ID.
 func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
-	return context.WithValue(ctx, versionContextKey{}, v)
+	return context.WithValue(ctx, versionContextKey{}, &versionUsage{want: v})
+}
+
+type versionUsage struct {
+	want    eventstore.ExpectedVersion
+	checked atomic.Bool
+}
+
+// VersionChecked reports whether Handle or Transact has checked the version that [ContextWithVersion] put into ctx. A
+// call of [Member.Version] counts as a check.
+func VersionChecked(ctx context.Context) bool {
+	usage, ok := ctx.Value(versionContextKey{}).(*versionUsage)
+	return ok && usage.checked.Load()
+}
+
+func noteVersionChecked(ctx context.Context) {
+	if usage, ok := ctx.Value(versionContextKey{}).(*versionUsage); ok {
+		usage.checked.Store(true)
+	}
 }
 
 type keyUsage struct {
@@ -79,8 +97,8 @@ func keyFromContext(ctx context.Context) *IdempotencyOption {
 }
 
 func versionFromContext(ctx context.Context) *eventstore.ExpectedVersion {
-	if v, ok := ctx.Value(versionContextKey{}).(eventstore.ExpectedVersion); ok {
-		return &v
+	if usage, ok := ctx.Value(versionContextKey{}).(*versionUsage); ok {
+		return &usage.want
 	}
 	return nil
 }

@@ -75,6 +75,7 @@ func (m memberRef) version() (eventstore.Version, error) {
 		return 0, err
 	}
 	m.m.stateObserved = true
+	noteVersionChecked(m.m.work.ctx)
 	return m.m.version(), nil
 }
 

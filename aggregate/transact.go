@@ -139,6 +139,7 @@ func (w *Work) checkVersion(target string, want eventstore.ExpectedVersion) erro
 	if len(streams) != 1 {
 		return nil
 	}
+	noteVersionChecked(w.ctx)
 	if have := streams[0].Version - eventstore.Version(streams[0].Events); !want.Holds(have) {
 		return &VersionError{Stream: streams[0].Stream, Want: want, Have: have}
 	}

@@ -248,6 +248,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
 		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
+		if err == nil && !reply.Repeated {
+			c.reportIgnored(handlerCtx)
+		}
 		_, own := aggregate.KeyRefusal(handlerCtx)
 		state.spent = state.keyed && aggregate.KeyRepeated(handlerCtx) && (own || errors.Is(err, aggregate.ErrExpired))
 		if !own && state.route.isFailure(err) {

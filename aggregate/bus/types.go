@@ -147,6 +147,7 @@ type route struct {
 	logger     *slog.Logger
 	strict     bool
 	warned     atomic.Bool // an unknown field has been logged
+	ignored    ignoredOptions
 	validate   func(payload any) error
 	handle     Handler
 
