@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -46,9 +47,14 @@ func (d *Dispatcher) logRetry(e *entry) {
 		d.retryLoggedAt[e.command.Type] = time.Now()
 	}
 	d.mu.Unlock()
-	if !quiet {
-		d.log.Warn("a command will be retried", e.logAttributes("reason", personal.LoggableRetry(e.event.Data, e.retry.reason))...)
+	if quiet {
+		return
 	}
+	attributes := e.logAttributes("reason", personal.LoggableRetry(e.event.Data, e.retry.reason))
+	if d.hasOwnHandler(e.command) {
+		attributes = append(attributes, "remedy", refusals.Remedy)
+	}
+	d.log.Warn("a command will be retried", attributes...)
 }
 
 // queueRetries adds the statement that shows the failed attempts of waiting commands in their operations. Times travel
