@@ -15,6 +15,7 @@ import (
 type process interface {
 	StepNames() []string
 	HasKindOf(flow.Step) bool
+	ChangedOptional(extra map[string]string) string
 }
 
 // matcher is the machine of a saga.Process or a saga.Flow.
@@ -64,6 +65,9 @@ func ChangedSagas(ctx context.Context, db pgsql.DB, schema string, all []flow.Pa
 func changedSteps(p process, calls []flow.Call, progress flow.Progress) string {
 	if len(progress.Plan) > 0 && !slices.Equal(progress.Plan, p.StepNames()) {
 		return fmt.Sprintf("began with the steps %q, but it now has %q", progress.Plan, p.StepNames())
+	}
+	if step := p.ChangedOptional(progress.Extra); step != "" {
+		return fmt.Sprintf("began before the field Optional of step %q was changed", step)
 	}
 	for _, s := range progress.Steps {
 		name, _ := flow.SplitItem(s.Name)
