@@ -37,11 +37,9 @@ func (c *validator) addError(step, remedy, reason string, args ...any) {
 func (c *validator) definition(parts flow.Parts, diagram func() string) *definition {
 	parts.Events, parts.Sends = c.catalog, c.sends
 	parts.StartTypes = parts.StoredTypes(parts.StartTypes)
-	if m, ok := parts.Machine.(router); ok {
+	if m, ok := parts.Machine.(routeCollector); ok {
+		m.collectRoutes()
 		parts.Routing = m.routing()
-	}
-	if parts.Machine != nil {
-		parts.Machine.(routeCollector).collectRoutes()
 	}
 	return &definition{name: c.saga, version: c.version, parts: parts, err: errors.Join(c.errs...), diagram: diagram}
 }
