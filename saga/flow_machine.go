@@ -134,6 +134,8 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 		err = m.onReply(fx, in.Origin, *in.Reply)
 	case retried != nil && awaitsRetry(retried):
 		fx.runAgain(retried)
+	case flowEnded(i) && in.ByKey && in.Origin == (flow.Origin{}):
+		fx.ignore("", in.Event.Type+", after the instance had ended")
 	case retried != nil, flowEnded(i):
 		fx.fx.Ignored++
 	case in.Event != nil:

@@ -153,6 +153,10 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 			remind("remind", "ann"), remind("no-target", ""),
 			flow("flow", saga.React(idle)),
 			flow("collects", saga.ReactKey(saga.KeyOf(func(e saga.Event[apptest.Placed]) string { return e.Stream.ID }), idle)),
+			flow("ends", saga.ReactKey(saga.KeyOf(paidFor), func(s prepaid, _ saga.Event[apptest.Paid], fx *saga.Effects) prepaid {
+				fx.Complete()
+				return s
+			})),
 			awaitPayment("paused", 1, saga.StartOn(newPrepaid), paidFor),
 			awaitPayment("each", 1, saga.StartOnEach(newPrepaid), paidFor))
 	})
@@ -163,12 +167,14 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	_, err := operator.Pause(ctx, admin.Of("paused", "1"))
 	livetest.Check(t, err)
 	app.Settle(t)
-	sendEach(t, ctx, app.App, "1", apptest.Place{Cents: 5}, apptest.Pay{}, apptest.Place{Cents: 6})
+	sendEach(t, ctx, app.App, "1", apptest.Place{Cents: 5}, apptest.Pay{}, apptest.Pay{}, apptest.Place{Cents: 6})
 	app.Settle(t)
 	_, err = operator.Resume(ctx, admin.Of("paused", "1"), false)
 	livetest.Check(t, err)
 	app.Settle(t)
-	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 1", "flow start 2", "no-target target 3", "paused start 2", "remind delayed 1")
+	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2", "ends early 1", "ends start 1",
+		"flow start 2", "no-target target 3", "paused start 2", "remind delayed 1")
+	wantColumn(t, app.Pool, "SELECT saga FROM daybook.saga_history WHERE text = 'order.paid, after the instance had ended'", "ends")
 
 	tb := &endingTB{TB: t}
 	app.FailOnDrops(tb)
@@ -289,7 +295,9 @@ func TestReactorWhoseCommandsAreAllRefusedIsLogged(t *testing.T) {
 	})
 	sendEach(t, t.Context(), app.App, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, 5)...)
 	app.Settle(t)
-	livetest.Eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "saga=wrong target=order-order-1 refusal=not-placed") }, log.String)
+	livetest.Eventually(t, "the warning", func() bool {
+		return strings.Contains(log.String(), "saga=wrong target=order-order-1 refusal=not-placed")
+	}, log.String)
 	if n := strings.Count(log.String(), "code=saga-commands-refused"); n != 1 {
 		t.Errorf("got %d warnings, want 1:\n%s", n, log.String())
 	}
