@@ -40,8 +40,9 @@ func Permanent(err error) error {
 }
 
 // RetryAfter marks a handler's error as temporary, and sets the delay before the next attempt of an asynchronous
-// command. Use it for a provider's Retry-After header. The failed attempt counts like any other. A delay above one hour
-// is shortened to one hour.
+// command or a scheduled job. Use it for a provider's Retry-After header. A delay above one hour is shortened to one hour.
+// The pause uses up no retries, unless Attempts is set for the dispatcher, the saga's step or the job. That holds for a
+// command's first day, and for at most 100 attempts.
 //
 // The result wraps err and has the same text. RetryAfter returns nil if err is nil.
 func RetryAfter(delay time.Duration, err error) error {
