@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -133,6 +134,9 @@ func (e *execution) handleFailure(ctx context.Context, conns *service.Pool, jobE
 
 // maxWaitDelay is the longest time between two runs of a firing that waits for another tenant or store.
 const maxWaitDelay = 10 * time.Second
+
+// maxPauses limits the pauses of bus.RetryAfter that use no attempt, because a provider may ask for them without end.
+const maxPauses = 100
 
 // park makes the firing wait without using an attempt, if its tenant is paused.
 func (e *execution) park(ctx context.Context) (parked bool, err error) {
@@ -253,6 +257,12 @@ func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
 	text := retry.StorableText(jobErr.Error())
 	failures := e.failures + 1
 	delay := e.job.policy.Delay(failures, nil)
+	if pause, ok := errors.AsType[*sentinel.RetryAfter](jobErr); ok {
+		delay = pause.Delay
+		if e.job.Attempts == 0 && e.timer.Attempts < maxPauses {
+			failures = e.failures
+		}
+	}
 	if tenancy.EndsUnattended(jobErr) {
 		failures = e.failures
 		delay = min(e.job.policy.Delay(max(failures+1, e.timer.Attempts), nil), maxWaitDelay)

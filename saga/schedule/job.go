@@ -92,7 +92,8 @@ type Job struct {
 	// EveryTenant makes the job fire for each tenant of a store with tenants. A new tenant is found within Config.Refresh.
 	EveryTenant bool
 	// Attempts is the number of attempts after which a firing has failed. An attempt whose process crashed counts, but
-	// one that failed because the store's database was unavailable does not. Default 5.
+	// one that failed because the store's database was unavailable does not. Default 5, not counting up to 100 pauses of
+	// bus.RetryAfter.
 	Attempts int
 	// RetryBase and RetryCap bound the random delay between attempts. The bound starts at RetryBase and doubles up to
 	// RetryCap. Default 1 s and 60 s.
