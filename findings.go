@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
 const (
@@ -66,7 +67,7 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 		return nil, err
 	}
 	found, err := a.refreshFindings(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
-	drops, dropsErr := findingstore.CheckDrops(ctx, a.pool, a.cfg.Schema)
+	drops, dropsErr := sagadrops.Findings(ctx, a.pool, a.cfg.Schema)
 	drops = slices.DeleteFunc(drops, func(f Finding) bool { return !a.wiring.hasSaga(f.Subject) })
 	finding.Accept(drops, a.cfg.Sagas.Accept)
 	return append(found, drops...), errors.Join(err, dropsErr)

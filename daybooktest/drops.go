@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
 // logDropsTimeout is short, because a test may have made its database unavailable.
@@ -33,7 +33,7 @@ func (a *App) logDrops(t testing.TB) {
 func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	found, err := findingstore.CheckDrops(ctx, a.Pool, a.Describe().Schema)
+	found, err := sagadrops.Findings(ctx, a.Pool, a.Describe().Schema)
 	for _, f := range found {
 		if !f.Accepted {
 			report("daybooktest: %v", f)

@@ -3,7 +3,6 @@ package flow
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
@@ -27,9 +26,6 @@ const (
 	CodeAnswerEarly     = "saga-answer-early"
 	CodeAnswerUnmatched = "saga-answer-unmatched"
 )
-
-// KeepDrops is how long the count of drops is kept after the last one.
-const KeepDrops = 30 * 24 * time.Hour
 
 // OfStart reports whether the dropped event is a start event.
 func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched }

@@ -41,9 +41,8 @@ var tableRules = map[string]tableRule{
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
-	"internal/ops/findingstore": {reads: "saga_drops"},
 	"internal/ops/mover": {
-		reads: "erasures outcomes saga_inputs store streams",
+		reads: "erasures outcomes store streams",
 		calls: "ensure_ranges import_tenant_part import_tenant_rows", // a move copies a tenant's rows of many tables, and makes room for its commands
 	},
 	"internal/pg/tenantsql": {

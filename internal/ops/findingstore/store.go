@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
 // Kind is a group of checks. Processes with different roles run different kinds, so each is replaced on its own.
@@ -137,6 +138,19 @@ func ListWithErasures(ctx context.Context, pool *pgxpool.Pool, schema string) ([
 	}
 	wasChecked := func(code string) bool { return err == nil && strings.HasPrefix(code, "erasure-") }
 	return withCurrent(list, wasChecked, ofErasures, "completed erasures"), nil
+}
+
+// withDrops adds the findings of [sagadrops.Findings] to a list that has the accepted findings last.
+func withDrops(ctx context.Context, db pgsql.DB, schema string, list []Stored) ([]Stored, error) {
+	current, err := sagadrops.Findings(ctx, db, schema)
+	for _, f := range slices.Backward(current) {
+		place := 0
+		if f.Accepted {
+			place = len(list)
+		}
+		list = slices.Insert(list, place, Stored{f, "the sagas", Audit, time.Now()})
+	}
+	return list, err
 }
 
 // withCurrent puts the current findings of a check first, unless they are recorded. It removes the other recorded

@@ -6,14 +6,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // LogEarlyAnswers warns of the answers in an adopted store that wait for the start of their instance. An adoption copies
 // nothing of sagas, and cannot wait for a start that may never come.
 func LogEarlyAnswers(ctx context.Context, db pgsql.DB, schema string, logger *slog.Logger) {
-	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT saga, count(*), (array_agg(key ORDER BY input DESC))[:10] FROM {schema}.saga_inputs WHERE run = 0 AND kind = 'event' GROUP BY saga`, schema))
+	rows, _ := db.Query(ctx, pgsql.Expand(shapecheck.EarlyAnswersSQL, schema))
 	var saga string
 	var count int64
 	var keys []string

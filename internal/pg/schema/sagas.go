@@ -73,7 +73,7 @@ var sagaTables = []Table{
 		},
 	},
 	{
-		Name: "saga_drops", Since: 57, Owner: sagaOwner, Worker: readWrite,
+		Name: "saga_drops", Since: 57, Owner: "internal/worker/sagadrops", Worker: readWrite,
 		Shared:  aboutCode,
 		Columns: Columns{Label: "saga cause type routing"},
 	},

@@ -56,8 +56,7 @@ func (sg *Saga) cleanPage(ctx context.Context, conn *pgxpool.Conn) (more bool, _
 		return false, err
 	}
 	b = &pgx.Batch{}
-	t.saveDrops()
-	sg.Store.Write(b, &t.changes)
+	t.saveDrops(b)
 	b.Queue("commit")
 	if err := conn.SendBatch(ctx, b).Close(); err != nil {
 		return false, err

@@ -1,16 +1,18 @@
 package runtime
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/saga/internal/store"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
 // For each cause, a process logs the first dropLines drops of a saga, and then at most one in dropLogInterval.
@@ -21,7 +23,7 @@ const (
 
 // drop is an event that has had no effect, although it is no duplicate.
 type drop struct {
-	store.DropKind
+	sagadrops.Kind
 	key   string
 	event uuid.UUID
 }
@@ -31,16 +33,31 @@ func (t *txn) drop(cause flow.DropCause, key string, e *eventstore.RecordedEvent
 	t.drops = append(t.drops, drop{t.dropKind(cause, e.Type), key, e.ID})
 }
 
-func (t *txn) saveDrops() {
-	for _, d := range t.drops {
-		t.changes.Drop(d.DropKind)
+func (t *txn) saveDrops(b *pgx.Batch) {
+	kinds := make([]sagadrops.Kind, len(t.drops))
+	for n, d := range t.drops {
+		kinds[n] = d.Kind
 	}
+	sagadrops.Add(b, t.Store.Schema, t.name, kinds)
+}
+
+// reviewDrops applies this process's definition and Config.Accept to the stored counts, unless a newer version is installed.
+func (sg *Saga) reviewDrops(ctx context.Context, tx pgx.Tx) error {
+	stored, err := sagadrops.List(ctx, tx, sg.Store.Schema, sg.name)
+	if err != nil || len(stored) == 0 {
+		return err
+	}
+	installed, err := sg.Store.ReadNewest(ctx, tx, sg.cfg.Lease)
+	if err != nil || installed.Version > sg.newest.Version() {
+		return err
+	}
+	return sagadrops.Review(ctx, tx, sg.Store.Schema, sg.name, stored, sg.dropKind)
 }
 
 // dropKind says how this process's definition treats dropped events of a type. A new version may correct a key function,
 // but not a key that has another source.
-func (sg *Saga) dropKind(cause flow.DropCause, eventType string) store.DropKind {
-	kind := store.DropKind{Cause: cause, Type: eventType, Accepted: sg.accepts(cause.Finding(sg.name, 0))}
+func (sg *Saga) dropKind(cause flow.DropCause, eventType string) sagadrops.Kind {
+	kind := sagadrops.Kind{Cause: cause, Type: eventType, Accepted: sg.accepts(cause.Finding(sg.name, 0))}
 	kind.Routing = fmt.Sprint("version ", sg.newest.Version())
 	if source := sg.routing.KeySources[eventType]; cause.OfStart() && source != flow.KeyFromFunction {
 		kind.Routing = string(source)

@@ -214,8 +214,8 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		t.changes.Close(id)
 	}
 	t.refuseFrozen(b)
-	t.saveDrops()
 	t.Store.Write(b, &t.changes)
+	t.saveDrops(b)
 	t.writeTimers(b)
 	if err := t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx); err != nil {
 		return err

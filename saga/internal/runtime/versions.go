@@ -66,7 +66,7 @@ func (sg *Saga) Announce(ctx context.Context, db pgsql.Conn) error {
 		if err := sg.Store.Announce(ctx, tx, sg.versions); err != nil || sg.reactor != nil {
 			return err
 		}
-		return sg.Store.ReviewDrops(ctx, tx, sg.newest.Version(), sg.dropKind)
+		return sg.reviewDrops(ctx, tx)
 	})
 }
 

@@ -15,7 +15,7 @@ type Changes struct {
 	inserted, updated, history    columns
 	inputs, inputCounts, early    columns
 	sent, resent, closed, replied columns
-	rerun, drops                  columns
+	rerun                         columns
 
 	// AllNew is set when the batch has run, unless a command that is sent for the first time already had a row.
 	AllNew bool
@@ -40,7 +40,6 @@ func (s Store) Write(b *pgx.Batch, c *Changes) {
 	s.queueRows(b, resentSQL, c.resent, now)
 	s.queueRows(b, rerunSQL, c.rerun)
 	s.queueRows(b, closeSQL, c.closed)
-	s.queueRows(b, dropsSQL, c.drops, s.Saga, flow.KeepDrops)
 }
 
 // AddHistory appends entries to the history of r and updates r.Entries. Call it before [Changes.Save].
