@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -68,7 +69,7 @@ func (sg *Saga) logRefusals(results []commandResult) {
 			Code: "saga-commands-refused", Subject: sg.name,
 			Cause: fmt.Sprintf("the last %d commands %s of saga %q were all refused", series.length, command.Type, sg.name),
 			Remedy: "check the command and its target, which for an aggregate is its ID, as in e.Stream.ID, and not the name of its stream; " +
-				"`daybook command show " + command.ID.String() + "` has the reason of the last refusal",
+				"`" + safetext.Command("daybook command show %s", command.ID.String()) + "` has the reason of the last refusal",
 		}
 		f.Accepted = sg.accepts(f)
 		finding.Log(sg.log.With("target", command.Target, "refusal", series.last.reply.Code), f)
