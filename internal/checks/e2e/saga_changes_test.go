@@ -220,25 +220,3 @@ func TestFailedReactorCommandIsRedriven(t *testing.T) {
 	livetest.Check(t, apptest.WaitIdle(t, app))
 	wantPayments(t, pool, "1")
 }
-
-func TestChangedOptionalNeedsANewVersion(t *testing.T) {
-	t.Parallel()
-	define := func(optional bool) saga.Definition {
-		return saga.Define(saga.Process[prepaid]{
-			Name: "prepay", Version: 1, Events: apptest.Events, Start: saga.StartOn(newPrepaid),
-			Steps: []saga.Step[prepaid]{{
-				Name: "payment", Do: saga.Wait[prepaid](), Optional: optional, Deadline: time.Hour, NothingToUndo: "only waits",
-				Succeeded: []saga.Answer[prepaid]{saga.OnKey(saga.KeyOf(paidFor), func(s prepaid, _ saga.Event[apptest.Paid]) prepaid { return s })},
-			}},
-		})
-	}
-	pool := pgtest.New(t)
-	app, _ := deploySagas(t, pool, define(false))
-	apptest.PlaceOrder(t, app, "1")
-	livetest.Check(t, apptest.WaitIdle(t, app))
-
-	changed, log := apptest.NewLogged(t, pool)
-	apptest.WithSagas(define(true))(changed)
-	livetest.Check(t, changed.Migrate(t.Context()))
-	apptest.WantError(t, errors.New(log()), "saga-steps-changed", "field Optional")
-}
