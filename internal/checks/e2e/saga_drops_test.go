@@ -239,6 +239,15 @@ func TestAnswerBeforeItsStartCountsOrIsReported(t *testing.T) {
 	wantColumn(t, pool, dropCountsSQL, "prepay early 3", "prepay unmatched 1")
 }
 
+func redrivePrepay(t *testing.T, pool *pgxpool.Pool) {
+	t.Helper()
+	letters, err := deadletter.New(pool, deadletter.Config{})
+	livetest.Check(t, err)
+	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-prepay"}), deadletter.Options{Actor: "operator", Reason: "test"})
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the event is redriven", "SELECT count(*) = 0 FROM daybook.parked")
+}
+
 func TestAnswerThatItsStartHasOvertakenCounts(t *testing.T) {
 	t.Parallel()
 	var repaired atomic.Bool
@@ -256,12 +265,35 @@ func TestAnswerThatItsStartHasOvertakenCounts(t *testing.T) {
 		"SELECT EXISTS (TABLE daybook.sagas) AND EXISTS (SELECT FROM daybook.letters WHERE state = 'parked')")
 
 	repaired.Store(true)
-	letters, err := deadletter.New(pool, deadletter.Config{})
-	livetest.Check(t, err)
-	_, err = letters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "saga-prepay"}), deadletter.Options{Actor: "operator", Reason: "test"})
-	livetest.Check(t, err)
-	livetest.Until(t, pool, "the payment is redriven", "SELECT count(*) = 0 FROM daybook.parked")
+	redrivePrepay(t, pool)
 	wantColumn(t, pool, runStatesSQL, "1 completed")
+}
+
+func TestPrecedingAnswersOutlastAParkedStart(t *testing.T) {
+	t.Parallel()
+	var repaired atomic.Bool
+	prepay := awaitPayment("prepay", 1, saga.StartOn(func(e saga.Event[apptest.Placed]) prepaid {
+		if !repaired.Load() {
+			panic("broken")
+		}
+		return newPrepaid(e)
+	}), paidFor)
+	pool := pgtest.New(t)
+	app, stop := runSagaRelease(t, pool, oneAttempt(), prepay)
+	sendEach(t, t.Context(), app, "for-stale", apptest.Pay{})
+	sendEach(t, t.Context(), app, "for-1", slices.Repeat([]any{apptest.Pay{}}, 105)...)
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Until(t, pool, "the order is parked", "SELECT EXISTS (SELECT FROM daybook.letters WHERE state = 'parked')")
+	stop()
+
+	livetest.Exec(t, pool, "UPDATE daybook.saga_inputs SET arrived_at = now() - interval '2 days' WHERE key = 'stale'")
+	runSagaRelease(t, pool, daybook.Config{Clock: func() time.Time { return time.Now().Add(72 * time.Hour) }}, prepay)
+	livetest.Until(t, pool, "the cleanup has run", "SELECT count(*) = 0 FROM daybook.saga_inputs WHERE key = 'stale'")
+	repaired.Store(true)
+	redrivePrepay(t, pool)
+	wantColumn(t, pool, runStatesSQL, "1 completed")
+	wantColumn(t, pool, "SELECT count(*)::text FROM daybook.saga_inputs", "5") // a run examines 100
 }
 
 func TestAdoptionNamesTheAnswersThatItLeavesBehind(t *testing.T) {

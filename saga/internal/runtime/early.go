@@ -42,7 +42,7 @@ func (sg *Saga) answersMayPrecede() bool { return sg.routing.ByKey && !sg.routin
 // nil.
 func (p *eventPlan) keysWithoutRun(routed *routedEvent, seen map[store.Delivery]bool) map[string]*instance {
 	rt := routed.routeFor(p.newest) // only this version starts runs
-	if rt == nil || !p.reordered && (!p.routing.ByKey || routed.event.Position.Ordinal() <= p.Cleaned) {
+	if rt == nil || !p.reordered && !p.routing.ByKey || routed.event.Position.Ordinal() <= p.Cleaned {
 		return nil
 	}
 	keys := map[string]*instance{}
@@ -107,24 +107,36 @@ func (p *eventPlan) hadEffect(inst *instance, sent int) bool {
 // deliverEarly delivers early events to the runs that the event at index started.
 func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen map[store.Delivery]bool) error {
 	for _, run := range p.early.started {
-		for after := int64(0); after < p.early.last[run.Key]; {
-			page, err := p.Store.Early(ctx, tx, run.Key, after)
-			if err != nil {
-				return err
-			}
-			if len(page) == 0 {
-				break
-			}
-			if err := p.offerEarly(ctx, run, page, index, seen); err != nil {
-				return err
-			}
-			after = page[len(page)-1].Number
+		if err := p.offerStored(ctx, tx, run, index, seen); err != nil {
+			return err
 		}
 		if err := p.offerEarly(ctx, run, p.early.added[run.Key], index, seen); err != nil {
 			return err
 		}
 	}
 	p.early.started = nil
+	return nil
+}
+
+// offerStored passes the early events of earlier batches to a new run.
+func (p *eventPlan) offerStored(ctx context.Context, tx pgx.Tx, run startedRun, index int, seen map[store.Delivery]bool) error {
+	if p.early.last[run.Key] == 0 {
+		return nil
+	}
+	after, err := p.Store.EarlyFloor(ctx, tx, run.Key, run.Began, maxPreceding)
+	if err != nil {
+		return err
+	}
+	for after < p.early.last[run.Key] {
+		page, err := p.Store.Early(ctx, tx, run.Key, after)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		if err := p.offerEarly(ctx, run, page, index, seen); err != nil {
+			return err
+		}
+		after = page[len(page)-1].Number
+	}
 	return nil
 }
 

@@ -14,6 +14,9 @@ import (
 // An early event can also precede the start event in the log, as when a provider's webhook is recorded before the order.
 // It either counts, by the rule of [flow.Routing.Counts], or is reported as dropped.
 
+// maxPreceding limits the stored events before its start that a run examines. A busy key can have thousands.
+const maxPreceding = 100
+
 // startedRun is a run with its start event.
 type startedRun struct {
 	*instance
@@ -88,6 +91,7 @@ func (p *eventPlan) deliverOvertaken(ctx context.Context, tx pgx.Tx, routed *rou
 			p.drop(flow.AnswerEarly, key, rt.Event)
 			continue
 		}
+		first = first && p.Now.Sub(e.RecordedAt) < p.cfg.KeepEnded // a run that received an older event may have been removed
 		admitted, err := p.admitPreceding(startedRun{inst, start, first}, e, routed.index)
 		in := input{Input: flow.Input{Event: e, ByKey: true}, index: routed.index, causation: e.ID.String()}
 		switch {

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -68,8 +69,9 @@ type Expired struct {
 	Unmatched bool // the key has had no run
 }
 
-// ExpireEarly removes up to limit early events, and passes each to expired. It spares those whose start event may be
-// unprocessed, and the last kept ones unless they are older than retention. Call it after [Store.Clean].
+// ExpireEarly removes up to limit early events, and passes each to expired. It spares those that follow an unprocessed
+// event. Of the others it spares the last kept, until the saga has processed the log for retention after their arrival.
+// Call it after [Store.Clean].
 func (s Store) ExpireEarly(b *pgx.Batch, retention time.Duration, kept, limit int, expired func(Expired)) {
 	b.Queue(s.sql(expireEarlySQL), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga), kept).Query(func(rows pgx.Rows) error {
 		var e Expired
@@ -88,8 +90,9 @@ oldest AS MATERIALIZED (
    WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe) ORDER BY x.input LIMIT $4),
 due AS MATERIALIZED (
   SELECT at FROM oldest
-   WHERE arrived_at < coalesce($2::timestamptz, clock_timestamp()) - $3::interval
-      OR input <= (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 ORDER BY x.input DESC OFFSET $6 LIMIT 1))
+   WHERE arrived_at < (SELECT least(coalesce($2::timestamptz, clock_timestamp()), ` + eventlog.NextTimeSQL("safe.upto", "") + `) FROM safe) - $3::interval
+      OR input <= (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe)
+                    ORDER BY x.input DESC OFFSET $6 LIMIT 1))
 DELETE FROM {schema}.saga_inputs i
  WHERE i.ctid = ANY (ARRAY(SELECT x.ctid FROM {schema}.saga_inputs x WHERE x.ctid = ANY (ARRAY(TABLE due)) FOR UPDATE SKIP LOCKED))
 RETURNING i.key, i.body, i.kind = 'event' AND NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = i.key OFFSET 0)`

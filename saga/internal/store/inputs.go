@@ -114,6 +114,13 @@ SELECT k.key, max(e.input) FROM unnest($2::text[]) k(key)
  CROSS JOIN LATERAL (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.key = k.key AND x.run < 1 OFFSET 0) e
  GROUP BY k.key`
 
+// EarlyFloor returns the position after which the key has at most n early events before another position.
+func (s Store) EarlyFloor(ctx context.Context, tx pgx.Tx, key string, before int64, n int) (floor int64, err error) {
+	const sql = `SELECT coalesce((SELECT input FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 AND input < $4 ORDER BY input DESC OFFSET $5 LIMIT 1), 0)`
+	err = tx.QueryRow(ctx, s.sql(sql), s.Saga, key, 0, before, n).Scan(&floor)
+	return floor, s.wrap("read early events", err)
+}
+
 // Early returns a page of the key's early events after a position.
 func (s Store) Early(ctx context.Context, tx pgx.Tx, key string, after int64) ([]Input, error) {
 	return s.inputs(ctx, tx, earlySQL, ID{Key: key}, after)
