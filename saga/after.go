@@ -22,7 +22,7 @@ type AfterOption struct {
 
 // KeyedBy gives each delayed command the key of its start event, so that several can wait for one target, such as the
 // releases of an account's holds. The keys of [Unless] then return that key instead of the target. It must be unique
-// across all targets. An event with an empty key starts no instance.
+// across all targets. An event starts no instance if its key is empty, or if its target and command both are.
 func KeyedBy[E any](key Key[E]) AfterOption { return AfterOption{key: new(key.key())} }
 
 // Spread adds jitter of up to window to the delay, so that a burst of events does not cause a burst of commands. The
@@ -133,7 +133,12 @@ func (m *afterMachine) buildCommand(e *eventstore.RecordedEvent, payload any) (t
 
 func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
 	if m.starts[e.Type].source != flow.KeyFromTarget {
-		return m.baseMachine.Starts(e, payload)
+		key, starts, err := m.baseMachine.Starts(e, payload)
+		if !starts || err != nil {
+			return "", false, err
+		}
+		to, command, err := m.buildCommand(e, payload)
+		return key, to != "" || !isZeroCommand(command), err
 	}
 	to, _, err := m.buildCommand(e, payload)
 	if err != nil || to == "" {
@@ -142,14 +147,17 @@ func (m *afterMachine) Starts(e *eventstore.RecordedEvent, payload any) (string,
 	return to, true, flow.CheckKey(to)
 }
 
-// LacksTarget implements [flow.TargetChecker]. A function that returns the zero command skips the event on purpose.
+// LacksTarget implements [flow.TargetChecker].
 func (m *afterMachine) LacksTarget(e *eventstore.RecordedEvent, payload any) bool {
 	if m.starts[e.Type].source != flow.KeyFromTarget {
 		return false
 	}
 	to, command, err := m.buildCommand(e, payload)
-	return err == nil && to == "" && command != nil && !reflect.ValueOf(command).IsZero()
+	return err == nil && to == "" && !isZeroCommand(command)
 }
+
+// isZeroCommand reports whether a trigger that returns no target with this command skips its event on purpose.
+func isZeroCommand(command any) bool { return command == nil || reflect.ValueOf(command).IsZero() }
 
 // prepare builds and encodes the command for a start event.
 func (m *afterMachine) prepare(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (delayed, error) {

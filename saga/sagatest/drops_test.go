@@ -43,7 +43,10 @@ func TestFailOnDrops(t *testing.T) {
 		"equal command, after the first was sent": {askLater("ada"), func(s scenario) {
 			s.Given(given{"a"}).After(time.Minute).ThenSends(ask{"a"}).WhenKeyed(given{"a"})
 		}, "saga.KeyedBy"},
-		"no target":            {askLater(""), func(s scenario) { s.Given(given{"a"}) }, "returned no target"},
+		"no target": {askLater(""), func(s scenario) { s.Given(given{"a"}) }, "returned no target"},
+		"skipped despite a key": {askLater("", saga.KeyedBy(saga.KeyOf(func(saga.Event[given]) string { return "a" }))), func(s scenario) {
+			s.Given(given{})
+		}, "not a start event"},
 		"cancelled by its key": {askLater("ada", byText), func(s scenario) { s.Given(given{"a"}, seen{"a"}).ThenCompleted() }, ""},
 		"key after a spread": {askLater("ada", saga.Spread(time.Minute), byText), func(s scenario) {
 			s.Given(given{"a"}).After(time.Minute).ThenNothing().After(time.Minute).ThenSends(ask{"a"})
