@@ -135,7 +135,7 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	case retried != nil && awaitsRetry(retried):
 		fx.runAgain(retried)
 	case flowEnded(i) && in.ByKey && in.Origin == (flow.Origin{}):
-		fx.ignore("", in.Event.Type+", after the instance had ended")
+		fx.ignoreAfterEnd(in.Event.Type)
 	case retried != nil, flowEnded(i):
 		fx.fx.Ignored++
 	case in.Event != nil:

@@ -1,6 +1,8 @@
 package saga
 
 import (
+	"strconv"
+
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -13,6 +15,8 @@ const (
 	streamExtra = "stream"
 	// causedExtra plus an event type is set in Instance.Extra once the flow's own command has caused such an event in that stream.
 	causedExtra = "caused:"
+	// afterEndExtra is the entry of Instance.Extra that counts the keyed events which the history of an ended flow notes.
+	afterEndExtra = "after end"
 	// unmatchedStep plus an event type names the step at which a flow is stuck after it has missed such an event.
 	unmatchedStep = "unmatched_"
 )
@@ -53,4 +57,18 @@ func (fx *Effects) onUnmatched(eventType string) {
 	}
 	fx.fx.Unmatched = text + ": declare it with ReactKey"
 	fx.report(unmatchedStep+eventType, fx.fx.Unmatched+"; answer this step with the event to deliver it now, or without one to drop it")
+}
+
+// maxAfterEnd limits [afterEndExtra], because the events of a busy key go on for as long as the instance is retained.
+const maxAfterEnd = 10
+
+// ignoreAfterEnd handles a keyed event that reaches a flow which has ended.
+func (fx *Effects) ignoreAfterEnd(eventType string) {
+	noted, _ := strconv.Atoi(fx.i.Extra[afterEndExtra])
+	if noted >= maxAfterEnd {
+		fx.fx.Ignored++
+		return
+	}
+	fx.i.Extra[afterEndExtra] = strconv.Itoa(noted + 1)
+	fx.ignore("", eventType+", after the instance had ended")
 }
