@@ -234,7 +234,9 @@ func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 		return t.sendUndo(step, s, true)
 	}
 	delete(t.i.Extra, unansweredExtra+s.Name)
-	delete(t.i.Extra, lateEventExtra+s.Name)
+	for n := range t.lateEvents(s.Name) {
+		delete(t.i.Extra, lateEventKey(s.Name, n))
+	}
 	if t.i.State == flow.Running && s.Again {
 		s.Again = false
 		t.scheduleRetry(step, s)

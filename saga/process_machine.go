@@ -183,7 +183,7 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		return mismatchError(i, "field", "CancelRefused")
 	}
 	for key := range i.Extra {
-		if step, early := strings.CutPrefix(key, earlyExtra); early && m.declared(strings.TrimPrefix(step, flow.LateStep)) == nil {
+		if step, early := strings.CutPrefix(key, earlyExtra); early && !strings.HasPrefix(key, lateEventExtra) && m.declared(step) == nil {
 			return mismatchError(i, "step", step)
 		}
 	}

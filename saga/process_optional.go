@@ -16,8 +16,8 @@ const (
 
 // Prefixes of keys in Instance.Extra. The name of a step that was left out follows each. They are stored.
 const (
-	// lateEventExtra holds a late success event until the step is undone. It has the form of an early answer, so that
-	// the move of a tenant translates its personal values.
+	// lateEventExtra holds a late success event until the step is undone; see [lateEventKey]. It has the form of an early
+	// answer, so that the move of a tenant translates its personal values.
 	lateEventExtra = earlyExtra + flow.LateStep
 	// lateResultExtra is set once an undo has been built from a late result. Only that command holds the result.
 	lateResultExtra = "late result:"
@@ -162,7 +162,7 @@ func (t *transition) awaitsLeftOut(next *flow.Step) bool {
 
 // onLeftOutSuccess undoes a step that has succeeded after it was left out. Later steps rely on its absence, so the answer
 // reaches only the undo, and not the instance's state.
-func (t *transition) onLeftOutSuccess(step *stepPlan, s *flow.Step, answer answerPlan) (err error) {
+func (t *transition) onLeftOutSuccess(step *stepPlan, s *flow.Step, answer answerPlan) error {
 	t.note("late", s.Name, t.successText()+", when the step was left out")
 	if !step.undo.isSet() {
 		if !step.canCompensate() {
@@ -172,8 +172,8 @@ func (t *transition) onLeftOutSuccess(step *stepPlan, s *flow.Step, answer answe
 	}
 	t.reopen()
 	if t.in.Event != nil {
-		if t.i.Extra[lateEventExtra+s.Name], err = encodeEarly(t.in.StoredEvent()); err != nil {
-			return fmt.Errorf("saga: store late answer %q: %w", t.in.Event.Type, err)
+		if err := t.keepLateEvent(s.Name); err != nil {
+			return err
 		}
 	}
 	switch {
@@ -212,19 +212,56 @@ func (t *transition) repeatUndo(s *flow.Step, restart bool) {
 	t.rerun(s, flow.Undo, t.m.undoRetry.remaining(s.UndoAttempts))
 }
 
-// stateForUndo returns the instance's state, or a copy with the late event of a step that was left out.
-func (t *transition) stateForUndo(step *stepPlan) (any, error) {
-	text, ok := t.i.Extra[lateEventExtra+step.name]
-	if !ok {
-		return t.i.Data, nil
+// maxLateEvents limits the late events that one step keeps for its undo.
+const maxLateEvents = 10
+
+// lateEventKey returns the key in Instance.Extra of a step's nth late event, counting from 0.
+func lateEventKey(step string, n int) string { return fmt.Sprintf("%s%d_%s", lateEventExtra, n, step) }
+
+// lateEvents returns the late events of a step that was left out, in order.
+func (t *transition) lateEvents(step string) (events []string) {
+	for {
+		text, ok := t.i.Extra[lateEventKey(step, len(events))]
+		if !ok {
+			return events
+		}
+		events = append(events, text)
 	}
-	part, err := t.earlyAnswer(step, text)
+}
+
+// keepLateEvent adds the input to the late events of a step. Each of them may stand for an effect of its own.
+func (t *transition) keepLateEvent(step string) error {
+	n := len(t.lateEvents(step))
+	if n == maxLateEvents {
+		t.reportLate(step, fmt.Sprintf("%s succeeded more than %d times before it was undone", step, n))
+		return nil
+	}
+	text, err := encodeEarly(t.in.StoredEvent())
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("saga: store late answer %q: %w", t.in.Event.Type, err)
+	}
+	t.i.Extra[lateEventKey(step, n)] = text
+	return nil
+}
+
+// stateForUndo returns the instance's state, or a copy with the late events of a step that was left out.
+func (t *transition) stateForUndo(step *stepPlan) (any, error) {
+	events := t.lateEvents(step.name)
+	if len(events) == 0 {
+		return t.i.Data, nil
 	}
 	state, err := t.m.copyState(t.i.Data)
 	if err != nil {
 		return nil, err
 	}
-	return step.answers[part.Event.Type].fold(state, part.Payload, part.Event)
+	for _, text := range events {
+		part, err := t.earlyAnswer(step, text)
+		if err != nil {
+			return nil, err
+		}
+		if state, err = step.answers[part.Event.Type].fold(state, part.Payload, part.Event); err != nil {
+			return nil, err
+		}
+	}
+	return state, nil
 }

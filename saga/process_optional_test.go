@@ -128,6 +128,24 @@ func TestOptionalWait(t *testing.T) {
 	}
 }
 
+func TestUndoOfALeftOutStepSeesEveryLateEvent(t *testing.T) {
+	t.Parallel()
+	collect := func(s shop, e saga.Event[paymentTaken]) shop {
+		s.Receipt += s.paid(e).Receipt
+		return s
+	}
+	def := checkoutWith(func(p *saga.Process[shop]) {
+		p.Steps[1] = saga.Step[shop]{
+			Name: "tip", Optional: true, Do: saga.Wait[shop](), Deadline: time.Hour, Undo: saga.Send(shop.refund),
+			Succeeded: answers{saga.OnKey(payment, collect)},
+		}
+	})
+	ordered(t, def).When(stockReserved{}).WhenDeadline("tip").ThenSends(handOver{}).
+		When(paymentTaken{"812", "a"}).ThenSends(refund{"a"}).
+		When(paymentTaken{"812", "b"}).When(paymentTaken{"812", "c"}).ThenNothing().
+		WhenReply("tip", saga.ReplyDone).ThenSends(refund{"abc"})
+}
+
 func TestLateResultOfALeftOutCallReachesOnlyItsUndo(t *testing.T) {
 	t.Parallel()
 	p := partialProcess()
