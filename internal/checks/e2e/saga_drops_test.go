@@ -115,6 +115,14 @@ func TestDroppedStartsWarnUntilAcceptedOrCorrected(t *testing.T) {
 	place(2, "", v1, v2, v3)
 	wantWarning("")
 	wantColumn(t, pool, "SELECT version::text FROM daybook.sagas ORDER BY 1", "1", "3", "3")
+
+	// An answer that reaches an old instance is not unmatched, although the newest version gives it another key.
+	v4 := awaitPayment("prepay", 4, saga.StartOnEach(newPrepaid), func(saga.Event[apptest.Paid]) string { return "other" })
+	app, _ := runSagaRelease(t, pool, daybook.Config{Logger: log.Logger()}, v1, v3, v4)
+	sendEach(t, t.Context(), app, "1", apptest.Pay{})
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	wantColumn(t, pool, "SELECT key FROM daybook.sagas WHERE state = 'completed'", "1")
+	wantColumn(t, pool, dropCountsSQL)
 }
 
 type remindPayer struct {

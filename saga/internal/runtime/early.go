@@ -62,8 +62,9 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 		if p.latest[key] != last || last != nil && p.hadEffect(last, sent) {
 			continue
 		}
-		if !p.reordered && (!p.answersMayPrecede() || last != nil && !p.doubtsLateEvents()) {
-			if last == nil {
+		matched := p.hasInstance(routed)
+		if !p.reordered && (!p.answersMayPrecede() || matched && !p.doubtsLateEvents()) {
+			if !matched {
 				p.drop(flow.AnswerUnmatched, key, routed.event)
 			}
 			continue
@@ -73,7 +74,7 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 			return fmt.Errorf("saga: store an early event for key %q of %q: %w", key, p.name, err)
 		}
 		encoded.Number = routed.event.Position.Ordinal()
-		if last != nil {
+		if matched {
 			encoded.Kind = store.InputLate
 		}
 		p.early.added[key] = append(p.early.added[key], encoded)

@@ -287,7 +287,7 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 		for _, key := range rt.keys {
 			inst := p.latest[key]
 			if inst == nil {
-				p.noteMissingInstance(rt, key)
+				p.noteMissingInstance(routed, rt, key)
 				continue
 			}
 			if p.predatesRun(routed, inst, seen) {

@@ -106,8 +106,18 @@ func (p *eventPlan) deliverUnmatched(routed *routedEvent, rt *route, seen map[st
 	return nil
 }
 
+// hasInstance reports whether any key of the event has a run. Two versions can give one event different keys.
+func (p *eventPlan) hasInstance(routed *routedEvent) bool {
+	return slices.ContainsFunc(routed.routes, func(rt route) bool {
+		return slices.ContainsFunc(rt.keys, func(key string) bool { return p.latest[key] != nil })
+	})
+}
+
 // noteMissingInstance reports a request to cancel whose key has no instance.
-func (p *eventPlan) noteMissingInstance(rt *route, key string) {
+func (p *eventPlan) noteMissingInstance(routed *routedEvent, rt *route, key string) {
+	if p.hasInstance(routed) {
+		return
+	}
 	p.noteLostRequest(rt, key,
 		"saga: an event of CancelOn has no instance, which has not started or was removed after KeepEnded: check its key, and answer the request manually")
 }

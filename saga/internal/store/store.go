@@ -121,7 +121,7 @@ func RepliesConsumer(saga string) string { return registry.SagaReplies(saga) }
 // Kinds of buffered inputs.
 const (
 	InputEvent = "event"
-	InputLate  = "late" // an early event that follows the end of a run of its key
+	InputLate  = "late" // an early event that has reached another run, usually an ended one of its key
 	InputReply = "reply"
 	InputTimer = "timer"
 )
