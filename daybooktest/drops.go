@@ -2,9 +2,14 @@ package daybooktest
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
@@ -12,17 +17,36 @@ import (
 const logDropsTimeout = 2 * time.Second
 
 // FailOnDrops makes the test fail, at its end, if a saga has dropped a start event, a delayed command or an answer. By
-// default these are only logged. Config.Accept exempts a saga that drops events on purpose.
+// default these are only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
+// exempts a saga that drops events on purpose.
 //
 // A start event is dropped only while an earlier instance runs, so send overlapping commands before you call [App.Settle].
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		if err := a.reportDrops(settleTimeout, t.Errorf); err != nil {
+		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}
 	})
+}
+
+// failForEarlyAnswers finds a wrong key, which an App reports only after it has kept the answer for a day.
+func (a *App) failForEarlyAnswers(t testing.TB) error {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	all, err := shapecheck.ListEarlyAnswers(ctx, a.Pool, a.Describe().Schema)
+	for _, early := range all {
+		found := []finding.Finding{flow.AnswerUnmatched.Finding(early.Saga, early.Count)}
+		if a.cfg != nil {
+			finding.Accept(found, slices.Concat(a.cfg.Accept, a.cfg.Sagas.Accept))
+		}
+		if !found[0].Accepted {
+			t.Errorf("daybooktest: saga %q has answers for the keys %q, which have no instance: %s", early.Saga, early.Keys, found[0].Remedy)
+		}
+	}
+	return err
 }
 
 // logDrops shows the drops at the end of a test whose own logger has received the warnings.

@@ -184,9 +184,14 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 		"flow start 2", "no-target target 3", "paused start 2", "remind delayed 1")
 	wantColumn(t, app.Pool, "SELECT saga FROM daybook.saga_history WHERE text = 'order.paid, after the instance had ended'", "ends")
 
+	sendEach(t, ctx, app.App, "for-nobody", apptest.Pay{})
+	app.Settle(t)
 	tb := &endingTB{TB: t}
 	app.FailOnDrops(tb)
 	tb.end()
+	if want := `saga "paused" has answers for the keys ["nobody"]`; !strings.Contains(tb.errors, want) {
+		t.Errorf("FailOnDrops reports %q, want %q", tb.errors, want)
+	}
 	if !strings.Contains(tb.errors, `saga "remind" has dropped 1 delayed command`) || strings.Contains(tb.errors, `"flow"`) {
 		t.Errorf("FailOnDrops reports %q, want the drops that are not accepted", tb.errors)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
-// This file has the statements with which a rehearsal or an adoption reads the instances of sagas.
+// This file has the statements with which a rehearsal reads the instances of sagas.
 
 // instanceColumns ends with the names of a flow's timers, which begin with [flow.TimerPrefix].
 var instanceColumns = `s.saga, s.key, s.run, s.version, s.state, s.stuck, s.stuck_step, s.content_type, s.data, s.progress,
@@ -42,7 +42,3 @@ SELECT d.key, d.event, d.position, d.started_by, d.began
 
 // MovedStartsSQL selects the IDs of up to $2 start events whose unfinished instances have no position. $1 is a tenant or empty.
 const MovedStartsSQL = `SELECT started_by::text FROM {schema}.sagas WHERE ended_at IS NULL AND began = 0 AND $1::text IN ('', tenant) LIMIT $2`
-
-// EarlyAnswersSQL selects each saga whose answers wait for a start event, with their count and their latest keys.
-const EarlyAnswersSQL = `
-SELECT saga, count(*), (array_agg(key ORDER BY input DESC))[:10] FROM {schema}.saga_inputs WHERE run = 0 AND kind = 'event' GROUP BY saga`

@@ -4,8 +4,6 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -13,15 +11,11 @@ import (
 // LogEarlyAnswers warns of the answers in an adopted store that wait for the start of their instance. An adoption copies
 // nothing of sagas, and cannot wait for a start that may never come.
 func LogEarlyAnswers(ctx context.Context, db pgsql.DB, schema string, logger *slog.Logger) {
-	rows, _ := db.Query(ctx, pgsql.Expand(shapecheck.EarlyAnswersSQL, schema))
-	var saga string
-	var count int64
-	var keys []string
-	_, err := pgx.ForEachRow(rows, []any{&saga, &count, &keys}, func() error {
+	all, err := shapecheck.ListEarlyAnswers(ctx, db, schema)
+	for _, early := range all {
 		logger.Warn("daybook: adoption: answers that precede their start events stay in the old store: if such an instance starts, use `daybook saga answer`",
-			"saga", saga, "count", count, "latest_keys", keys)
-		return nil
-	})
+			"saga", early.Saga, "count", early.Count, "latest_keys", early.Keys)
+	}
 	if err != nil {
 		logger.Warn("daybook: adoption: looking for answers that precede their start events failed", "error", err.Error())
 	}
