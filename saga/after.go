@@ -213,8 +213,10 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 		r.fx.Ignored++
 	case in.Event != nil && len(m.keys[in.Event.Type]) > 0 && s == nil:
 		m.end(r, "not sent: "+in.Event.Type)
+	case in.Event != nil && len(m.keys[in.Event.Type]) == 0 && (s != nil || !m.repeatsCommand(r)):
+		r.ignore("", flow.RunningPrefix+in.Event.Type)
 	case in.Event != nil:
-		r.fx.Duplicate = s == nil && m.repeatsCommand(r)
+		r.fx.Duplicate = true
 		r.ignore("", "late or duplicate event: "+in.Event.Type)
 	case in.Reply != nil:
 		m.onReply(r, s)

@@ -38,11 +38,12 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 	case StartDropped:
 		noun = "start event"
 		reason = "an instance with the same key was running"
-		f.Remedy = "give each event its own instance with saga.StartOnEach, or with saga.StartOnKey and a key of its own"
+		f.Remedy = "give each event its own instance with saga.StartOnEach, or with saga.StartOnKey and a key of its own; then request the dropped work again"
 	case DelayedDropped:
 		noun = "delayed command"
 		reason = "another one had the same key"
-		f.Remedy = "give each command a key of its own with saga.KeyedBy, and let Unless return that key"
+		f.Remedy = "give each command a key of its own with saga.KeyedBy, and let Unless return that key; " +
+			"it then no longer cancels the commands that already wait, and the dropped ones are not sent"
 	case TargetMissing:
 		noun = "delayed command"
 		reason = "saga.When returned no target"

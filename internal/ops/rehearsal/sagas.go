@@ -210,7 +210,11 @@ func (s *sagaResult) describe(v sagaVersion, accept []string) Part {
 	if s.Affected > 0 {
 		slices.Sort(s.Keys)
 		s.Summary = fmt.Sprintf("%d of %d unfinished instances are stranded%s; %s", s.Affected, s.Checked, s.examples(), s.cause)
-		s.flag(sagaStranded, "register this version unchanged until its instances have finished", accept)
+		remedy := "register this version unchanged until its instances have finished"
+		if s.machine != nil && s.machine.Kind() == "after" { // it has no versions
+			remedy = "keep the definition until these commands are sent, unless their targets refuse those that no longer apply"
+		}
+		s.flag(sagaStranded, remedy, accept)
 	}
 	return s.Part
 }

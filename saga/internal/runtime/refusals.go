@@ -68,7 +68,7 @@ func (sg *Saga) logRefusals(results []commandResult) {
 		f := finding.Finding{
 			Code: "saga-commands-refused", Subject: sg.name,
 			Cause: fmt.Sprintf("the last %d commands %s of saga %q were all refused", series.length, command.Type, sg.name),
-			Remedy: "check the command and its target, which for an aggregate is its ID, as in e.Stream.ID, and not the name of its stream; " +
+			Remedy: "check the command and its target; for an aggregate, saga.When returns only its ID, as in e.Stream.ID, and Daybook adds the category; " +
 				"`" + safetext.Command("daybook command show %s", command.ID.String()) + "` has the reason of the last refusal",
 		}
 		f.Accepted = sg.accepts(f)
