@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -48,7 +47,7 @@ func (sg *Saga) cleanPage(ctx context.Context, conn *pgxpool.Conn) (more bool, _
 		sg.Store.ExpireEarly(b, keepEarly, kept, cleanLimit, func(e store.Expired) {
 			expired++
 			if in, _, err := e.Decode(); err == nil && in.Event != nil && e.Unmatched {
-				t.drop(flow.AnswerUnmatched, e.Key, in.Event)
+				t.dropUnmatched(e.Key, e.Kind == store.InputPersonal, in.Event)
 			}
 		})
 	}

@@ -33,6 +33,14 @@ func (t *txn) drop(cause flow.DropCause, key string, e *eventstore.RecordedEvent
 	t.drops = append(t.drops, drop{t.dropKind(cause, e.Type), key, e.ID})
 }
 
+// dropUnmatched counts an answer whose key has no instance. It keeps a personal key out of the log.
+func (t *txn) dropUnmatched(key string, isPersonal bool, e *eventstore.RecordedEvent) {
+	if isPersonal {
+		key = "(personal)"
+	}
+	t.drop(flow.AnswerUnmatched, key, e)
+}
+
 func (t *txn) saveDrops(b *pgx.Batch) {
 	kinds := make([]sagadrops.Kind, len(t.drops))
 	for n, d := range t.drops {

@@ -63,9 +63,10 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 			continue
 		}
 		matched := p.hasInstance(routed)
-		if !p.reordered && (!p.answersMayPrecede() || matched && !p.doubtsLateEvents()) {
+		isPersonal := p.isPersonalKey(routed, key)
+		if !p.reordered && (isPersonal || !p.answersMayPrecede() || matched && !p.doubtsLateEvents()) {
 			if !matched {
-				p.drop(flow.AnswerUnmatched, key, routed.event)
+				p.dropUnmatched(key, isPersonal, routed.event)
 			}
 			continue
 		}
@@ -74,7 +75,10 @@ func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, s
 			return fmt.Errorf("saga: store an early event for key %q of %q: %w", key, p.name, err)
 		}
 		encoded.Number = routed.event.Position.Ordinal()
-		if matched {
+		switch {
+		case isPersonal:
+			encoded.Kind = store.InputPersonal
+		case matched:
 			encoded.Kind = store.InputLate
 		}
 		p.early.added[key] = append(p.early.added[key], encoded)

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -36,6 +37,21 @@ func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, id store.ID, state
 	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Owner: id.Owner(sg.name), Tenant: state.Tenant, Derived: true})
 	state.Data = delayed.WithCommandData(data)
 	return err
+}
+
+// isPersonalKey reports whether a key of an event derives from a personal value. An erasure would not reach that key.
+func (sg *Saga) isPersonalKey(routed *routedEvent, key string) bool {
+	if !personal.IsEnvelope(routed.event.Data) {
+		return false
+	}
+	var erased route
+	err := sg.safely(func() (err error) {
+		part := routed.routeFor(sg.newest).EventPart
+		part.Payload = personal.Erase(part.Payload)
+		erased, err = sg.routeIn(sg.newest, part)
+		return err
+	})
+	return err != nil || !slices.Contains(erased.keys, key)
 }
 
 // checkOwner returns an error if data was encrypted for another instance.

@@ -26,7 +26,7 @@ type startedRun struct {
 
 // applyPreceding delivers or drops an early event that precedes the start of a new run.
 func (p *eventPlan) applyPreceding(ctx context.Context, run startedRun, stored store.Input, index int, seen map[store.Delivery]bool) error {
-	run.first = run.first && stored.Kind != store.InputLate
+	run.first = run.first && stored.Kind == store.InputEvent
 	p.early.used[run.Key] = append(p.early.used[run.Key], stored.Number)
 	admitted := false
 	in, _, err := stored.Decode()

@@ -71,11 +71,11 @@ type Expired struct {
 
 // ExpireEarly removes up to limit early events, and passes each to expired. It spares those that follow an unprocessed
 // event. Of the others it spares the last kept, until the saga has processed the log for retention after their arrival.
-// Call it after [Store.Clean].
+// That excludes those with a personal key. Call it after [Store.Clean].
 func (s Store) ExpireEarly(b *pgx.Batch, retention time.Duration, kept, limit int, expired func(Expired)) {
 	b.Queue(s.sql(expireEarlySQL), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga), kept).Query(func(rows pgx.Rows) error {
 		var e Expired
-		_, err := pgx.ForEachRow(rows, []any{&e.Key, &e.Body, &e.Unmatched}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&e.Key, &e.Kind, &e.Body, &e.Unmatched}, func() error {
 			expired(e)
 			return nil
 		})
@@ -85,14 +85,13 @@ func (s Store) ExpireEarly(b *pgx.Batch, retention time.Duration, kept, limit in
 
 var expireEarlySQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
-oldest AS MATERIALIZED (
-  SELECT x.ctid AS at, x.input, x.arrived_at FROM {schema}.saga_inputs x
-   WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe) ORDER BY x.input LIMIT $4),
 due AS MATERIALIZED (
-  SELECT at FROM oldest
-   WHERE arrived_at < (SELECT least(coalesce($2::timestamptz, clock_timestamp()), ` + eventlog.NextTimeSQL("safe.upto", "") + `) FROM safe) - $3::interval
-      OR input <= (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe)
-                    ORDER BY x.input DESC OFFSET $6 LIMIT 1))
-DELETE FROM {schema}.saga_inputs i
- WHERE i.ctid = ANY (ARRAY(SELECT x.ctid FROM {schema}.saga_inputs x WHERE x.ctid = ANY (ARRAY(TABLE due)) FOR UPDATE SKIP LOCKED))
-RETURNING i.key, i.body, i.kind = 'event' AND NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = i.key OFFSET 0)`
+  SELECT e.ctid AS at FROM {schema}.saga_inputs e
+   WHERE e.saga = $1 AND e.run = 0 AND e.input <= (SELECT upto FROM safe)
+     AND (e.kind = 'personal'
+          OR e.arrived_at < (SELECT least(coalesce($2::timestamptz, clock_timestamp()), ` + eventlog.NextTimeSQL("safe.upto", "") + `) - $3::interval FROM safe)
+          OR e.input <= (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.run = 0 AND x.input <= (SELECT upto FROM safe)
+                          ORDER BY x.input DESC OFFSET $6 LIMIT 1))
+   ORDER BY e.input LIMIT $4 FOR UPDATE OF e SKIP LOCKED)
+DELETE FROM {schema}.saga_inputs i WHERE i.ctid = ANY (ARRAY(TABLE due))
+RETURNING i.key, i.kind, i.body, i.kind <> 'late' AND NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = i.key OFFSET 0)`

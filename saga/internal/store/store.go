@@ -120,10 +120,11 @@ func RepliesConsumer(saga string) string { return registry.SagaReplies(saga) }
 
 // Kinds of buffered inputs.
 const (
-	InputEvent = "event"
-	InputLate  = "late" // an early event that has reached another run, usually an ended one of its key
-	InputReply = "reply"
-	InputTimer = "timer"
+	InputEvent    = "event"
+	InputLate     = "late"     // an early event that has reached another run, usually an ended one of its key
+	InputPersonal = "personal" // an early event whose key derives from a personal value
+	InputReply    = "reply"
+	InputTimer    = "timer"
 )
 
 // TimerQueue returns the name of a saga's timer queue.
