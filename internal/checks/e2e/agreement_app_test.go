@@ -51,6 +51,8 @@ type errandCommand struct {
 	step   string
 	undo   bool
 	intent int
+
+	previous uuid.UUID // the ID of the intent before
 }
 
 func (c errandCommand) String() string {
@@ -113,6 +115,25 @@ func (a *errandApp) decide(c errandCommand, err error) {
 }
 
 func (a *errandApp) holds(id uuid.UUID) bool { return a.gate.started(id) != nil && !a.decided[id] }
+
+// wasReplaced reports whether c is an undo that never ran, because a late answer closed it and another followed.
+func (a *errandApp) wasReplaced(c errandCommand) bool {
+	return c.undo && c.id != uuid.Nil && a.gate.started(c.id) == nil && livetest.QueryValue[bool](a.t, a.Pool, `
+SELECT EXISTS (SELECT FROM daybook.saga_commands c JOIN daybook.saga_commands later USING (saga, key, run, step, direction, undoes)
+                 JOIN daybook.saga_history h USING (saga, key, run, step)
+                WHERE c.command = $1 AND c.closed AND later.intent > c.intent AND h.kind = 'late')`, c.id)
+}
+
+// storedWork returns what the handler of c would have received.
+func (a *errandApp) storedWork(c errandCommand) *heldWork {
+	w := new(heldWork)
+	for _, data := range livetest.QueryColumn[[]byte](a.t, a.Pool, "SELECT data FROM daybook.saga_commands WHERE command = $1 AND type = 'work.do'", c.id) {
+		var payload doWork
+		a.must(eventstore.Msgpack.Unmarshal(data, &payload))
+		w.payload = payload
+	}
+	return w
+}
 
 // advance moves the clock, and lets the App react at each due time.
 func (a *errandApp) advance(d time.Duration) {
@@ -197,6 +218,7 @@ func (in *errandInstance) nextCommand(step string, undo bool) errandCommand {
 	for _, earlier := range in.commands {
 		if earlier.step == step && earlier.undo == undo {
 			c.intent++
+			c.previous = earlier.id
 		}
 	}
 	direction := flow.Do

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
@@ -37,6 +38,7 @@ type errandInput struct {
 	// instead, if set, replaces deliver when the scenario says that it cannot know the event's cause.
 	instead func(*sagatest.Scenario)
 	outcome errandOutcome
+	isTime  bool
 }
 
 // An App runs many instances on seeded inputs, one input per instance and round. A scenario then gets the inputs of each
@@ -110,7 +112,7 @@ func (a *errandApp) play(rng *rand.Rand) {
 func (a *errandApp) pass(all []*errandInstance, d time.Duration) {
 	a.advance(d)
 	for _, in := range all {
-		in.trace = append(in.trace, errandInput{text: d.String(), deliver: func(s *sagatest.Scenario) { s.After(d) }})
+		in.trace = append(in.trace, errandInput{text: d.String(), isTime: true, deliver: func(s *sagatest.Scenario) { s.After(d) }})
 	}
 	a.observe()
 }
@@ -229,10 +231,14 @@ func (a *errandApp) finish(in *errandInstance, c errandCommand, err error) {
 	in.trace = append(in.trace, errandInput{text: fmt.Sprintf("%s returns %v", c, err), deliver: deliver})
 }
 
-// checkExecuted requires that a handler has received every command of the history, except those that were undone at once.
+// checkExecuted requires that a handler has received every command of the history, except those that were undone at once,
+// and the undos that a late answer has replaced.
 func (a *errandApp) checkExecuted(in *errandInstance) {
 	for _, input := range in.trace {
 		for _, c := range input.outcome.sent {
+			if a.wasReplaced(c) {
+				continue
+			}
 			undone := c.step == "probe" && !c.undo
 			if executed := a.gate.started(c.id) != nil; executed == undone {
 				a.t.Errorf("%s: %s was sent after %s; got executed = %t, want %t", in.ref.Key, c, input.text, executed, !undone)
@@ -253,7 +259,7 @@ func (a *errandApp) replay(in *errandInstance) {
 				delivering = true
 				reached.deliver(s)
 				delivering = false
-				a.expect(s, reached.outcome)
+				a.expect(s, in, *reached)
 			}
 		})
 		if failure == "" {
@@ -272,10 +278,22 @@ func (a *errandApp) replay(in *errandInstance) {
 	}
 }
 
-func (a *errandApp) expect(s *sagatest.Scenario, o errandOutcome) {
+func (a *errandApp) expect(s *sagatest.Scenario, in *errandInstance, input errandInput) {
+	parts, err := in.definition.Parts()
+	a.must(err)
+	o := input.outcome
 	var executed []any
 	for _, c := range o.sent {
-		switch w := a.gate.started(c.id); {
+		// A process replaces an undo when the dispatcher has refused it, or by a timer.
+		if a.wasReplaced(errandCommand{id: c.previous, undo: c.undo}) && parts.Machine.Kind() == "process" && !input.isTime {
+			s.ThenSends(executed...).WhenReply(c.step, saga.ReplyRefused)
+			executed = nil
+		}
+		w := a.gate.started(c.id)
+		if a.wasReplaced(c) {
+			w = a.storedWork(c)
+		}
+		switch {
 		case w == nil:
 		case w.payload != nil:
 			executed = append(executed, w.payload)
