@@ -100,8 +100,14 @@ var queuedCommands = feature{
 		t.catchUp()
 		livetest.Exec(t, s.pool, "DELETE FROM daybook.outbox WHERE first_position IN (SELECT position FROM daybook.queued_commands WHERE id = ANY ($1))",
 			[]uuid.UUID{t.commands["bad for now"], t.commands[heldBackTask], t.commands[pausedTask]})
+		// The shop sets Attempts, under which the dispatcher records no pause.
+		livetest.Exec(t, t.shop().pool, "UPDATE daybook.operations SET pauses = 1, paused = '1 hour' WHERE id = $1", t.commands["bad for now"])
 	},
 	read: func(t *tenant) {
+		const pauses = "SELECT pauses || ' of ' || paused FROM daybook.operations WHERE id = $1 AND finished_at IS NULL AND pauses > 0"
+		for _, text := range livetest.QueryColumn[string](t, t.shop().pool, pauses, t.commands["bad for now"]) {
+			t.note("requested pauses", text, nil)
+		}
 		for _, name := range []string{"bad for now", heldBackTask, pausedTask, "keyed"} {
 			t.noteOperation(name)
 		}

@@ -42,6 +42,9 @@ var schedules = feature{
 		}
 		t.outside.advanceTo(0)
 		t.pauseAfterFailure("invoice", t.storedName())
+		// A real change of Cron would need a second release of the whole shop.
+		livetest.Exec(t, t.shop().pool, `UPDATE daybook.schedules SET former_calendars = $2::text::jsonb WHERE job = 'invoice' AND tenant = $1`,
+			t.storedName(), `[{"cron": "0 5 * * *", "zone": "UTC", "until": "2020-01-01T00:00:00Z"}]`)
 		if t.shard == "s1" {
 			t.pauseAfterFailure("report", "")
 		}
@@ -54,6 +57,10 @@ var schedules = feature{
 		}
 		if t.isPaused("invoice", t.storedName()) {
 			t.note("pause", "in force", nil)
+		}
+		const former = "SELECT c ->> 'cron' FROM daybook.schedules, jsonb_array_elements(former_calendars) c WHERE job = 'invoice' AND tenant = $1"
+		for _, cron := range livetest.QueryColumn[string](t, t.shop().pool, former, t.storedName()) {
+			t.note("former cron", cron, nil)
 		}
 	},
 	proceed: func(t *tenant) {
