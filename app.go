@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -44,7 +45,7 @@ type App struct {
 
 	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
 	sealed bool
-	wiring wiring
+	wiring wiring.Program
 
 	loggedFindings sync.Map // the IDs of the findings that were logged
 	viewAudits     viewcheck.Audits
@@ -77,12 +78,12 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	cfg.setDefaults()
 	a := &App{pool: pool, cfg: cfg, opening: make(chan struct{}, 1)}
 	a.checkWiring = sync.OnceValue(a.seal)
-	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
+	a.wiring = wiring.Program{Inboxes: map[string]*inbox.Inbox{}}
 	a.register(a.attachTelemetry)
 
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger, FieldClock: cfg.Clock} // deadlines use real time
 	a.bus = bus.New(busConfig)                                                                                      // a fallback, in case the middleware is invalid
-	a.register(func(*wiring) (err error) {
+	a.register(func(*wiring.Program) (err error) {
 		if i := slices.IndexFunc(cfg.Middleware, func(m bus.Middleware) bool { return m == nil }); i >= 0 {
 			return fmt.Errorf("Config.Middleware: middleware %d is nil: remove it", i+1)
 		}
@@ -125,19 +126,12 @@ func (a *App) Describe() appview.App {
 	}
 }
 
-func (a *App) projectionNames() (names []string) {
-	for _, p := range a.wiring.projections() {
-		names = append(names, p.ConsumerRef().Name)
-	}
-	return names
-}
-
 func (a *App) findAggregate(category string) (appview.Aggregate, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, r := range a.wiring.aggregates {
-		if r.category == category {
-			return r.view, true
+	for _, r := range a.wiring.Aggregates {
+		if r.Category == category {
+			return r.View, true
 		}
 	}
 	return appview.Aggregate{}, false

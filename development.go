@@ -102,7 +102,7 @@ func (a *App) program() edits.Program {
 	for _, claim := range a.claims() {
 		p.Names = append(p.Names, claim.Name)
 	}
-	if a.wiring.publishes {
+	if a.wiring.Publishes {
 		p.Names = append(p.Names, edits.Relay)
 	}
 	return p
@@ -111,8 +111,8 @@ func (a *App) program() edits.Program {
 // recompute replaces everything that the code derives from events. The body of a function cannot be compared with that of
 // the last build, so any of it may be out of date.
 func (a *App) recompute(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, head eventstore.Position) error {
-	for _, r := range a.wiring.aggregates {
-		if _, err := store.Snapshots().DeleteCategory(ctx, r.category); err != nil {
+	for _, r := range a.wiring.Aggregates {
+		if _, err := store.Snapshots().DeleteCategory(ctx, r.Category); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (a *App) recompute(ctx context.Context, pool *pgxpool.Pool, store *postgres
 }
 
 func (a *App) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
-	subjects, err := inspectAll(a.wiring.projections())
+	subjects, err := inspectAll(a.wiring.Projections())
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (a *App) startSagas(ctx context.Context, pool *pgxpool.Pool, head eventstor
 	if err != nil {
 		return err
 	}
-	for name, definitions := range a.wiring.sagaVersions() {
+	for name, definitions := range a.wiring.SagaVersions() {
 		i := slices.IndexFunc(installed, func(s admin.Installed) bool { return s.Name == name })
 		if i < 0 {
 			err = saga.Schema(a.cfg.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
@@ -203,15 +203,6 @@ func (a *App) startSagas(ctx context.Context, pool *pgxpool.Pool, head eventstor
 		}
 	}
 	return nil
-}
-
-// sagaVersions returns the definitions of each saga.
-func (w *wiring) sagaVersions() map[string][]saga.Definition {
-	byName := map[string][]saga.Definition{}
-	for _, d := range w.sagas {
-		byName[d.Name()] = append(byName[d.Name()], d)
-	}
-	return byName
 }
 
 // withDefaultStart makes the versions of a saga start from now, unless one of them declares its start.

@@ -78,7 +78,7 @@ func (a *App) strandedSagas(ctx context.Context, pool *pgxpool.Pool, edit *edits
 			found = append(found, unregisteredFinding(s.Name))
 		}
 	}
-	byName := a.wiring.sagaVersions()
+	byName := a.wiring.SagaVersions()
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		var own []int
 		for _, d := range byName[name] {

@@ -19,8 +19,8 @@ import (
 func (a *App) EventTable(name string, version int, more ...*eventstore.Catalog) projection.Named {
 	ref := consumer.Ref{Store: a.cfg.Schema, Name: name, Version: version}
 	table := projection.NewEventTable(eventtable.New(ref, a.cfg.Logger, func() (sources []eventtable.Source) {
-		for _, r := range a.wiring.aggregates { // the first use of the table follows the end of registration
-			sources = append(sources, eventtable.Source{Category: r.category, Events: r.events})
+		for _, r := range a.wiring.Aggregates { // the first use of the table follows the end of registration
+			sources = append(sources, eventtable.Source{Category: r.Category, Events: r.Events})
 		}
 		for _, events := range more {
 			sources = append(sources, eventtable.Source{Events: events})
@@ -28,6 +28,6 @@ func (a *App) EventTable(name string, version int, more ...*eventstore.Catalog) 
 		return sources
 	}))
 	a.Project(table)
-	a.wiring.eventTables = append(a.wiring.eventTables, name)
+	a.wiring.EventTables = append(a.wiring.EventTables, name)
 	return table
 }

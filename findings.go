@@ -68,7 +68,7 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 	}
 	found, err := a.refreshFindings(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
 	drops, dropsErr := sagadrops.Findings(ctx, a.pool, a.cfg.Schema)
-	drops = slices.DeleteFunc(drops, func(f Finding) bool { return !a.wiring.hasSaga(f.Subject) })
+	drops = slices.DeleteFunc(drops, func(f Finding) bool { return !a.wiring.HasSaga(f.Subject) })
 	finding.Accept(drops, a.cfg.Sagas.Accept)
 	return append(found, drops...), errors.Join(err, dropsErr)
 }
@@ -121,7 +121,7 @@ func (a *App) watchFindings(ctx context.Context) error {
 	if workers := a.opened.Load().pool; workers != nil {
 		pool, audits = workers.Background, a.auditKinds()
 	}
-	views, _ := inspectAll(a.wiring.projections()) // the definitions were validated at start
+	views, _ := inspectAll(a.wiring.Projections()) // the definitions were validated at start
 	for kinds := audits; ctx.Err() == nil; {       // the start-up checks have just run
 		if err := a.reviewFindings(ctx, pool, kinds); err != nil && ctx.Err() == nil {
 			a.cfg.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
@@ -211,19 +211,19 @@ func (a *App) findingStore(pool *pgxpool.Pool) findingstore.Store {
 // wiringHash identifies a release by the stored names that it registers. All roles of a release have the same hash.
 func (a *App) wiringHash() string {
 	names := a.bus.Types()
-	for _, r := range a.wiring.aggregates {
-		names = append(names, "aggregate "+r.category)
+	for _, r := range a.wiring.Aggregates {
+		names = append(names, "aggregate "+r.Category)
 	}
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		names = append(names, "projection "+p.ConsumerRef().String())
 	}
-	for _, d := range a.wiring.sagas {
+	for _, d := range a.wiring.Sagas {
 		names = append(names, "saga "+d.Name())
 	}
-	for _, j := range a.wiring.jobs {
+	for _, j := range a.wiring.Jobs {
 		names = append(names, "job "+j.Name)
 	}
-	for _, r := range a.wiring.routes {
+	for _, r := range a.wiring.Routes {
 		names = append(names, "topic "+r.Topic)
 	}
 	slices.Sort(names)
@@ -233,8 +233,8 @@ func (a *App) wiringHash() string {
 // brokerFindings reports the broker settings under which an inbox can lose messages. It is an audit, so that a process
 // starts while its broker is unavailable.
 func (a *App) brokerFindings(ctx context.Context, _ *pgxpool.Pool) (all []Finding, err error) {
-	for _, name := range slices.Sorted(maps.Keys(a.wiring.inboxes)) {
-		found, inboxErr := a.wiring.inboxes[name].Findings(ctx)
+	for _, name := range slices.Sorted(maps.Keys(a.wiring.Inboxes)) {
+		found, inboxErr := a.wiring.Inboxes[name].Findings(ctx)
 		err = errors.Join(err, inboxErr)
 		for _, f := range found { // inboxes on one topic share a finding
 			all = broker.Merge(all, f)

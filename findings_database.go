@@ -59,7 +59,7 @@ func (a *App) privilegeFindings(ctx context.Context, pool *pgxpool.Pool) ([]Find
 
 // accessFindings reports the tables and SQL views of projections that show readers the wrong rows, or deny them access.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	names := a.projectionNames()
+	names := a.wiring.ProjectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}

@@ -26,7 +26,7 @@ func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 // share one key.
 func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	found, err := erasure.New(pool, a.cfg.Schema).Findings(ctx)
-	if err != nil || !a.wiring.needsKeys {
+	if err != nil || !a.wiring.NeedsKeys {
 		return found, err
 	}
 	type key struct {

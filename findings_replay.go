@@ -29,7 +29,7 @@ func (a *App) watchReplays(ctx context.Context, pool *pgxpool.Pool, r *runtime) 
 }
 
 func (a *App) purity(pool *pgxpool.Pool) viewcheck.Purity {
-	subjects, _ := inspectAll(a.wiring.projections()) // validated with the wiring
+	subjects, _ := inspectAll(a.wiring.Projections()) // validated with the wiring
 	return viewcheck.Purity{Checker: a.replayChecker.Load(), Log: eventlog.Reader{DB: pool, Schema: a.cfg.Schema}, Subjects: subjects}
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -19,12 +18,12 @@ import (
 // sagaFindings reports the sagas that this App will not advance. They are not errors, because a rolled-back release
 // must be able to start.
 func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	if !a.cfg.hasRole(Sagas) && len(a.wiring.sagas) == 0 {
+	if !a.cfg.hasRole(Sagas) && len(a.wiring.Sagas) == 0 {
 		return nil, nil
 	}
 	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
 	for _, s := range installed {
-		switch registered := slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
+		switch registered := slices.ContainsFunc(a.wiring.Sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
 		case registered && s.Retired:
 			found = append(found, Finding{
 				Code: "saga-retired", Subject: s.Name, AfterRollback: true,
@@ -52,7 +51,7 @@ func unregisteredFinding(name string) Finding {
 // no rollback explains that. A higher version belongs to a newer release, whose processes may be running.
 func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	registered := map[string][]int{}
-	for _, d := range a.wiring.sagas {
+	for _, d := range a.wiring.Sagas {
 		if parts, _ := d.Parts(); parts.Machine != nil { // a reactor has no instances
 			registered[d.Name()] = append(registered[d.Name()], d.Version())
 		}
@@ -111,14 +110,5 @@ func outdatedFinding(name string, own, newest int, missing []int) Finding {
 
 // stepFindings reports sagas whose steps, calls or awaited events were changed while instances were unfinished.
 func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	return shapecheck.ChangedSagas(ctx, pool, a.cfg.Schema, a.wiring.sagaParts())
-}
-
-// sagaParts returns the compiled definitions. The wiring must be valid.
-func (w *wiring) sagaParts() []flow.Parts {
-	all := make([]flow.Parts, len(w.sagas))
-	for n, d := range w.sagas {
-		all[n], _ = d.Parts()
-	}
-	return all
+	return shapecheck.ChangedSagas(ctx, pool, a.cfg.Schema, a.wiring.SagaParts())
 }

@@ -9,10 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -57,13 +57,13 @@ func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fi
 	builds := map[string][]string{} // by category
 	row, err := shapes.Load(ctx, "stale snapshots", &builds)
 	var changed bool
-	for _, r := range a.wiring.aggregates {
-		f, known := a.staleFinding(r.category), builds[r.category]
+	for _, r := range a.wiring.Aggregates {
+		f, known := a.staleFinding(r.Category), builds[r.Category]
 		if slices.Contains(known, report.BuildID()) {
 			found = append(found, f...)
 		} else if _, discovered := a.loggedFindings.Load(f[0].ID()); discovered {
 			found, changed = append(found, f...), true
-			builds[r.category] = append(known[max(len(known)+1-maxStaleBuilds, 0):], report.BuildID())
+			builds[r.Category] = append(known[max(len(known)+1-maxStaleBuilds, 0):], report.BuildID())
 		}
 	}
 	if err != nil || !changed {
@@ -89,28 +89,25 @@ func (a *App) staleFinding(category string) []Finding {
 // auditSnapshots compares a few snapshots of each aggregate type with a replay. If one differs, it discards all
 // snapshots of that type. It returns no findings, because staleFindings reports them.
 func (a *App) auditSnapshots(ctx context.Context, pool *pgxpool.Pool) (_ []Finding, errs error) {
-	for _, r := range a.wiring.aggregates {
+	for _, r := range a.wiring.Aggregates {
 		stale, err := a.auditSnapshotsOf(ctx, pool, r)
 		if errs = errors.Join(errs, err); stale {
-			errs = errors.Join(errs, a.reportStale(ctx, pool, r.category))
+			errs = errors.Join(errs, a.reportStale(ctx, pool, r.Category))
 		}
 	}
 	return nil, errs
 }
 
-func (a *App) auditSnapshotsOf(ctx context.Context, pool *pgxpool.Pool, r registeredAggregate) (stale bool, err error) {
-	ids, err := shapecheck.SnapshotIDs(ctx, pool, a.cfg.Schema, r.category)
+func (a *App) auditSnapshotsOf(ctx context.Context, pool *pgxpool.Pool, r wiring.Aggregate) (stale bool, err error) {
+	ids, err := shapecheck.SnapshotIDs(ctx, pool, a.cfg.Schema, r.Category)
 	if err != nil {
 		return false, err
 	}
 	limited, cancel := context.WithTimeout(ctx, snapshotAuditTime)
 	defer cancel()
-	keeper := r.repository.(interface {
-		Snapshots() *aggregate.SnapshotKeeper
-	}).Snapshots()
 	// A stream that is too long, or that a later release has written, must not keep the other findings from being stored.
-	if stale, err = keeper.Audit(limited, ids...); err != nil && limited.Err() == nil {
-		a.cfg.Logger.Warn("daybook: a snapshot could not be audited", "category", r.category, "error", err.Error())
+	if stale, err = r.Snapshots.Audit(limited, ids...); err != nil && limited.Err() == nil {
+		a.cfg.Logger.Warn("daybook: a snapshot could not be audited", "category", r.Category, "error", err.Error())
 	}
 	return stale, ctx.Err()
 }

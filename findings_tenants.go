@@ -16,7 +16,7 @@ import (
 
 // tenantFindings reports the projections whose tables may mix the rows of tenants, or show them to the wrong readers.
 func (a *App) tenantFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	names := a.projectionNames()
+	names := a.wiring.ProjectionNames()
 	if !a.cfg.Tenants || len(names) == 0 {
 		return nil, nil
 	}
@@ -47,7 +47,7 @@ func (a *App) tenantFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 				Remedy: "in a new Version, list its Tables and store Metadata.Tenant in that column of each; accept this finding if the projection is global",
 			})
 		}
-		if len(tables) > 0 && !b.IsWindow() && !slices.Contains(a.wiring.eventTables, b.Name) {
+		if len(tables) > 0 && !b.IsWindow() && !slices.Contains(a.wiring.EventTables, b.Name) {
 			handlers = append(handlers, b.Name)
 		}
 	}
@@ -72,7 +72,7 @@ func (a *App) tableFindings(b versions.Build, t versions.TenantTable) (found []F
 			Remedy: "call App.Migrate with that setting, as the table's owner",
 		})
 	}
-	if !t.Indexed && b.Role == versions.Active && slices.Contains(a.wiring.eventTables, b.Name) {
+	if !t.Indexed && b.Role == versions.Active && slices.Contains(a.wiring.EventTables, b.Name) {
 		found = append(found, Finding{
 			Code: "tenant-index-missing", Subject: t.Name,
 			Cause:  fmt.Sprintf("event table %s has no index by tenant, so a query or deletion of one tenant reads the rows of all", t.Name),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -18,7 +19,7 @@ import (
 
 // viewFindings reports the risks in the definitions of views, windows and saga keys.
 func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspectAll(a.wiring.projections())
+	subjects, err := inspectAll(a.wiring.Projections())
 	found := a.mergedAggregates(subjects, a.declaredSources())
 	for _, s := range subjects {
 		found = append(found, s.Findings...)
@@ -28,8 +29,8 @@ func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
 
 // auditKeys reports keys that merge different aggregates, in the cases that only the stored events reveal.
 func (a *App) auditKeys(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspectAll(a.wiring.projections())
-	if err != nil || len(subjects)+len(a.wiring.sagas) == 0 {
+	subjects, err := inspectAll(a.wiring.Projections())
+	if err != nil || len(subjects)+len(a.wiring.Sagas) == 0 {
 		return nil, err
 	}
 	sources := a.declaredSources()
@@ -44,9 +45,9 @@ func (a *App) auditKeys(ctx context.Context, pool *pgxpool.Pool) ([]Finding, err
 
 // auditViews compares a few rows of each view and window with a replay.
 func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	projections := a.wiring.inline
+	projections := a.wiring.Inline
 	if a.consumesWholeLog() {
-		projections = a.wiring.projections()
+		projections = a.wiring.Projections()
 	}
 	subjects, err := inspectAll(projections)
 	r := a.opened.Load()
@@ -66,9 +67,9 @@ func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 
 // consumesWholeLog reports whether asynchronous projections receive every event of the log, unchanged.
 func (a *App) consumesWholeLog() bool {
-	s := a.wiring.eventTopic
-	return s == nil || slices.ContainsFunc(a.wiring.routes, func(r eventstore.Route) bool {
-		return r.Topic == s.cfg.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
+	s := a.wiring.EventTopic
+	return s == nil || slices.ContainsFunc(a.wiring.Routes, func(r eventstore.Route) bool {
+		return r.Topic == s.Config.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
 	})
 }
 
@@ -87,16 +88,16 @@ func inspectAll(projections []projection.Definition) (subjects []viewcheck.Subje
 // aggregates share, because that does not show which aggregate appends which type.
 func (a *App) declaredSources() viewcheck.Sources {
 	sources := viewcheck.Sources{}
-	for _, r := range a.wiring.aggregates {
-		types := r.events.Types()
-		shares := func(o registeredAggregate) bool {
-			return o.category != r.category && slices.Equal(o.events.Types(), types)
+	for _, r := range a.wiring.Aggregates {
+		types := r.Events.Types()
+		shares := func(o wiring.Aggregate) bool {
+			return o.Category != r.Category && slices.Equal(o.Events.Types(), types)
 		}
-		if len(types) > 1 && slices.ContainsFunc(a.wiring.aggregates, shares) {
+		if len(types) > 1 && slices.ContainsFunc(a.wiring.Aggregates, shares) {
 			continue
 		}
 		for _, t := range types {
-			sources[t] = append(sources[t], r.category)
+			sources[t] = append(sources[t], r.Category)
 		}
 	}
 	return sources
@@ -115,7 +116,7 @@ func (a *App) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.S
 	for _, s := range subjects {
 		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version")
 	}
-	for _, d := range a.wiring.sagas {
+	for _, d := range a.wiring.Sagas {
 		parts, err := d.Parts()
 		if err != nil || parts.Machine == nil {
 			continue

@@ -147,7 +147,7 @@ func (a *App) pendingWork(ctx context.Context, timerWork timerCheck) (progress.W
 		return noWork, err
 	}
 	// The dispatcher and the relay appear in the status only after their first run.
-	unseen := map[registry.Kind]bool{registry.Dispatcher: r.dispatcher != nil, registry.Relay: a.wiring.publishes}
+	unseen := map[registry.Kind]bool{registry.Dispatcher: r.dispatcher != nil, registry.Relay: a.wiring.Publishes}
 	var pending progress.Work
 	for _, c := range status.Consumers {
 		if a.hasConsumer(r, c) {
@@ -205,12 +205,12 @@ func (a *App) hasConsumer(r *runtime, c postgres.ConsumerStatus) bool {
 	case registry.Dispatcher:
 		return r.dispatcher != nil
 	case registry.Relay:
-		return a.wiring.publishes
+		return a.wiring.Publishes
 	case registry.Saga:
 		name, _ := registry.SagaOf(c.Consumer)
-		return slices.ContainsFunc(a.wiring.sagas, func(d saga.Definition) bool { return d.Name() == name })
+		return slices.ContainsFunc(a.wiring.Sagas, func(d saga.Definition) bool { return d.Name() == name })
 	}
-	return slices.ContainsFunc(a.wiring.async, func(p projection.Definition) bool {
+	return slices.ContainsFunc(a.wiring.Async, func(p projection.Definition) bool {
 		ref := p.ConsumerRef()
 		return ref.Name == c.Consumer && ref.Version == c.Version
 	})

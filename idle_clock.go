@@ -54,11 +54,11 @@ func (a *App) readTimer(ctx context.Context, sql string, args ...any) (t upcomin
 func (a *App) failedTimerWork() timerCheck {
 	var shown, since time.Time // the clock's latest reading, and the real time at which it first showed that
 	return func(ctx context.Context) (progress.Work, error) {
-		if a.cfg.Sagas.Clock == nil || len(a.wiring.sagas) == 0 {
+		if a.cfg.Sagas.Clock == nil || len(a.wiring.Sagas) == 0 {
 			return noWork, nil
 		}
 		var names []string
-		for _, d := range a.wiring.sagas {
+		for _, d := range a.wiring.Sagas {
 			names = append(names, d.Name())
 		}
 		timer, err := a.readTimer(ctx, failedTimerSQL, names)

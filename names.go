@@ -50,7 +50,7 @@ func (a *App) eventReaders() map[string]shapecheck.Reader {
 		r.Types = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Types, readers[key].Types)))) // of all versions
 		readers[key] = r
 	}
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		subject, _ := projection.Inspect(p)
 		r := shapecheck.Reader{Kind: "view", Name: p.ConsumerRef().Name, Types: subject.Types}
 		if subject.Table == "" {
@@ -58,14 +58,14 @@ func (a *App) eventReaders() map[string]shapecheck.Reader {
 		}
 		add(names.Projection, r)
 	}
-	for _, d := range a.wiring.sagas {
+	for _, d := range a.wiring.Sagas {
 		if parts, err := d.Parts(); err == nil && parts.Reactor != nil {
 			add(names.Saga, shapecheck.Reader{Kind: "reactor", Name: d.Name(), Types: parts.Types()})
 		} else if err == nil {
 			add(names.Saga, shapecheck.Reader{Kind: "saga", Name: d.Name(), Types: parts.Types()})
 		}
 	}
-	for _, r := range a.wiring.routes {
+	for _, r := range a.wiring.Routes {
 		add(names.Topic, shapecheck.Reader{Kind: "topic", Name: r.Topic, Types: r.Types, Patterns: r.Patterns, Categories: r.Categories})
 	}
 	return readers
@@ -129,27 +129,27 @@ func (a *App) claims() []names.Claim {
 		add(names.Command, name)
 		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}
 	}
-	for _, p := range w.projections() {
+	for _, p := range w.Projections() {
 		var triggers []string
 		if p.Catalog() != nil { // an event table has no catalog; it sends nothing, so it may replace another projection
 			triggers = projection.HandlerTypes(p)
 		}
 		add(names.Projection, p.ConsumerRef().Name, triggers...)
 	}
-	for _, d := range w.sagas {
+	for _, d := range w.Sagas {
 		add(names.Saga, d.Name())
 	}
-	for _, in := range w.inboxConfigs {
+	for _, in := range w.InboxConfigs {
 		add(names.Inbox, in.Name, in.Topic)
 	}
-	for _, j := range w.jobs {
+	for _, j := range w.Jobs {
 		add(names.Job, j.Name, names.Schedule(j.Cron, cmp.Or(j.Zone, "UTC")))
 	}
-	for _, r := range w.routes {
+	for _, r := range w.Routes {
 		add(names.Topic, r.Topic)
 	}
-	if w.eventTopic != nil {
-		add(names.Group, w.eventTopic.cfg.Group)
+	if w.EventTopic != nil {
+		add(names.Group, w.EventTopic.Config.Group)
 	}
 	return claims
 }

@@ -123,7 +123,7 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := a.tags(pool).CatchUpKeys(ctx); err != nil {
 		return fmt.Errorf("daybook: migrate: %w", err)
 	}
-	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.projections()...); err != nil {
+	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.Projections()...); err != nil {
 		return err
 	}
 	if err := a.installSagas(ctx, pool, false); err != nil {
@@ -140,7 +140,7 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 func (a *App) checkInstall(ctx context.Context, pool *pgxpool.Pool) (record func() error, refusals []error) {
 	record, shapesErr := a.checkStored(ctx, pool, shapeCheck{})
 	refusals = []error{shapesErr, a.installSagas(ctx, pool, true)}
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
 			break // until an event's rename is declared, its projections would wrongly seem to need a new version
 		}
@@ -153,7 +153,7 @@ func (a *App) checkInstall(ctx context.Context, pool *pgxpool.Pool) (record func
 
 func (a *App) installSagas(ctx context.Context, pool *pgxpool.Pool, dryRun bool) error {
 	cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
-	return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.sagas...)
+	return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.Sagas...)
 }
 
 // connect checks the wiring and returns a temporary pool whose settings suit the App's connections.
@@ -219,9 +219,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	}
 	defer pool.Close()
 	cfg := a.cfg.Store
-	cfg.TransactionPooler, cfg.Routes = pooler, a.wiring.routes
-	if len(a.wiring.inline) > 0 {
-		cfg.Hooks = append(slices.Clip(cfg.Hooks), projection.Inline(a.wiring.inline...))
+	cfg.TransactionPooler, cfg.Routes = pooler, a.wiring.Routes
+	if len(a.wiring.Inline) > 0 {
+		cfg.Hooks = append(slices.Clip(cfg.Hooks), projection.Inline(a.wiring.Inline...))
 	}
 	if r.store, err = postgres.New(report.WithTally(ctx, &a.tally), pool, cfg); err != nil {
 		if old, ok := errors.AsType[*postgres.SchemaError](err); ok && old.Have < old.Want {
@@ -314,8 +314,8 @@ func (a *App) release() {
 	opened.store.CallerTx().Close() // queues the snapshots of the transactions that have just committed
 	ctx, cancel := a.latency.WithTimeout(context.Background(), snapshotDrainTime)
 	defer cancel()
-	for _, r := range a.wiring.aggregates {
-		_ = r.drainSnapshots(ctx) // snapshots are only a cache
+	for _, r := range a.wiring.Aggregates {
+		_ = r.Snapshots.Drain(ctx) // snapshots are only a cache
 	}
 	if r := a.opened.Swap(nil); r != nil {
 		r.close()

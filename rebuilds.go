@@ -13,7 +13,7 @@ import (
 
 // builds lists the stored versions of the registered projections.
 func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
-	names := a.projectionNames()
+	names := a.wiring.ProjectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -28,7 +28,7 @@ func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore
 	if err != nil {
 		return []eventstore.Health{{Component: "read models", Ready: true, State: "degraded", Reason: err.Error()}}
 	}
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		ref := p.ConsumerRef()
 		if h := versions.Health(versions.Named(builds, ref.Name), ref.Version); h.State != "running" {
 			h.Component = fmt.Sprintf("read model %s v%d", ref.Name, ref.Version)
@@ -46,7 +46,7 @@ func (a *App) retrySwitches(ctx context.Context) error {
 		return err
 	}
 	builds, err := a.builds(ctx, r)
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		err = cmp.Or(err, versions.RetrySwitches(ctx, a.pool, builds, registry.Ref(p.ConsumerRef())))
 	}
 	return err
@@ -58,7 +58,7 @@ func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err 
 	if err != nil {
 		return "", err
 	}
-	for _, p := range a.wiring.projections() {
+	for _, p := range a.wiring.Projections() {
 		ref := p.ConsumerRef()
 		siblings := versions.Named(builds, ref.Name)
 		b, unfinished := versions.Unfinished(siblings, ref.Version)

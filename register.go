@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -23,55 +22,14 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// wiring holds an App's registrations.
-type wiring struct {
-	aggregates    []registeredAggregate
-	async, inline []projection.Definition
-	eventTables   []string // their names
-	sagas         []saga.Definition
-	jobs          []schedule.Job
-	routes        []eventstore.Route
-	publishes     bool // true even if this process has a nil broker
-	needsKeys     bool // a registered type has personal fields
-	broker        message.Publisher
-	inboxes       map[string]*inbox.Inbox
-	inboxConfigs  []inbox.Config // filled even without the Messaging role
-	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.
-	eventTopic, commandTopic *subscription
-	mistakes                 []error
-}
-
-type registeredAggregate struct {
-	category string
-	events   *eventstore.Catalog
-	// repository is a *aggregate.Repository of any state and event type.
-	repository     any
-	drainSnapshots func(context.Context) error
-	view           appview.Aggregate
-}
-
-type subscription struct {
-	broker message.Subscriber
-	cfg    outbox.SubscriptionConfig
-	// active is nil until a worker of this process uses the subscription.
-	active atomic.Pointer[outbox.Subscription]
-}
-
-func (s *subscription) stats() outbox.Stats {
-	if active := s.active.Load(); active != nil {
-		return active.Stats()
-	}
-	return outbox.Stats{}
-}
-
 // register applies change to the wiring. An error is saved, and reported by Migrate or Run.
-func (a *App) register(change func(*wiring) error) {
+func (a *App) register(change func(*wiring.Program) error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.sealed {
 		panic("daybook: the App is already in use: register everything before Migrate, Run or the first command")
 	}
-	a.wiring.mistakes = append(a.wiring.mistakes, catch(func() error { return change(&a.wiring) }))
+	a.wiring.Mistakes = append(a.wiring.Mistakes, catch(func() error { return change(&a.wiring) }))
 }
 
 // catch calls f and converts a panic with a string, which constructors use for invalid arguments, into an error. Other
@@ -93,31 +51,27 @@ func catch(f func() error) (err error) {
 // [aggregate.WithCache].
 func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.Option) *aggregate.Repository[S, E] {
 	var repository *aggregate.Repository[S, E]
-	app.registerAggregate(opts, func(store Store, opts []aggregate.Option) registeredAggregate {
+	app.registerAggregate(opts, func(store Store, opts []aggregate.Option) wiring.Aggregate {
 		repository = aggregate.NewRepository(store, typ, opts...)
 		typ.DeclareRefusals(app.bus.Refusals())
-		return newRegisteredAggregate(typ.Category(), repository, repository.Snapshots(), aggregateView(typ))
+		return wiring.NewAggregate(typ.Category(), repository, repository.Snapshots(), aggregateView(typ))
 	})
 	return repository
 }
 
-func newRegisteredAggregate(category string, repository any, snapshots *aggregate.SnapshotKeeper, view appview.Aggregate) registeredAggregate {
-	return registeredAggregate{category: category, events: view.Events, repository: repository, drainSnapshots: snapshots.Drain, view: view}
-}
-
 // registerAggregate is the part of [Aggregate] that is not compiled again for each type. create makes the repository.
-func (a *App) registerAggregate(opts []aggregate.Option, create func(Store, []aggregate.Option) registeredAggregate) {
-	a.register(func(w *wiring) error {
+func (a *App) registerAggregate(opts []aggregate.Option, create func(Store, []aggregate.Option) wiring.Aggregate) {
+	a.register(func(w *wiring.Program) error {
 		added := create(a.Store(), nil) // a fallback, in case an option is invalid
 		err := catch(func() error {
 			observer := []aggregate.Option{aggregate.WithObserver(a.cfg.Observer)}
 			added = create(a.Store(), append(observer, opts...))
 			return nil
 		})
-		if slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.category == added.category }) {
-			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", added.category))
+		if slices.ContainsFunc(w.Aggregates, func(r wiring.Aggregate) bool { return r.Category == added.Category }) {
+			err = errors.Join(err, fmt.Errorf("aggregate %q is registered twice: share its repository, or give each type its own category", added.Category))
 		}
-		w.aggregates = append(w.aggregates, added)
+		w.Aggregates = append(w.Aggregates, added)
 		return err
 	})
 }
@@ -155,9 +109,9 @@ func (a *App) registerCommand(name string, repository any, option bus.TypeOption
 	if option == nil {
 		option = bus.Upcasters()
 	}
-	a.register(func(w *wiring) error {
+	a.register(func(w *wiring.Program) error {
 		handle(a.bus, option)
-		if !slices.ContainsFunc(w.aggregates, func(r registeredAggregate) bool { return r.repository == repository }) {
+		if !slices.ContainsFunc(w.Aggregates, func(r wiring.Aggregate) bool { return r.Repository == repository }) {
 			return fmt.Errorf("command %q: the repository is not from this App: create it with daybook.Aggregate", name)
 		}
 		return nil
@@ -172,7 +126,7 @@ func (a *App) registerCommand(name string, repository any, option bus.TypeOption
 // [aggregate.Refuses], or [bus.Refuse]. Any other error is a fault.
 func Handle[C any](app *App, name string, handler func(ctx context.Context, id string, command C) (bus.Reply, error),
 	opts ...bus.TypeOption) {
-	app.register(func(*wiring) error {
+	app.register(func(*wiring.Program) error {
 		if handler == nil {
 			return fmt.Errorf("command %q: the handler is nil: pass a function", name)
 		}
@@ -187,44 +141,42 @@ func Handle[C any](app *App, name string, handler func(ctx context.Context, id s
 // Project registers views and handler projections. Inline projections run in every process that appends.
 func (a *App) Project(projections ...projection.Definition) {
 	for i, p := range projections {
-		a.register(func(w *wiring) error {
-			if isNil(p) {
+		a.register(func(w *wiring.Program) error {
+			if wiring.IsNil(p) {
 				return fmt.Errorf("App.Project: argument %d is nil: pass a View or a Projection", i+1)
 			}
 			ref := p.ConsumerRef()
 			if err := a.cfg.checkSameSchema(fmt.Sprintf("projection %q: StoreSchema", ref.Name), ref.Store); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(w.projections(), func(other projection.Definition) bool { return other.ConsumerRef() == ref }) {
+			if slices.ContainsFunc(w.Projections(), func(other projection.Definition) bool { return other.ConsumerRef() == ref }) {
 				return fmt.Errorf("projection %s is registered twice: remove one, or give each its own Name", ref)
 			}
 			if p.IsInline() {
-				w.inline = append(w.inline, p)
+				w.Inline = append(w.Inline, p)
 			} else {
-				w.async = append(w.async, p)
+				w.Async = append(w.Async, p)
 			}
 			return nil
 		})
 	}
 }
 
-func (w *wiring) projections() []projection.Definition { return slices.Concat(w.inline, w.async) }
-
 // Sagas registers sagas and reactors, with the functions that they call. If the log already has events that would start
 // a new saga, [App.Migrate] requires a start position: wrap the saga in [saga.FromNow] or [saga.FromBeginning].
 func (a *App) Sagas(definitions ...saga.Definition) {
-	a.register(func(w *wiring) error {
-		w.sagas = append(w.sagas, definitions...)
+	a.register(func(w *wiring.Program) error {
+		w.Sagas = append(w.Sagas, definitions...)
 		// Invalid definitions are reported with the other checks of sagas.
-		valid := slices.DeleteFunc(slices.Clone(definitions), func(d saga.Definition) bool { return isNil(d) || d.Validate() != nil })
+		valid := slices.DeleteFunc(slices.Clone(definitions), func(d saga.Definition) bool { return wiring.IsNil(d) || d.Validate() != nil })
 		return commands.HandleCalls(a.bus, valid...)
 	})
 }
 
 // Schedule registers cron jobs.
 func (a *App) Schedule(jobs ...schedule.Job) {
-	a.register(func(w *wiring) error {
-		w.jobs = append(w.jobs, jobs...)
+	a.register(func(w *wiring.Program) error {
+		w.Jobs = append(w.Jobs, jobs...)
 		return nil
 	})
 }
@@ -240,8 +192,8 @@ func (a *App) Publish(topic string, broker message.Publisher) {
 // PublishRoute is [App.Publish] for the events that route selects. If the App has aggregates, Categories, Types and Patterns
 // must match theirs; select other events with Where.
 func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
-	a.register(func(w *wiring) error {
-		w.routes = append(w.routes, route)
+	a.register(func(w *wiring.Program) error {
+		w.Routes = append(w.Routes, route)
 		if isInternalTopic(route.Topic) {
 			return fmt.Errorf("App.Publish: topic %q is reserved for commands and their replies: use another name", route.Topic)
 		}
@@ -251,20 +203,20 @@ func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
 
 // Relay sends the messages of [outbox.Enqueue] to broker, without publishing events. [App.Publish] also does this.
 func (a *App) Relay(broker message.Publisher) {
-	a.register(func(*wiring) error { return a.setBroker("App.Relay", broker) })
+	a.register(func(*wiring.Program) error { return a.setBroker("App.Relay", broker) })
 }
 
 func (a *App) setBroker(caller string, broker message.Publisher) error {
 	w := &a.wiring
-	w.publishes = true
+	w.Publishes = true
 	switch {
-	case isNil(broker) && a.cfg.hasRole(Messaging):
+	case wiring.IsNil(broker) && a.cfg.hasRole(Messaging):
 		return fmt.Errorf("%s: the broker is nil: pass one, or run without the Messaging role", caller)
-	case isNil(broker):
-	case w.broker != nil && reflect.ValueOf(broker).Comparable() && w.broker != broker:
+	case wiring.IsNil(broker):
+	case w.Broker != nil && reflect.ValueOf(broker).Comparable() && w.Broker != broker:
 		return fmt.Errorf("%s has a second broker: pass the same broker for all topics", caller)
 	default:
-		w.broker = broker
+		w.Broker = broker
 	}
 	return nil
 }
@@ -277,19 +229,19 @@ func (a *App) setBroker(caller string, broker message.Publisher) error {
 func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) (stats func() outbox.Stats) {
 	inherit(a.cfg.Logger, &cfg.Logger)
 	inherit("app", &cfg.Group)
-	s := &subscription{broker: broker, cfg: cfg}
-	a.register(func(w *wiring) error {
-		slot := &w.eventTopic
+	s := &wiring.Subscription{Broker: broker, Config: cfg}
+	a.register(func(w *wiring.Program) error {
+		slot := &w.EventTopic
 		if cfg.Topic == commands.Topic {
-			slot = &w.commandTopic
+			slot = &w.CommandTopic
 		}
 		if *slot != nil {
-			return fmt.Errorf("App.Subscribe: topic %q: the App already consumes %q: remove one call", cfg.Topic, (*slot).cfg.Topic)
+			return fmt.Errorf("App.Subscribe: topic %q: the App already consumes %q: remove one call", cfg.Topic, (*slot).Config.Topic)
 		}
 		*slot = s
 		return nil
 	})
-	return s.stats
+	return s.Stats
 }
 
 // Inbox registers an idempotent consumer of another service's topic. A process without the [Messaging] role ignores it.
@@ -302,22 +254,16 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 	cfg.Observer = a.hooks.Beside(cfg.Observer)
 	inherit(a.cfg.Lease, &cfg.Lease)
 	name := fmt.Sprintf("inbox %q version %d", cfg.Name, max(cfg.Version, 1))
-	a.register(func(w *wiring) (err error) {
-		if w.inboxConfigs = append(w.inboxConfigs, cfg); !a.cfg.hasRole(Messaging) {
+	a.register(func(w *wiring.Program) (err error) {
+		if w.InboxConfigs = append(w.InboxConfigs, cfg); !a.cfg.hasRole(Messaging) {
 			return nil
 		}
-		if _, taken := w.inboxes[name]; taken {
+		if _, taken := w.Inboxes[name]; taken {
 			return fmt.Errorf("%s is registered twice: give each its own Name", name)
 		}
 		in, err = inbox.New(a.pool, broker, cfg, a.guardInbox(handler))
-		w.inboxes[name] = in
+		w.Inboxes[name] = in
 		return errors.Join(err, a.cfg.checkSameSchema(name+": Schema", cfg.Schema))
 	})
 	return in
-}
-
-// isNil reports whether v is nil or holds a nil pointer.
-func isNil(v any) bool {
-	value := reflect.ValueOf(v)
-	return !value.IsValid() || value.Kind() == reflect.Pointer && value.IsNil()
 }

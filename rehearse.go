@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
@@ -168,7 +167,7 @@ func (a *App) planRehearsal(ctx context.Context, pool *pgxpool.Pool) (plan rehea
 			return plan, err
 		}
 	}
-	projections := a.wiring.projections()
+	projections := a.wiring.Projections()
 	subjects, err := inspectAll(projections)
 	if err != nil {
 		return plan, err
@@ -176,16 +175,13 @@ func (a *App) planRehearsal(ctx context.Context, pool *pgxpool.Pool) (plan rehea
 	for i, s := range subjects {
 		plan.Projections = append(plan.Projections, rehearsal.Projection{Subject: s, Filtered: !projections[i].IsInline() && !a.consumesWholeLog()})
 	}
-	for _, r := range a.wiring.aggregates {
-		keeper := r.repository.(interface {
-			Snapshots() *aggregate.SnapshotKeeper
-		}).Snapshots()
-		plan.Aggregates = append(plan.Aggregates, streamfold.Of(keeper))
+	for _, r := range a.wiring.Aggregates {
+		plan.Aggregates = append(plan.Aggregates, streamfold.Of(r.Snapshots))
 	}
 	plan.Bus = a.bus
-	plan.Sagas = a.wiring.sagaParts()
-	if topic := a.wiring.eventTopic; topic != nil {
-		plan.MapsEvents = slices.ContainsFunc(a.wiring.routes, func(r eventstore.Route) bool { return r.Topic == topic.cfg.Topic && r.Map != nil })
+	plan.Sagas = a.wiring.SagaParts()
+	if topic := a.wiring.EventTopic; topic != nil {
+		plan.MapsEvents = slices.ContainsFunc(a.wiring.Routes, func(r eventstore.Route) bool { return r.Topic == topic.Config.Topic && r.Map != nil })
 	}
 	checker, err := a.nameChecker(ctx, pool)
 	if err != nil {
@@ -217,7 +213,7 @@ func (a *App) rehearseStart(ctx context.Context, pool *pgxpool.Pool, hasTenants 
 	_, refusals := a.checkInstall(ctx, pool)
 	start.NewKeys, err = a.tags(pool).CheckInstall(ctx)
 	refusals = append(refusals, err, a.rehearseTenancy(ctx, pool, hasTenants))
-	if a.wiring.needsKeys && a.cfg.Privacy.KMS == nil && os.Getenv(privacy.KeysetEnv) == "" {
+	if a.wiring.NeedsKeys && a.cfg.Privacy.KMS == nil && os.Getenv(privacy.KeysetEnv) == "" {
 		refusals = append(refusals, fmt.Errorf("%w: set Config.Privacy.KMS or %s", privacy.ErrNoKeys, privacy.KeysetEnv))
 	}
 	for _, err := range refusals {

@@ -74,7 +74,7 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
 		s.start(workerCtx, r.letters.Run)
 		s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
-		if a.cfg.cluster != nil && len(a.wiring.inboxConfigs) > 0 {
+		if a.cfg.cluster != nil && len(a.wiring.InboxConfigs) > 0 {
 			s.start(reportCtx, a.purgeInboxes)
 		}
 		if a.tags(a.pool).Declares() {

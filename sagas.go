@@ -2,9 +2,7 @@ package daybook
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -43,7 +41,7 @@ func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []
 	if err != nil {
 		return p, err
 	}
-	if err := app.wiring.checkSagaHasState(name); err != nil {
+	if err := app.wiring.CheckSagaHasState(name); err != nil {
 		return p, err
 	}
 	tenant, err := r.store.Tenant(ctx)
@@ -58,22 +56,6 @@ func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []
 		return p, fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
 	}
 	return saga.ReadProgress[S](ctx, r.sagas, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)})
-}
-
-func (w *wiring) hasSaga(name string) bool {
-	return slices.ContainsFunc(w.sagas, func(d saga.Definition) bool { return d.Name() == name })
-}
-
-func (w *wiring) checkSagaHasState(name string) error {
-	n := slices.IndexFunc(w.sagas, func(d saga.Definition) bool { return d.Name() == name })
-	if n < 0 {
-		return errors.New("no saga has that name: pass the Name of a definition, and register it with App.Sagas in this process too")
-	}
-	parts, err := w.sagas[n].Parts()
-	if err == nil && parts.State == nil {
-		return errors.New("a reactor or a delayed command has no state: pass the name of a Process or a Flow")
-	}
-	return err
 }
 
 // sagaConsumerVersion is the version of every saga's consumers, whatever that of its definition.

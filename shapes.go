@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -106,16 +107,16 @@ func (a *App) Shapes() ([]shape.Scope, error) {
 	for i, s := range scopes {
 		all[i] = s.Scope
 	}
-	return all, errors.Join(err, errors.Join(a.wiring.mistakes...))
+	return all, errors.Join(err, errors.Join(a.wiring.Mistakes...))
 }
 
 func (a *App) storedShapes() Shapes {
 	s := Shapes{
-		Aggregates: map[string]*eventstore.Catalog{}, Projections: a.wiring.projections(), Sagas: a.wiring.sagas, Bus: a.bus,
+		Aggregates: map[string]*eventstore.Catalog{}, Projections: a.wiring.Projections(), Sagas: a.wiring.Sagas, Bus: a.bus,
 		Schema: a.cfg.Schema, Logger: a.cfg.Logger, AllowDataLoss: a.cfg.AllowDataLoss,
 	}
-	for _, r := range a.wiring.aggregates {
-		s.Aggregates[r.category] = r.events
+	for _, r := range a.wiring.Aggregates {
+		s.Aggregates[r.Category] = r.Events
 	}
 	return s
 }
@@ -200,7 +201,7 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 		}
 	}
 	for i, p := range s.Projections {
-		if isNil(p) {
+		if wiring.IsNil(p) {
 			return scopes, fmt.Errorf("Shapes.Projections: element %d is nil: pass a View or a Projection", i)
 		}
 		if p.Catalog() != nil {
@@ -208,7 +209,7 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 		}
 	}
 	for i, d := range s.Sagas {
-		if isNil(d) {
+		if wiring.IsNil(d) {
 			return scopes, fmt.Errorf("Shapes.Sagas: element %d is nil: pass a definition", i)
 		}
 		parts, err := d.Parts()

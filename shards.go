@@ -128,20 +128,20 @@ func (s *Shards) checkWiring() error {
 func (a *App) exclusive() map[string]string {
 	w, things := &a.wiring, map[string]string{}
 	for _, topic := range a.cfg.Relay.HeadTopics {
-		if w.publishes {
+		if w.Publishes {
 			things[fmt.Sprintf("topic %q", topic)] = `a topic carries the messages of one store, so put "{shard}" in its name in Config.Relay.HeadTopics`
 		}
 	}
-	for _, route := range w.routes {
+	for _, route := range w.Routes {
 		things[fmt.Sprintf("topic %q", route.Topic)] = "a topic carries the messages of one store, so put App.Shard() in its name"
 	}
-	if w.commandTopic != nil {
+	if w.CommandTopic != nil {
 		things["a subscription to commands"] = "remove it, so that each shard reads its own commands from its outbox"
 	}
-	for _, in := range w.inboxConfigs {
+	for _, in := range w.InboxConfigs {
 		things[fmt.Sprintf("an inbox for topic %q", in.Topic)] = "register it for one App.Shard(), and let its handler call Shards.Send with a key"
 	}
-	for _, job := range w.jobs {
+	for _, job := range w.Jobs {
 		if job.Tenants == nil && !job.EveryTenant {
 			things[fmt.Sprintf("job %q", job.Name)] = "set EveryTenant, register it for one App.Shard(), or put that in its name to run it on each"
 		}

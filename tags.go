@@ -18,8 +18,8 @@ const taggingInterval = 5 * time.Second
 // tags returns the admin of the App's tags and unique keys. Only aggregates declare them, because only they append.
 func (a *App) tags(pool *pgxpool.Pool) tagadmin.Admin {
 	admin := tagadmin.Admin{DB: pool, Schema: a.cfg.Schema}
-	for _, r := range a.wiring.aggregates {
-		admin.Writers = append(admin.Writers, tagadmin.Writer{Category: r.category, Events: r.events})
+	for _, r := range a.wiring.Aggregates {
+		admin.Writers = append(admin.Writers, tagadmin.Writer{Category: r.Category, Events: r.Events})
 	}
 	return admin
 }

@@ -12,20 +12,21 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
 type Telemetry func(attach.App) (attach.Parts, error)
 
-func (a *App) attachTelemetry(*wiring) error {
+func (a *App) attachTelemetry(*wiring.Program) error {
 	c := &a.cfg
 	if c.Telemetry == nil {
 		return nil
 	}
 	parts, err := c.Telemetry(attach.App{
 		Schema: c.Schema, Shard: c.shard, Logger: c.Logger, Latency: &a.latency,
-		Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
+		Commands: func() []string { return a.bus.Types() }, Projections: a.wiring.ProjectionNames,
 	})
 	if err != nil {
 		return fmt.Errorf("Config.Telemetry: %w", err)

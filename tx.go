@@ -91,7 +91,7 @@ func (t Tx) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.
 // commits. The App must have called [App.Relay] or [App.Publish], with a nil broker if it lacks the [Messaging] role.
 func (t Tx) Publish(ctx context.Context, messages ...outbox.Message) error {
 	return t.app.writeInTx(t.Context(ctx), func(ctx context.Context, tx pgx.Tx) error {
-		if !t.app.wiring.publishes {
+		if !t.app.wiring.Publishes {
 			return &eventstore.InvalidError{
 				Field: "App", Value: t.app.cfg.Schema, Reason: "has no relay, so the messages would never be sent",
 				Remedy: "call App.Relay, with a nil broker in a process without the Messaging role; if no App relays them, use outbox.Enqueue",

@@ -58,36 +58,36 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	cfg.Sagas.Wake, cfg.Commands.Wake = a.wake, a.wake
 
 	events, queued := from.log, commands.Local(from.outbox())
-	if s := w.eventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
-		config := s.cfg
+	if s := w.EventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
+		config := s.Config
 		config.CatchUp = from.log()
-		topic, err := outbox.NewSubscription(from.outbox(), s.broker, config)
+		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, config)
 		if errs = append(errs, err); err == nil {
-			s.active.Store(topic)
+			s.Active.Store(topic)
 			events = func() projection.Source { return topic }
 		}
 	}
 	cfg.Relay.LocalTopics = append([]string{replyTopics}, cfg.Relay.LocalTopics...)
-	if s := w.commandTopic; s == nil {
+	if s := w.CommandTopic; s == nil {
 		cfg.Relay.LocalTopics = append(cfg.Relay.LocalTopics, commands.Topic)
 	} else if cfg.hasRole(Sagas) {
-		topic, err := outbox.NewSubscription(from.outbox(), s.broker, s.cfg)
+		topic, err := outbox.NewSubscription(from.outbox(), s.Broker, s.Config)
 		if errs = append(errs, err); err == nil {
-			s.active.Store(topic)
+			s.Active.Store(topic)
 			queued = topic
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(w.inboxes)) {
-		add(Messaging, w.inboxes[name], nil)
+	for _, name := range slices.Sorted(maps.Keys(w.Inboxes)) {
+		add(Messaging, w.Inboxes[name], nil)
 	}
-	if len(w.jobs) > 0 {
-		runner, err := schedule.NewRunner(a.pool, cfg.Schedules, w.jobs...)
+	if len(w.Jobs) > 0 {
+		runner, err := schedule.NewRunner(a.pool, cfg.Schedules, w.Jobs...)
 		add(Sagas, runner, err)
 		all.schedules = runner
 	}
-	if len(w.sagas) > 0 {
-		manager, err := saga.NewManager(a.pool, events(), commands.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.sagas...)
+	if len(w.Sagas) > 0 {
+		manager, err := saga.NewManager(a.pool, events(), commands.ForSagas(a.bus, from.outbox()), cfg.Sagas, w.Sagas...)
 		add(Sagas, manager, err)
 		all.sagas = manager
 	}
@@ -96,13 +96,13 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Sagas, dispatcher, err)
 		all.dispatcher = dispatcher
 	}
-	cfg.Projections.Inline = slices.Concat(cfg.Projections.Inline, w.inline)
-	if len(w.projections()) > 0 {
-		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.async...)
+	cfg.Projections.Inline = slices.Concat(cfg.Projections.Inline, w.Inline)
+	if len(w.Projections()) > 0 {
+		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.Async...)
 		add(Projections, runner, err)
 	}
-	if w.broker != nil {
-		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.broker, cfg.Relay)
+	if w.Broker != nil {
+		relay, err := outbox.NewRelay(a.pool, from.outbox(), w.Broker, cfg.Relay)
 		add(Messaging, relay, err)
 	}
 	return all, errors.Join(errs...)

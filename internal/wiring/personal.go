@@ -1,0 +1,81 @@
+package wiring
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// CheckPersonal reports invalid privacy tags, and saga states and commands that would store a personal field of an event
+// unencrypted. It also records whether the App needs keys. Aggregate states and views need no tags: an erasure
+// recomputes them.
+func (w *Program) CheckPersonal(b *bus.Bus) error {
+	var errs []error
+	var events []reflect.Type
+	checked := map[reflect.Type]bool{}
+	checkTags := func(kind, name string, t reflect.Type) {
+		if err := personal.CheckTags(t); err != nil && !checked[t] {
+			errs = append(errs, fmt.Errorf("%s %q: %w; give an unrelated tag another key", kind, name, err))
+		}
+		checked[t] = true
+	}
+	personalTypes := func(c *eventstore.Catalog, names []string) (types []reflect.Type) {
+		for _, name := range names {
+			t, _ := c.GoType(name)
+			if checkTags("event", name, t); personal.Has(t) {
+				types = append(types, t)
+			}
+		}
+		return types
+	}
+	check := func(kind, name string, chain *upcast.Chain, sources []reflect.Type) {
+		checkTags(kind, name, chain.GoType())
+		if _, taggable := chain.Codec().(personal.Locator); taggable {
+			w.NeedsKeys = w.NeedsKeys || personal.Has(chain.GoType())
+			for _, err := range personal.CheckNames(chain.GoType(), sources) {
+				errs = append(errs, fmt.Errorf("%s %q: %w", kind, name, err))
+			}
+		}
+	}
+	for _, r := range w.Aggregates {
+		events = append(events, personalTypes(r.Events, r.Events.Types())...)
+	}
+	for _, p := range w.Projections() {
+		if c := p.Catalog(); c != nil {
+			events = append(events, personalTypes(c, c.Types())...)
+		}
+	}
+	for _, d := range w.Sagas {
+		if IsNil(d) {
+			continue
+		}
+		if parts, err := d.Parts(); err == nil {
+			read := personalTypes(parts.Events, parts.Types())
+			for _, call := range parts.Calls {
+				if call.Result != nil {
+					if check("result", call.Type, call.Result, read); personal.Has(call.Result.GoType()) {
+						read = append(read, call.Result.GoType())
+					}
+				}
+			}
+			if events = append(events, read...); parts.State != nil {
+				check("saga", d.Name(), parts.State, read)
+			}
+		}
+	}
+	commands := b.StoredTypes()
+	for _, name := range slices.Sorted(maps.Keys(commands)) {
+		if !b.RouteInfo(name).Call { // the payload of a call is a state or an event
+			check("command", name, commands[name], events)
+		}
+	}
+	w.NeedsKeys = w.NeedsKeys || len(events) > 0
+	return errors.Join(errs...)
+}

@@ -1,0 +1,123 @@
+// Package wiring holds what a program has registered with an App, and finds the mistakes that need no database.
+package wiring
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+// Program holds an App's registrations. It does not change once the App is in use, so it is then read without a lock.
+type Program struct {
+	Aggregates    []Aggregate
+	Async, Inline []projection.Definition
+	EventTables   []string // their names
+	Sagas         []saga.Definition
+	Jobs          []schedule.Job
+	Routes        []eventstore.Route
+	Publishes     bool // true even if this process has a nil broker
+	NeedsKeys     bool // a registered type has personal fields
+	Broker        message.Publisher
+	Inboxes       map[string]*inbox.Inbox
+	InboxConfigs  []inbox.Config // filled even without the Messaging role
+	// EventTopic and CommandTopic are nil when consumers read PostgreSQL directly.
+	EventTopic, CommandTopic *Subscription
+	Mistakes                 []error
+}
+
+// Aggregate is a registered aggregate type.
+type Aggregate struct {
+	Category string
+	Events   *eventstore.Catalog
+	// Repository is a *aggregate.Repository of any state and event type.
+	Repository any
+	Snapshots  *aggregate.SnapshotKeeper
+	View       appview.Aggregate
+}
+
+// NewAggregate describes a repository. It is not generic, so that it is compiled only once.
+func NewAggregate(category string, repository any, snapshots *aggregate.SnapshotKeeper, view appview.Aggregate) Aggregate {
+	return Aggregate{Category: category, Events: view.Events, Repository: repository, Snapshots: snapshots, View: view}
+}
+
+// Subscription is a topic that the program consumes in place of the log or the outbox.
+type Subscription struct {
+	Broker message.Subscriber
+	Config outbox.SubscriptionConfig
+	// Active is nil until a worker of this process uses the subscription.
+	Active atomic.Pointer[outbox.Subscription]
+}
+
+// Stats returns the subscription's counters in this process.
+func (s *Subscription) Stats() outbox.Stats {
+	if active := s.Active.Load(); active != nil {
+		return active.Stats()
+	}
+	return outbox.Stats{}
+}
+
+// Projections returns the inline projections, and then the others.
+func (w *Program) Projections() []projection.Definition { return slices.Concat(w.Inline, w.Async) }
+
+// ProjectionNames returns the names of [Program.Projections].
+func (w *Program) ProjectionNames() (names []string) {
+	for _, p := range w.Projections() {
+		names = append(names, p.ConsumerRef().Name)
+	}
+	return names
+}
+
+// HasSaga reports whether a saga or reactor has that name.
+func (w *Program) HasSaga(name string) bool {
+	return slices.ContainsFunc(w.Sagas, func(d saga.Definition) bool { return d.Name() == name })
+}
+
+// CheckSagaHasState returns an error unless name is that of a saga with a state.
+func (w *Program) CheckSagaHasState(name string) error {
+	n := slices.IndexFunc(w.Sagas, func(d saga.Definition) bool { return d.Name() == name })
+	if n < 0 {
+		return errors.New("no saga has that name: pass the Name of a definition, and register it with App.Sagas in this process too")
+	}
+	parts, err := w.Sagas[n].Parts()
+	if err == nil && parts.State == nil {
+		return errors.New("a reactor or a delayed command has no state: pass the name of a Process or a Flow")
+	}
+	return err
+}
+
+// SagaVersions returns the definitions of each saga.
+func (w *Program) SagaVersions() map[string][]saga.Definition {
+	byName := map[string][]saga.Definition{}
+	for _, d := range w.Sagas {
+		byName[d.Name()] = append(byName[d.Name()], d)
+	}
+	return byName
+}
+
+// SagaParts returns the compiled definitions. The wiring must be valid.
+func (w *Program) SagaParts() []flow.Parts {
+	all := make([]flow.Parts, len(w.Sagas))
+	for n, d := range w.Sagas {
+		all[n], _ = d.Parts()
+	}
+	return all
+}
+
+// IsNil reports whether v is nil or holds a nil pointer.
+func IsNil(v any) bool {
+	value := reflect.ValueOf(v)
+	return !value.IsValid() || value.Kind() == reflect.Pointer && value.IsNil()
+}
