@@ -28,10 +28,6 @@ const (
 	snapshotKind findingstore.Kind = "snapshots"
 )
 
-// Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
-// builds against a replay.
-func (lazyStore) Build() string { return report.BuildID() }
-
 // ReportStale stores a finding when a load has discarded stale snapshots. The load may run in a process that has no
 // audits.
 func (l lazyStore) ReportStale(ctx context.Context, category string) {

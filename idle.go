@@ -285,3 +285,22 @@ func (a *App) blockedWork(ctx context.Context, w progress.Work) (progress.Work, 
 	}
 	return w, nil
 }
+
+// finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
+func (a *App) finishErasures(ctx context.Context, r *runtime) (work string, _ error) {
+	var pending bool // checked first, so that an App without erasures needs no connection for them
+	const sql = "SELECT EXISTS (" + versions.PendingErasuresSQL + ")"
+	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&pending); !pending {
+		return "", err
+	}
+	for status, err := range a.Erasures().All(ctx) {
+		if err == nil && !status.Complete() {
+			work = "an erasure is pending: see `daybook erasure list`"
+			_, err = a.Erasures().Forget(ctx, status.Request)
+		}
+		if err != nil {
+			return work, err
+		}
+	}
+	return work, nil
+}

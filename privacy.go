@@ -8,18 +8,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
 // openExistingKeys opens the privacy keys, so that Migrate can build inline views and compute tags, or rebuild
@@ -117,54 +112,3 @@ func (a *App) reportRemains(status erasure.Status, result string) (err error) {
 // Erasures returns the API that starts, lists, exports and imports erasures and deletions.
 // It uses the pool passed to [New].
 func (a *App) Erasures() *erasure.Erasures { return erasure.New(a.pool, a.cfg.Schema) }
-
-// finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
-func (a *App) finishErasures(ctx context.Context, r *runtime) (work string, _ error) {
-	var pending bool // checked first, so that an App without erasures needs no connection for them
-	const sql = "SELECT EXISTS (" + versions.PendingErasuresSQL + ")"
-	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&pending); !pending {
-		return "", err
-	}
-	for status, err := range a.Erasures().All(ctx) {
-		if err == nil && !status.Complete() {
-			work = "an erasure is pending: see `daybook erasure list`"
-			_, err = a.Erasures().Forget(ctx, status.Request)
-		}
-		if err != nil {
-			return work, err
-		}
-	}
-	return work, nil
-}
-
-// NotePersonalLoad records that a projection's handler loaded an aggregate with personal fields, so that an erasure
-// rebuilds the projection. Repository.Load calls it. Loads inside a command are ignored, because a rebuild executes no
-// commands.
-func (lazyStore) NotePersonalLoad(ctx context.Context) {
-	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
-		handlertx.NoteRead(ctx, versions.AggregateSource)
-	}
-}
-
-// NoteLoad is like NotePersonalLoad for any aggregate, so that the deletion of a stream rebuilds the projection.
-func (lazyStore) NoteLoad(ctx context.Context, category string) {
-	if _, inCommand := bus.CommandFrom(ctx); !inCommand && handlertx.From(ctx) != nil {
-		handlertx.NoteRead(ctx, versions.StreamSource(category))
-	}
-}
-
-func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
-	s, err := l.app.Open(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return s.Erasures(ctx)
-}
-
-func (l lazyStore) ErasuresByTenant(ctx context.Context) (personal.Erasures, error) {
-	s, err := l.app.Open(ctx)
-	if err != nil {
-		return personal.Erasures{}, err
-	}
-	return s.ErasuresByTenant(ctx)
-}

@@ -4,13 +4,19 @@ import (
 	"context"
 	"iter"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/handlertx"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -168,3 +174,62 @@ func (lazyStore) CachesByDefault() {}
 // KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.
 // Otherwise a release would trust the snapshots of an older release, which ignored a newly added event field.
 func (lazyStore) KeyedByEventShapes() {}
+
+// NotePersonalLoad records that a projection's handler loaded an aggregate with personal fields, so that an erasure
+// rebuilds the projection. Repository.Load calls it. Loads inside a command are ignored, because a rebuild executes no
+// commands.
+func (lazyStore) NotePersonalLoad(ctx context.Context) {
+	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
+		handlertx.NoteRead(ctx, versions.AggregateSource)
+	}
+}
+
+// NoteLoad is like NotePersonalLoad for any aggregate, so that the deletion of a stream rebuilds the projection.
+func (lazyStore) NoteLoad(ctx context.Context, category string) {
+	if _, inCommand := bus.CommandFrom(ctx); !inCommand && handlertx.From(ctx) != nil {
+		handlertx.NoteRead(ctx, versions.StreamSource(category))
+	}
+}
+
+func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return s.Erasures(ctx)
+}
+
+func (l lazyStore) ErasuresByTenant(ctx context.Context) (personal.Erasures, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return personal.Erasures{}, err
+	}
+	return s.ErasuresByTenant(ctx)
+}
+
+func (l lazyStore) TaggedHead(ctx context.Context, tag string) (tagging.Head, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return tagging.Head{}, err
+	}
+	return s.TaggedHead(ctx, tag)
+}
+
+// TelemetryHooks returns the hooks that instrument every repository on the App's store, regardless of its observer.
+func (l lazyStore) TelemetryHooks() *instrument.Hooks { return l.app.hooks }
+
+// Tenant returns the tenant of ctx if the App serves it, or "" without [Config.Tenants].
+func (l lazyStore) Tenant(ctx context.Context) (string, error) {
+	if !l.app.cfg.Tenants {
+		return "", nil
+	}
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return "", err
+	}
+	return s.Tenant(ctx)
+}
+
+// Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
+// builds against a replay.
+func (lazyStore) Build() string { return report.BuildID() }

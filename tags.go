@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
-	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -78,12 +77,4 @@ func (a *App) undeclaredTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]
 
 func (a *App) duplicateFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	return a.tags(pool).Duplicated(ctx)
-}
-
-func (l lazyStore) TaggedHead(ctx context.Context, tag string) (tagging.Head, error) {
-	s, err := l.app.Open(ctx)
-	if err != nil {
-		return tagging.Head{}, err
-	}
-	return s.TaggedHead(ctx, tag)
 }

@@ -87,6 +87,3 @@ func (a *App) startTelemetry(ctx context.Context, s *supervisor, r *runtime) {
 	}
 	s.start(ctx, func(ctx context.Context) error { return a.collect(ctx, db) })
 }
-
-// TelemetryHooks returns the hooks that instrument every repository on the App's store, regardless of its observer.
-func (l lazyStore) TelemetryHooks() *instrument.Hooks { return l.app.hooks }

@@ -62,18 +62,6 @@ func (a *App) requireTenant(next bus.Handler) bus.Handler {
 	}
 }
 
-// Tenant returns the tenant of ctx if the App serves it, or "" without [Config.Tenants].
-func (l lazyStore) Tenant(ctx context.Context) (string, error) {
-	if !l.app.cfg.Tenants {
-		return "", nil
-	}
-	s, err := l.app.Open(ctx)
-	if err != nil {
-		return "", err
-	}
-	return s.Tenant(ctx)
-}
-
 // tenancyMisfit is the error of a store whose data contradicts Config.Tenants.
 type tenancyMisfit string
 
