@@ -1,0 +1,30 @@
+package ability
+
+// Speedup names a way in which Daybook saves work. The names are stored in the reports of processes.
+type Speedup string
+
+const (
+	// Cache keeps the states of aggregates between commands.
+	Cache Speedup = "cache"
+	// SharedCommits lets concurrent commands, also those on one stream, share a transaction.
+	SharedCommits Speedup = "shared commits"
+	// LocalSteps executes a saga's commands in the saga's own transaction.
+	LocalSteps Speedup = "local steps"
+)
+
+// Reason says why an ability is off. The zero value means that it is on.
+type Reason struct {
+	Cause  string `json:"cause"`
+	Remedy string `json:"remedy"`
+}
+
+// IsZero reports whether there is no reason.
+func (r Reason) IsZero() bool { return r == Reason{} }
+
+// Off is a speed-up that is off.
+type Off struct {
+	Speedup Speedup `json:"speedup"`
+	// Subject is what lacks the speed-up, such as `aggregate "account"`. It is empty for the whole App.
+	Subject string `json:"subject,omitempty"`
+	Reason
+}
