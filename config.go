@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ops/mover"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -205,7 +205,7 @@ func (c *Config) setDefaults() {
 }
 
 // actsOnLocalSteps reports whether m could act on a local step that is never sent.
-func actsOnLocalSteps(m bus.Middleware) bool { return !keydetail.IsInert(m) }
+func actsOnLocalSteps(m bus.Middleware) bool { return conduct.Of(m) < conduct.Inert }
 
 // inherit sets the fields that are zero to value.
 func inherit[T comparable](value T, fields ...*T) {

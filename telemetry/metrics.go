@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
@@ -48,7 +48,7 @@ func addMetrics(parts *attach.Parts, provider metric.MeterProvider, app attach.A
 	in := &instruments{meter: provider.Meter(scope), schema: attribute.String("daybook.schema", store)}
 	work, state := newWorkMetrics(in, app), newCollector(in, app)
 	parts.Observer = work
-	parts.Middleware = append(parts.Middleware, keydetail.Passive(work.measureCommands))
+	parts.Middleware = append(parts.Middleware, conduct.Declare(conduct.Passive, work.measureCommands))
 	parts.Run = func(ctx context.Context, db *pgxpool.Pool) error {
 		work.startCounters()
 		return state.run(ctx, db)

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/telemetry"
 )
@@ -17,7 +17,7 @@ func TestMiddlewareLeavesGeneratedKeysPrivate(t *testing.T) {
 		t.Fatalf("got %d middleware and error %v, want those for spans and metrics", len(parts.Middleware), err)
 	}
 	for i, m := range parts.Middleware {
-		if !keydetail.IsPassive(m) {
+		if conduct.Of(m) < conduct.Passive {
 			t.Errorf("middleware %d is not marked as passive", i+1)
 		}
 	}

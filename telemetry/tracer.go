@@ -18,7 +18,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
@@ -69,7 +69,7 @@ func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggage
 		return
 	}
 	t.otel = provider.Tracer(scope)
-	parts.Tracer, parts.Middleware = t, append(parts.Middleware, keydetail.Passive(t.traceCommands))
+	parts.Tracer, parts.Middleware = t, append(parts.Middleware, conduct.Declare(conduct.Passive, t.traceCommands))
 }
 
 func (t *tracer) Enabled() bool {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/refusals"
 )
 
@@ -84,7 +84,7 @@ func New(config Config, middleware ...Middleware) *Bus {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
 		b.chain = b.withRecovery(b.chain)
-		b.sharesKeys = b.sharesKeys || !keydetail.IsPassive(wrap)
+		b.sharesKeys = b.sharesKeys || conduct.Of(wrap) < conduct.Passive
 	}
 	return b
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
@@ -53,7 +54,7 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 	for _, opt := range opts {
 		opt(&i)
 	}
-	return keydetail.Passive(func(next Handler) Handler {
+	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) { return i.handle(ctx, c, next) }
 	})
 }

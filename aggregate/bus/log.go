@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -32,7 +32,7 @@ func Log(logger *slog.Logger, refusals ...error) Middleware {
 	for _, err := range refusals {
 		requireArg(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
 	}
-	return keydetail.Inert(func(next Handler) Handler {
+	return conduct.Declare(conduct.Inert, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			start := c.now()
 			reply, err := next(ctx, c)

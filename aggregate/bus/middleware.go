@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -24,7 +24,7 @@ import (
 // Events that the command appends inherit these headers.
 func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(error))) Middleware {
 	requireArg(begin != nil, "trace", "begin is nil: pass the function that begins a span")
-	return keydetail.Passive(func(next Handler) Handler {
+	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
 			// Copy the headers, so that begin cannot change the sender's map.
 			headers := make(map[string]string, len(c.Metadata.Headers)+2)
@@ -52,7 +52,7 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 // therefore see a command twice, or one that is never sent.
 func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 	requireArg(check != nil, "authorize", "check is nil: pass a function that authorizes a command")
-	return keydetail.Inert(func(next Handler) Handler {
+	return conduct.Declare(conduct.Inert, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.isEnding() {
 				return next(ctx, c)
@@ -73,7 +73,7 @@ func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 // value or a pointer. An error is wrapped in an [*InvalidCommandError]. The command is then not executed, and its
 // idempotency key stays unused.
 func Validate() Middleware {
-	return keydetail.Inert(func(next Handler) Handler {
+	return conduct.Declare(conduct.Inert, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.state == nil || c.state.ending {
 				return next(ctx, c)
@@ -109,7 +109,7 @@ func Admitted(ctx context.Context) context.Context {
 // gate is rejected.
 func Admit(gate *admission.Gate) Middleware {
 	requireArg(gate != nil, "admit", "the gate is nil: pass the result of admission.New")
-	return keydetail.Passive(func(next Handler) Handler {
+	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
 			if ctx.Value(admittedKey{}) != nil || c.PastDeadline(c.now()) {
 				return next(ctx, c)
@@ -139,7 +139,7 @@ func Admit(gate *admission.Gate) Middleware {
 // external effects, so the dispatcher alone retries it, and counts each call.
 func Retry(policy aggregate.Retry) Middleware {
 	policy = policy.WithDefaults()
-	return keydetail.Passive(func(next Handler) Handler {
+	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.state != nil {
 				c.state.private.Retries = max(policy.Retries, 0)
