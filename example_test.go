@@ -4,82 +4,71 @@ import (
 	"context"
 	"fmt"
 	"log"
-
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-	"github.com/jackc/pgx/v5/pgxpool"
+	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/snapshot"
 )
 
-// OrderStatus is a view with the status of each order.
-var OrderStatus = projection.View[string, string]{
-	Name: "order_status", Version: 1, Events: OrderEvents,
-	Folds: []projection.Fold[string, string]{
-		projection.On(projection.ByStream, func(string, projection.Event[Placed]) string { return "placed" }),
-		projection.On(projection.ByStream, func(string, projection.Event[Paid]) string { return "paid" }),
-		projection.On(projection.ByStream, func(string, projection.Event[Shipped]) string { return "shipped" }),
+// Deposited is an event, Account is the state that events build up, and Deposit is a command.
+type (
+	Deposited struct{ Cents int64 }
+	Account   struct{ Balance int64 }
+	Deposit   struct{ Cents int64 }
+)
+
+// Evolve applies an event to the state.
+func (a Account) Evolve(e Deposited) Account { return Account{Balance: a.Balance + e.Cents} }
+
+// Decide returns the command's events, or an error to refuse the command.
+func (c Deposit) Decide(Account) ([]Deposited, error) { return []Deposited{{Cents: c.Cents}}, nil }
+
+var (
+	AccountEvents = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+	AccountType   = aggregate.Define("account", Account.Evolve, AccountEvents)
+)
+
+// Balances is a read model: a table with one row per account.
+var Balances = projection.View[string, int64]{
+	Name: "balances", Version: 1, Events: AccountEvents,
+	Folds: []projection.Fold[string, int64]{
+		projection.On(projection.ByStream, func(cents int64, e projection.Event[Deposited]) int64 {
+			return cents + e.Payload.Cents
+		}),
 	},
 }
 
-// CheckoutState is the state of one instance of Checkout.
-type CheckoutState struct{ Order string }
-
-// Checkout is a saga that pays for each placed order, and then ships it.
-var Checkout = saga.Define(saga.Process[CheckoutState]{
-	Name: "checkout", Version: 1, Events: OrderEvents,
-	Start: saga.StartOn(func(e saga.Event[Placed]) CheckoutState { return CheckoutState{Order: e.Stream.ID} }),
-	Steps: []saga.Step[CheckoutState]{
-		{Name: "pay", Send: saga.Send(func(s CheckoutState) (string, Pay) { return s.Order, Pay{} }), Pivot: true},
-		{Name: "ship", Send: saga.Send(func(s CheckoutState) (string, Ship) { return s.Order, Ship{} })},
-	},
-})
-
-func runShop(ctx context.Context, pool *pgxpool.Pool) error {
-	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
-	defer broker.Close()
-
-	// region wiring
-	app := daybook.New(pool, daybook.Config{Strict: true})
-	orders := daybook.Aggregate(app, OrderType, app.Snapshots(snapshot.Every(100)))
-	daybook.Command(app, "order.place", orders, Place.Decide)
-	daybook.Command(app, "order.pay", orders, Pay.Decide)
-	daybook.Command(app, "order.ship", orders, Ship.Decide)
-	app.Project(OrderStatus)
-	app.Sagas(Checkout)
-	app.Publish("orders", broker) // optional
-	if err := app.Migrate(ctx); err != nil {
-		return err
-	}
-	// endregion
-
-	return app.Run(ctx, func(ctx context.Context) error {
-		if _, err := app.Send(ctx, "42", Place{Cents: 500}); err != nil {
-			return err
-		}
-		if err := app.WaitIdle(ctx); err != nil {
-			return err
-		}
-		status, err := OrderStatus.Get(ctx, pool, "42")
-		if err != nil {
-			return err
-		}
-		fmt.Println("order 42 is", status)
-		return nil
-	})
-}
-
-// One App runs the whole pipeline: commands, snapshots, a view, a saga and a broker. OrderType is an aggregate whose commands
-// Place, Pay and Ship append the events Placed, Paid and Shipped.
-func ExampleApp() {
+// A first program sends a command to an aggregate, and reads the result from a view.
+func Example() {
 	ctx := context.Background()
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	if err := runShop(ctx, pool); err != nil {
+	app := daybook.New(pool, daybook.Config{Strict: true})
+	accounts := daybook.Aggregate(app, AccountType)
+	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+	app.Project(Balances)
+	if err := app.Migrate(ctx); err != nil {
 		log.Fatal(err)
 	}
-	// Output: order 42 is shipped
+
+	// Run keeps the view up to date until the function returns.
+	err := app.Run(ctx, func(ctx context.Context) error {
+		reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
+		if err != nil {
+			return err
+		}
+		cents, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token), projection.Within(time.Minute))
+		if err != nil {
+			return err
+		}
+		fmt.Println("balance:", cents)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Output: balance: 100
 }
