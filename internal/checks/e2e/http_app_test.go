@@ -155,3 +155,28 @@ CREATE TRIGGER full_disk BEFORE INSERT ON daybook.operations FOR EACH ROW EXECUT
 		client.want(204, "", "POST /orders/5", `{"Cents": 1}`, key, "d")
 	})
 }
+
+func TestCommandsOverHTTP(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, apptest.WithSagas())
+	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
+	livetest.Check(t, err)
+	defer api.Close()
+	commandhttp.Command(api, "POST /orders/{id}", commandhttp.Endpoint[apptest.Place]{
+		To: func(r *http.Request, _ apptest.Place) string { return r.PathValue("id") },
+	})
+	for _, c := range []struct {
+		id, key, prefer string
+		status          int
+	}{{"1", "a", "", 204}, {"2", "b", "respond-async", 202}, {"3", "a", "", 422}} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders/"+c.id, strings.NewReader(`{"Cents": 5}`))
+		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {c.key}, "Prefer": {c.prefer}}
+		if api.ServeHTTP(w, r); w.Code != c.status {
+			t.Errorf("%+v: got status %d: %s", c, w.Code, w.Body)
+		}
+	}
+	app.Settle(t)
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "placed")
+	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "2", "placed")
+}

@@ -58,3 +58,24 @@ func TestWaitIdleWaitsForPendingRedrive(t *testing.T) {
 	livetest.Check(t, err)
 	livetest.Check(t, app.WaitIdle(ctx))
 }
+
+func TestWaitIdleNamesAFailedHandler(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, onFailure := range []projection.OnFailure{projection.Park, projection.Stop} {
+		app := daybooktest.Start(t, daybook.Config{Projections: projection.Config{OnFailure: onFailure, Attempts: 2}}, func(app *daybook.App) {
+			apptest.RegisterOrders(app)
+			app.Project(projection.Projection{Name: "broken", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+				projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
+					return errors.New("no such currency")
+				}),
+			}})
+		})
+		apptest.PlaceOrder(t, app.App, "1")
+		err := apptest.WaitIdle(t, app.App)
+		apptest.WantError(t, err, `"broken"`, "order.placed", "no such currency")
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.Error("WaitIdle waited for work that needs an operator")
+		}
+	}
+}

@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"context"
@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -93,5 +96,49 @@ func TestSendCanBeRetriedAfterATimeout(t *testing.T) {
 		if reply, err := app.Send(t.Context(), "1", apptest.Pay{}, bus.WithKey("k")); err != nil || reply.Version != 1 {
 			t.Errorf("retry: version %d, error %v; want one event in all", reply.Version, err)
 		}
+	}
+}
+
+func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
+	t.Parallel()
+	app := apptest.New(t, pgtest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
+	ctx, key := t.Context(), bus.WithKey("request-1")
+	if _, err := app.Send(ctx, "1", apptest.Place{Cents: -1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
+		t.Fatalf("got %v, want ErrInvalidCommand", err)
+	}
+	for _, repeated := range []bool{false, true} {
+		if reply, err := app.Send(ctx, "1", apptest.Place{Cents: 500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
+			t.Fatalf("reply %+v, error %v, want version 1 and Repeated %v", reply, err, repeated)
+		}
+	}
+	for id, command := range map[string]apptest.Place{"1": {Cents: 501}, "2": {Cents: 500}} {
+		_, err := app.Send(ctx, id, command, key)
+		if _, ok := errors.AsType[*eventstore.ReusedKeyError](err); !ok {
+			t.Errorf("key reused for %v to %q: got %v, want a ReusedKeyError", command, id, err)
+		}
+	}
+}
+
+func TestHandleChangesSeveralAggregates(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type PayBoth struct{ Other string }
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		orders := apptest.RegisterOrders(app)
+		app.Project(apptest.OrderStatus)
+		daybook.Handle(app, "order.pay-both", func(ctx context.Context, id string, c PayBoth) (bus.Reply, error) {
+			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+				return errors.Join(orders.In(w, id).Decide(apptest.Pay{}.Decide), orders.In(w, c.Other).Decide(apptest.Pay{}.Decide))
+			}, aggregate.Exclusive())
+			return bus.Reply{Token: receipt.Token}, err
+		})
+	})
+	_, err := app.Send(t.Context(), "1", PayBoth{"2"})
+	livetest.Check(t, err)
+	_, err = app.Enqueue(t.Context(), "3", PayBoth{"4"})
+	livetest.Check(t, err)
+	app.Settle(t)
+	for _, id := range []string{"1", "2", "3", "4"} {
+		apptest.WantStatus(t, app.Pool, apptest.OrderStatus, id, "paid")
 	}
 }

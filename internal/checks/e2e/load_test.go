@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"context"
