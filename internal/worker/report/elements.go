@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -19,9 +20,12 @@ type element struct {
 	Worker
 	Format int     `json:"format"`
 	Result *Result `json:"result,omitempty"`
+	// SpeedupsOff belongs to the process, and is stored in the first element. Release b93cd91c ignores an unknown key, but
+	// would list an element of a new kind as a worker.
+	SpeedupsOff []ability.Off `json:"speedups_off,omitempty"`
 }
 
-func elementsOf(workers []Worker, results []Result) []element {
+func elementsOf(workers []Worker, results []Result, off []ability.Off) []element {
 	const format = 2
 	all := make([]element, 0, len(workers)+len(results))
 	for _, w := range workers {
@@ -31,6 +35,9 @@ func elementsOf(workers []Worker, results []Result) []element {
 		w := Worker{Kind: resultKind, Name: r.Name, State: "counting", LastError: r.LastError}
 		r.LastError = nil
 		all = append(all, element{Worker: w, Format: format, Result: &r})
+	}
+	if len(all) > 0 { // the report of an App always has its appends
+		all[0].SpeedupsOff = off
 	}
 	return all
 }

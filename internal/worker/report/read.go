@@ -27,6 +27,9 @@ func Read(ctx context.Context, db pgsql.DB, schema string) ([]Process, error) {
 		&p.ID, &p.Host, &p.PID, &p.Build, &p.Version, &p.Roles, &p.Started, &p.Seen, &p.State, &elements, &skew, &unwritten, &first,
 	}, func() error {
 		p.Workers, p.Results = split(elements)
+		if len(elements) > 0 {
+			p.SpeedupsOff = elements[0].SpeedupsOff
+		}
 		elements = nil
 		p.adjustClock(skew)
 		if unwritten != "" {

@@ -5,7 +5,7 @@
 // Reporter sends the row with the lease renewals, or alone if there are none.
 //
 // A [Tally] counts how commands, reads, saga steps and jobs end. Its results travel in the same row. Only the end of a
-// problem causes a write of its own.
+// problem causes a write of its own. The row also has the speed-ups that are off; see [Tally.IncludeSpeedups].
 //
 // # Invariants
 //
@@ -16,6 +16,8 @@ package report
 
 import (
 	"time"
+
+	"github.com/daybook-go/daybook/internal/ability"
 )
 
 // Process is the report of one process. All times are by the database's clock.
@@ -39,6 +41,8 @@ type Process struct {
 	Leases []Lease `json:"leases"`
 	// Results say how the work of the process has ended. They can be ten seconds out of date.
 	Results []Result `json:"results"`
+	// SpeedupsOff are the speed-ups that the App of the process lacks.
+	SpeedupsOff []ability.Off `json:"speedups_off,omitempty"`
 }
 
 // The states of a process.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -56,6 +57,7 @@ type Reporter struct {
 	started                     time.Time
 	stored                      []Worker // nil while the row is missing or in doubt
 	storedResults               []Result
+	storedOff                   []ability.Off
 	storedAt, renewedAt, failed time.Time
 	warned                      bool
 }
@@ -205,6 +207,7 @@ type Delivery struct {
 	r       *Reporter
 	workers []Worker // nil if the row is only renewed
 	results []Result
+	off     []ability.Off
 }
 
 // Carry returns the report that a lease renewal should carry, or nil. After a failure it returns nil until the report
@@ -216,8 +219,8 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	if !r.writing.TryLock() {
 		return nil
 	}
-	d := &Delivery{r: r, workers: r.collect()}
-	changed := r.stored == nil || !slices.EqualFunc(r.stored, d.workers, sameCondition) || r.hasRecovered()
+	d := &Delivery{r: r, workers: r.collect(), off: r.collectSpeedups()}
+	changed := r.stored == nil || !slices.EqualFunc(r.stored, d.workers, sameCondition) || r.hasRecovered() || !slices.Equal(r.storedOff, d.off)
 	due := time.Since(r.renewedAt) >= age
 	switch {
 	case r.started.IsZero(), !changed && !due,
@@ -233,7 +236,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	if changed || stopped || counted || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
 		host, _ := os.Hostname()
 		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), BuildID(), version()
-		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, elementsOf(d.workers, d.results)
+		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, elementsOf(d.workers, d.results, d.off)
 		row["knows_queue"] = true // for release b93cd91c and the trigger refuse_older_worker
 	} else {
 		d.workers = nil
@@ -259,6 +262,7 @@ func (d *Delivery) Done(result string, err error) {
 		if r.renewedAt, r.warned = time.Now(), false; d.workers != nil {
 			r.stored, r.storedAt = d.workers, r.renewedAt
 			r.storedResults = d.results
+			r.storedOff = d.off
 		}
 		return
 	case err == nil && result == Missing:

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/ability"
 )
 
 // maxWork is the number of different works that a [Tally] counts. Further ones are counted together, as otherWork.
@@ -17,7 +20,8 @@ const maxWork, otherWork = 1000, "(other)"
 type Tally struct {
 	mu       sync.RWMutex
 	counters map[Work]*counter
-	onFault  func()
+	onNews   func()
+	speedups atomic.Pointer[ability.Collector] // nil outside an App
 }
 
 // Record counts work that has just ended. For a fault, err describes it.
@@ -60,12 +64,15 @@ func (c Call) End(e Ending, err error) {
 		fault = c.describe(TimedOut, err)
 	}
 	c.counter.end(c.began, time.Now(), e, fault)
-	if fault == nil {
-		return
+	if fault != nil {
+		c.tally.askForReport()
 	}
-	c.tally.mu.RLock()
-	notify := c.tally.onFault
-	c.tally.mu.RUnlock()
+}
+
+func (t *Tally) askForReport() {
+	t.mu.RLock()
+	notify := t.onNews
+	t.mu.RUnlock()
 	if notify != nil {
 		notify()
 	}
@@ -128,11 +135,11 @@ func (t *Tally) resultsAt(now time.Time) (all []Result) {
 	return all
 }
 
-// callOnFault makes t call notify after each fault.
-func (t *Tally) callOnFault(notify func()) {
+// callOnNews makes t call notify after each fault, and for each speed-up that is off.
+func (t *Tally) callOnNews(notify func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.onFault = notify
+	t.onNews = notify
 }
 
 type tallyKey struct{}

@@ -1,0 +1,32 @@
+package report
+
+import (
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/ability"
+)
+
+// IncludeSpeedups adds the entries of c, also later ones, to the report that has the results of t. Call it once the store
+// that counts in t is open. If the process has no report, the first entry starts one.
+func (t *Tally) IncludeSpeedups(c *ability.Collector) {
+	t.speedups.Store(c)
+	c.Notify(t.askForReport)
+}
+
+func (t *Tally) speedupsOff() []ability.Off {
+	if c := t.speedups.Load(); c != nil {
+		return c.List()
+	}
+	return nil
+}
+
+func (r *Reporter) collectSpeedups() (all []ability.Off) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, t := range r.tallies {
+		if slices.Index(r.tallies, t) == i {
+			all = append(all, t.speedupsOff()...)
+		}
+	}
+	return all
+}
