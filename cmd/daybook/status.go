@@ -35,6 +35,7 @@ A problem is critical if processing has stopped or data may be inconsistent, and
 a warning if some work is late or waits for an operator. A missing worker is
 critical after 30s, even without lag. Lag is a warning after 1m and critical
 after 10m. Lines marked info need no attention and never trigger --fail-on.
+They include each speed-up that is off in a live process.
 
 A cause such as a locked table has one line, and the problems that it explains
 have none. They still match --fail-on. The command waits for no lock: it names
@@ -147,6 +148,7 @@ func (f *statusFlags) failure(r overview.Reading) error {
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
 	printProblems(out, r.Reading)
+	printSpeedups(out, r.SpeedupsOff)
 	return f.printState(out, r)
 }
 

@@ -34,6 +34,21 @@ func printProblems(out io.Writer, r overview.Reading) {
 	}
 }
 
+// printSpeedups prints the speed-ups that are off, like problems that need no attention.
+func printSpeedups(out io.Writer, all []overview.SpeedupOff) {
+	for _, off := range all {
+		name := string(off.Speedup)
+		if off.Subject != "" {
+			name += " of " + off.Subject
+		}
+		where := formatQuantity(int64(off.Processes), "process", "processes")
+		if len(off.Shards) > 0 {
+			where += " on " + strings.Join(off.Shards, ", ")
+		}
+		printf(out, "INFO: A speed-up is off in %s: %s.\n  Cause: %s\n  Remedy: %s\n", where, name, off.Cause, off.Remedy)
+	}
+}
+
 func joinParts(parts []overview.Part) string {
 	names := make([]string, len(parts))
 	for i, part := range parts {

@@ -79,7 +79,7 @@ var partKeys = map[overview.Part][]string{
 	overview.PartSagas:     {"sagas", "overdue_timers"},
 	overview.PartSchedules: {"schedules"},
 	overview.PartErasures:  {"pending_erasures"},
-	overview.PartProcesses: {"processes", "results"},
+	overview.PartProcesses: {"processes", "results", "speedups_off"},
 }
 
 // MarshalJSON writes null for the values of the parts that could not be read.

@@ -21,6 +21,8 @@ type shardsReport struct {
 	Summary  string             `json:"summary"`
 	Problems []overview.Problem `json:"problems"`
 	Shards   []statusReport     `json:"shards"` // those that could be read
+
+	SpeedupsOff []overview.SpeedupOff `json:"speedups_off"`
 }
 
 func (f *statusFlags) showShards(ctx context.Context, s *settings) error {
@@ -47,8 +49,10 @@ func (f *statusFlags) showShards(ctx context.Context, s *settings) error {
 	all := overview.Merge(readings...)
 	report.Status, report.Summary = all.Headline()
 	report.Problems = all.Problems
+	report.SpeedupsOff = all.SpeedupsOff
 	err := printResult(s, report, nil, func(out io.Writer, r shardsReport, _ time.Time) (err error) {
 		printProblems(out, all)
+		printSpeedups(out, all.SpeedupsOff)
 		for _, shard := range r.Shards {
 			err = cmp.Or(err, f.printState(out, shard))
 		}

@@ -60,6 +60,8 @@ type Reading struct {
 	Results []Result `json:"results"`
 	// Processes are ordered by start time, live ones first.
 	Processes []report.Process `json:"processes"`
+	// SpeedupsOff are ordered by speed-up and subject.
+	SpeedupsOff []SpeedupOff `json:"speedups_off"`
 
 	unread         []unreadPart
 	holds          []blocking.Hold // of the whole database

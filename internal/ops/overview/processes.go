@@ -70,6 +70,7 @@ func causeOf(f *report.Failure) cause {
 func (r *reader) readProcesses(ctx context.Context) error {
 	all, err := report.Read(ctx, r.pool, r.Schema)
 	r.Processes = pgsql.NotNull(all)
+	r.SpeedupsOff = speedupsOff(r.Reading)
 	if slices.ContainsFunc(all, func(p report.Process) bool { return p.State == report.Lost }) {
 		_ = r.pool.QueryRow(ctx, deniedRolesSQL, r.Schema).Scan(&r.deniedRoles) // only a hint
 	}

@@ -40,10 +40,10 @@ func Unreachable(shard string, err error) Reading {
 	return r
 }
 
-// Merge returns a reading that has only the problems of all shards. They include the shards that are known to exist but
-// have no reading.
+// Merge returns a reading that has only the problems of all shards, and the speed-ups that are off. The problems include
+// the shards that are known to exist but have no reading.
 func Merge(shards ...Reading) Reading {
-	all := Reading{Problems: []Problem{}}
+	all := Reading{Problems: []Problem{}, SpeedupsOff: speedupsOff(shards...)}
 	var absent []string
 	var first string
 	for _, r := range shards {
