@@ -130,6 +130,8 @@ type Config struct {
 	shard   string             // set by NewShards
 	cluster *placement.Cluster // the directory of that shard
 	limits  *limits.Group      // those that the shards share
+
+	givenMiddleware []bus.Middleware // Middleware, before telemetry adds its own
 }
 
 func (c *Config) hasRole(role Role) bool {
@@ -180,6 +182,7 @@ func (c *Config) setDefaults() {
 	}
 	c.Sagas.Accept = slices.Concat(c.Sagas.Accept, c.Accept)
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
+	c.givenMiddleware = slices.Clone(c.Middleware)
 	if !slices.ContainsFunc(c.Middleware, actsOnLocalSteps) {
 		inherit(defaultLocalBudget, &c.Sagas.LocalBudget)
 	}
@@ -204,8 +207,7 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// actsOnLocalSteps reports whether m could act on a local step that is never sent.
-func actsOnLocalSteps(m bus.Middleware) bool { return conduct.Of(m) < conduct.Inert }
+func actsOnLocalSteps(m bus.Middleware) bool { return conduct.Of(m).ActsOnLocalSteps() }
 
 // inherit sets the fields that are zero to value.
 func inherit[T comparable](value T, fields ...*T) {

@@ -84,7 +84,7 @@ func New(config Config, middleware ...Middleware) *Bus {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
 		b.chain = b.withRecovery(b.chain)
-		b.sharesKeys = b.sharesKeys || conduct.Of(wrap) < conduct.Passive
+		b.sharesKeys = b.sharesKeys || conduct.Of(wrap).SharesKeys()
 	}
 	return b
 }

@@ -10,6 +10,12 @@ const (
 	SharedCommits Speedup = "shared commits"
 	// LocalSteps executes a saga's commands in the saga's own transaction.
 	LocalSteps Speedup = "local steps"
+	// OmittedOutcomes stores no outcome for a command whose sender gave no idempotency key.
+	OmittedOutcomes Speedup = "omitted outcomes"
+	// Notifications tell a process at once of the events of other processes.
+	Notifications Speedup = "notifications"
+	// PreparedStatements lets PostgreSQL parse and plan a statement once for each connection.
+	PreparedStatements Speedup = "prepared statements"
 )
 
 // Reason says why an ability is off. The zero value means that it is on.

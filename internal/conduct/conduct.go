@@ -22,6 +22,12 @@ const (
 	Inert
 )
 
+// SharesKeys reports whether the middleware might send a command again under its generated key.
+func (l Level) SharesKeys() bool { return l < Passive }
+
+// ActsOnLocalSteps reports whether the middleware could act on a local step that is never sent.
+func (l Level) ActsOnLocalSteps() bool { return l < Inert }
+
 // Declare returns middleware that behaves like m, and for which [Of] returns level. H is bus.Handler.
 //
 // Inlining would give each caller its own copy of the wrappers, with other code pointers.

@@ -21,6 +21,9 @@ type Info struct {
 	Sent *Sent
 }
 
+// CanBeLocal reports whether commands of the type can run as local steps.
+func (i Info) CanBeLocal() bool { return i.Pure && i.Limit == nil }
+
 // Receiver passes the result of a call to its saga, and reports whether the saga has committed it.
 type Receiver func(context.Context, Result) bool
 

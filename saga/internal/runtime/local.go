@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,8 +13,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
@@ -69,12 +66,10 @@ type missRecord struct {
 }
 
 // newLocalState returns nil if the saga has no local steps.
-//
-// A saga that reads a topic has none, because the log does not show which messages it has yet to read. Nor does a saga
-// with personal fields: it would fetch their keys after the append, while all readers of the log wait.
 func (sg *Saga) newLocalState(source consumer.Source) *localState {
-	_, readsTopic := source.(interface{ Carries() string })
-	if sg.executor == nil || sg.executor.Store == nil || sg.cfg.LocalBudget <= 0 || readsTopic || slices.ContainsFunc(sg.versions, hasPersonalFields) {
+	_, readsTopic := source.(consumer.NamedSource)
+	sharesCommits := sg.executor != nil && sg.executor.Store != nil
+	if len(staging.Obstacles(sg.versions, sg.cfg.LocalBudget, sharesCommits, readsTopic)) > 0 {
 		return nil
 	}
 	handled, _ := lru.New[uuid.UUID, int64](handledEvents) // the size is valid
@@ -91,23 +86,12 @@ func (l *localState) forgetHandled(checkpoint int64) {
 	}
 }
 
-// hasPersonalFields reports whether a definition's state, or one of its commands or events, has personal fields.
-func hasPersonalFields(p flow.Parts) bool {
-	for _, name := range p.Types() {
-		if t, ok := p.Events.GoType(name); ok && personal.Has(t) {
-			return true
-		}
-	}
-	return p.State != nil && personal.Has(p.State.GoType()) ||
-		slices.ContainsFunc(p.Sends, func(s flow.Send) bool { return personal.Has(s.Payload) })
-}
-
 // worthTrying reports whether a command of the given type should run as a local step.
 func (l *localState) worthTrying(commandType string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m, route := l.misses[commandType], l.Route(commandType)
-	return route.Pure && route.Limit == nil && (m.count < pauseAfterMisses || time.Since(m.last) > localPause)
+	return route.CanBeLocal() && (m.count < pauseAfterMisses || time.Since(m.last) > localPause)
 }
 
 // recordResults takes the command types that one transaction has tried, and whether it stored any command of each.
