@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -37,14 +38,12 @@ func (a *App) Health(ctx context.Context) eventstore.Health {
 		return a.componentHealth(ctx)
 	}
 	var h eventstore.Health
-	if r.status.monitor.Guard(ctx, a.healthDB(r), a.cfg.Schema, func(ctx context.Context) { h = a.componentHealth(ctx) }) {
-		r.status.stale.Store(true)
-	}
+	r.status.Guard(ctx, a.healthDB(r), a.cfg.Schema, func(ctx context.Context) { h = a.componentHealth(ctx) })
 	if h.State == string(starting) {
 		return h
 	}
-	p := a.statusProblem(ctx, r)
-	if p == nil || h.State != string(running) && !r.status.heldUp.Load() {
+	p := r.status.Problem(ctx, a.healthDB(r), a.cfg.Schema, &a.latency)
+	if p == nil || h.State != string(running) && !r.status.HeldUp() {
 		return h
 	}
 	if h.State == string(running) {
@@ -196,3 +195,5 @@ func writeProbe(w http.ResponseWriter, h eventstore.Health) {
 	}
 	_ = json.NewEncoder(w).Encode(newProbeBody(h)) // fails only if the client has gone
 }
+
+type statusCache = overview.StatusCache

@@ -107,7 +107,7 @@ func (a *App) explainPending(ctx context.Context, work progress.Work) string {
 	if work.ConsumerKind == registry.Dispatcher {
 		pending += a.explainCommands(ctx, work.Kind != progress.Other) // the dispatcher's health names a retry itself
 	}
-	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
+	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), overview.StatusTimeout)
 	defer cancel()
 	r, err := a.open(ctx)
 	if err != nil {
@@ -130,7 +130,7 @@ func (a *App) explainPending(ctx context.Context, work progress.Work) string {
 			return blocker.String() + "; meanwhile " + pending
 		}
 	}
-	if problem := firstBlockingProblem(reading); problem != nil {
+	if problem := overview.FirstBlockingProblem(reading); problem != nil {
 		return pending + "; the status reports: " + strings.TrimSuffix(problem.Reason, ".")
 	}
 	return pending

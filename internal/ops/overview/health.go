@@ -1,4 +1,4 @@
-package daybook
+package overview
 
 import (
 	"context"
@@ -7,13 +7,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 const (
-	// statusTimeout limits one reading of the store's status.
-	statusTimeout = 2 * time.Second
+	// StatusTimeout limits one reading of the store's status.
+	StatusTimeout = 2 * time.Second
 	// A reading takes about thirty statements, so Health reuses it. A problem expires sooner, so that its repair shows.
 	statusQuietFor, statusProblemFor = 15 * time.Second, time.Second
 	// statusUnknownFor replaces statusQuietFor after a reading that ran out of time, and so may have missed a problem.
@@ -22,23 +24,32 @@ const (
 	statusDoubtFor = 30 * time.Second
 )
 
-// statusCache holds the problem of the latest reading of the store's status.
-type statusCache struct {
+// StatusCache holds the problem of the latest reading of the store's status. The zero value is ready, and safe for
+// concurrent use.
+type StatusCache struct {
 	problem atomic.Pointer[eventstore.Health] // nil if there is none
-	// heldUp is set if the problem is a lock or a missing standby, which also explains the failures of components.
 	heldUp  atomic.Bool
 	stale   atomic.Bool // the next caller reads again
-	monitor overview.Monitor
+	monitor Monitor
 
 	reading sync.Mutex // held by the caller that reads; the others use the previous result
 	expires time.Time
 	seen    time.Time // when a reading last had a problem
 }
 
-// statusProblem returns the most urgent problem of `daybook status` that holds up work, or nil. It covers the problems
+// Guard is [Monitor.Guard]. If it interrupts work, the next call of Problem reads again.
+func (c *StatusCache) Guard(ctx context.Context, pool *pgxpool.Pool, schema string, work func(context.Context)) {
+	if c.monitor.Guard(ctx, pool, schema, work) {
+		c.stale.Store(true)
+	}
+}
+
+// HeldUp reports whether the problem is a lock or a missing standby, which also explains the failures of components.
+func (c *StatusCache) HeldUp() bool { return c.heldUp.Load() }
+
+// Problem returns the most urgent problem of `daybook status` that holds up work, or nil. It covers the problems
 // that no component of this process can see, such as dead workers and failed commands.
-func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health {
-	c := &r.status
+func (c *StatusCache) Problem(ctx context.Context, pool *pgxpool.Pool, schema string, latency *pgsql.Latency) *eventstore.Health {
 	if !c.reading.TryLock() {
 		return c.problem.Load()
 	}
@@ -46,9 +57,9 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 	if !c.stale.Swap(false) && time.Now().Before(c.expires) {
 		return c.problem.Load()
 	}
-	bounded, cancel := a.latency.WithTimeout(ctx, statusTimeout)
+	bounded, cancel := latency.WithTimeout(ctx, StatusTimeout)
 	defer cancel()
-	reading, err := c.monitor.Read(bounded, a.healthDB(r), a.cfg.Schema)
+	reading, err := c.monitor.Read(bounded, pool, schema)
 	if err == nil || ctx.Err() == nil { // if only this caller gave up, the next one reads again
 		c.update(reading, err, time.Now())
 	}
@@ -56,8 +67,8 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 }
 
 // update takes the result of a reading. After an error, the previous problem stays; the store's health shows an outage.
-func (c *statusCache) update(reading overview.Reading, err error, now time.Time) {
-	problem := firstBlockingProblem(reading)
+func (c *StatusCache) update(reading Reading, err error, now time.Time) {
+	problem := FirstBlockingProblem(reading)
 	incomplete := len(reading.Unknown) > 0
 	if problem != nil {
 		c.seen = now
@@ -66,7 +77,7 @@ func (c *statusCache) update(reading overview.Reading, err error, now time.Time)
 	if err == nil && !inDoubt {
 		c.problem.Store(problem)
 		urgent := reading.Attention()
-		c.heldUp.Store(len(urgent) > 0 && (urgent[0].Kind == overview.TableLocked || urgent[0].Kind == overview.StandbyMissing))
+		c.heldUp.Store(len(urgent) > 0 && (urgent[0].Kind == TableLocked || urgent[0].Kind == StandbyMissing))
 	}
 	switch {
 	case c.problem.Load() != nil, c.monitor.Undecided():
@@ -78,7 +89,8 @@ func (c *statusCache) update(reading overview.Reading, err error, now time.Time)
 	}
 }
 
-func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
+// FirstBlockingProblem returns the most urgent problem of reading that degrades health, or nil.
+func FirstBlockingProblem(reading Reading) *eventstore.Health {
 	for _, p := range reading.AllAttention() {
 		if p.Kind.DegradesHealth() {
 			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}

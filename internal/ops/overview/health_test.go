@@ -1,4 +1,4 @@
-package daybook
+package overview
 
 import (
 	"context"
@@ -6,37 +6,34 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestCancelledHealthCallDoesNotPostponeTheStatus(t *testing.T) {
-	app := New(pgtest.New(t), Config{})
-	defer app.Close()
-	livetest.Check(t, app.Migrate(t.Context()))
-	r, err := app.open(t.Context())
-	livetest.Check(t, err)
+	pool := pgtest.New(t)
+	var cache StatusCache
+	var latency pgsql.Latency
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if app.statusProblem(cancelled, r); !r.status.expires.IsZero() {
+	if cache.Problem(cancelled, pool, pgsql.DefaultSchema, &latency); !cache.expires.IsZero() {
 		t.Error("the cancelled call was cached as a reading")
 	}
-	if app.statusProblem(t.Context(), r); r.status.expires.IsZero() {
+	if cache.Problem(t.Context(), pool, pgsql.DefaultSchema, &latency); cache.expires.IsZero() {
 		t.Error("the complete call was not cached")
 	}
 }
 
 func TestSlowReadingDoesNotEndAProblem(t *testing.T) {
-	failing := overview.Reading{Problems: []overview.Problem{{Kind: overview.WorkFailing, Severity: overview.Critical}}}
-	locked := overview.Reading{Problems: []overview.Problem{{Kind: overview.TableLocked, Severity: overview.Critical}}}
-	slow := overview.Reading{Unknown: []overview.Part{overview.PartProcesses}}
-	var cache statusCache
+	failing := Reading{Problems: []Problem{{Kind: WorkFailing, Severity: Critical}}}
+	locked := Reading{Problems: []Problem{{Kind: TableLocked, Severity: Critical}}}
+	slow := Reading{Unknown: []Part{PartProcesses}}
+	var cache StatusCache
 	now := time.Now()
 	for _, step := range []struct {
 		name    string
 		after   time.Duration
-		reading overview.Reading
+		reading Reading
 		err     error
 		problem bool
 		keep    time.Duration
