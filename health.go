@@ -83,7 +83,7 @@ func (a *App) componentHealth(ctx context.Context) eventstore.Health {
 	}
 	store := r.store.Health(ctx)
 	include(store, store.State != "head held") // a long transaction delays consumers, not commands
-	for _, part := range a.rebuildHealth(ctx, r) {
+	for _, part := range a.wiring.Deployed().Health(ctx, a.healthDB(r), a.cfg.Schema, &a.latency) {
 		include(part, true)
 	}
 	started := true

@@ -4,39 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
-
-// builds lists the stored versions of the registered projections.
-func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
-	names := a.wiring.ProjectionNames()
-	if len(names) == 0 {
-		return nil, nil
-	}
-	return versions.List(ctx, a.healthDB(r), a.cfg.Schema, names...)
-}
-
-// rebuildHealth returns one entry per projection that is unreadable or is being rebuilt by any process.
-func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore.Health) {
-	ctx, cancel := a.latency.WithTimeout(ctx, time.Second) // a busy pool must not use up the probe's time
-	defer cancel()
-	builds, err := a.builds(ctx, r)
-	if err != nil {
-		return []eventstore.Health{{Component: "read models", Ready: true, State: "degraded", Reason: err.Error()}}
-	}
-	for _, p := range a.wiring.Projections() {
-		ref := p.ConsumerRef()
-		if h := versions.Health(versions.Named(builds, ref.Name), ref.Version); h.State != "running" {
-			h.Component = fmt.Sprintf("read model %s v%d", ref.Name, ref.Version)
-			parts = append(parts, h)
-		}
-	}
-	return parts
-}
 
 // retrySwitches clears the stored error of each failed version switch. Otherwise WaitIdle could report an old failure
 // before a starting runner has retried it.
@@ -45,7 +16,7 @@ func (a *App) retrySwitches(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	builds, err := a.builds(ctx, r)
+	builds, err := a.wiring.Deployed().Builds(ctx, a.healthDB(r), a.cfg.Schema)
 	for _, p := range a.wiring.Projections() {
 		err = cmp.Or(err, versions.RetrySwitches(ctx, a.pool, builds, registry.Ref(p.ConsumerRef())))
 	}
@@ -54,7 +25,7 @@ func (a *App) retrySwitches(ctx context.Context) error {
 
 // rebuildWork describes one build that will finish without an operator, or returns "". A blocked build is an error.
 func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err error) {
-	builds, err := a.builds(ctx, r)
+	builds, err := a.wiring.Deployed().Builds(ctx, a.healthDB(r), a.cfg.Schema)
 	if err != nil {
 		return "", err
 	}

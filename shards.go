@@ -110,10 +110,11 @@ func (s *Shards) checkWiring() error {
 	var errs []error
 	owners := map[string]string{}
 	for _, name := range s.cluster.Names() {
-		if err := s.apps[name].checkWiring(); err != nil {
+		app := s.apps[name]
+		if err := app.checkWiring(); err != nil {
 			return placement.Blame(name, err)
 		}
-		for thing, remedy := range s.apps[name].exclusive() {
+		for thing, remedy := range app.wiring.Exclusive(app.cfg.Relay.HeadTopics) {
 			if first := cmp.Or(owners[thing], name); first != name {
 				errs = append(errs, fmt.Errorf("shards %q and %q both have %s: %s", first, name, thing, remedy))
 			} else {
@@ -122,31 +123,6 @@ func (s *Shards) checkWiring() error {
 		}
 	}
 	return listMistakes(errs...)
-}
-
-// exclusive returns the registrations that only one shard can have, each with the remedy for a second one.
-func (a *App) exclusive() map[string]string {
-	w, things := &a.wiring, map[string]string{}
-	for _, topic := range a.cfg.Relay.HeadTopics {
-		if w.Publishes {
-			things[fmt.Sprintf("topic %q", topic)] = `a topic carries the messages of one store, so put "{shard}" in its name in Config.Relay.HeadTopics`
-		}
-	}
-	for _, route := range w.Routes {
-		things[fmt.Sprintf("topic %q", route.Topic)] = "a topic carries the messages of one store, so put App.Shard() in its name"
-	}
-	if w.CommandTopic != nil {
-		things["a subscription to commands"] = "remove it, so that each shard reads its own commands from its outbox"
-	}
-	for _, in := range w.InboxConfigs {
-		things[fmt.Sprintf("an inbox for topic %q", in.Topic)] = "register it for one App.Shard(), and let its handler call Shards.Send with a key"
-	}
-	for _, job := range w.Jobs {
-		if job.Tenants == nil && !job.EveryTenant {
-			things[fmt.Sprintf("job %q", job.Name)] = "set EveryTenant, register it for one App.Shard(), or put that in its name to run it on each"
-		}
-	}
-	return things
 }
 
 // Migrate calls [App.Migrate] on all shards at once, and records each new shard in the directory. If a shard fails, the
