@@ -10,7 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/progress/idle"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -197,3 +199,39 @@ func writeProbe(w http.ResponseWriter, h eventstore.Health) {
 }
 
 type statusCache = overview.StatusCache
+
+// WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
+// do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
+// token instead.
+//
+// It also waits for erasures, the tagging of history, rebuilds, and the switch to a rebuilt version unless that switch
+// is manual. It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A
+// command that waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does
+// wait for any other command: one that is being retried, which can take 15 minutes by default, and one that waits for a
+// limit, an open circuit breaker, a handler, or the end of a pause.
+//
+// WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
+// the error names the pending work, and its cause if `daybook status` knows one. It also fails if a saga's reaction to a
+// timer has failed, and its retry waits for a Config.Clock that has stood still for two seconds.
+func (a *App) WaitIdle(ctx context.Context) error {
+	return idle.Wait(ctx, a.workload, a.cfg.Sagas.Clock)
+}
+
+// settle implements [appview.App.Settle].
+func (a *App) settle(ctx context.Context) (appview.Due, error) {
+	return idle.Settle(ctx, a.workload, a.cfg.Clock)
+}
+
+// workload opens the App, and returns the work that WaitIdle waits for.
+func (a *App) workload(ctx context.Context) (*idle.Workload, error) {
+	r, err := a.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &idle.Workload{
+		Program: &a.wiring, Store: r.store, Schema: a.cfg.Schema,
+		Pool: a.pool, Background: a.healthDB(r), Latency: &a.latency,
+		DeadLetters: a.cfg.DeadLetters, Tags: a.tags(a.pool),
+		Sagas: r.sagas, Dispatcher: r.dispatcher, Schedules: r.schedules,
+	}, nil
+}

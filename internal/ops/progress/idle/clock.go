@@ -1,4 +1,4 @@
-package daybook
+package idle
 
 import (
 	"context"
@@ -41,8 +41,8 @@ var (
  WHERE t.attempts > 0 AND t.queue IN (SELECT 'saga:' || s FROM unnest($1::text[]) s) ORDER BY t.next_at LIMIT 1`
 )
 
-func (a *App) readTimer(ctx context.Context, sql string, args ...any) (t upcomingTimer, err error) {
-	err = a.pool.QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema), args...).Scan(&t.queue, &t.name, &t.attempts, &t.failure, &t.at)
+func (load *Workload) readTimer(ctx context.Context, sql string, args ...any) (t upcomingTimer, err error) {
+	err = load.Pool.QueryRow(ctx, pgsql.Expand(sql, load.Schema), args...).Scan(&t.queue, &t.name, &t.attempts, &t.failure, &t.at)
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return t, fmt.Errorf("daybook: read the timers: %w", err)
 	}
@@ -51,21 +51,21 @@ func (a *App) readTimer(ctx context.Context, sql string, args ...any) (t upcomin
 
 // failedTimerWork returns a check for the saga timers that wait for a retry by a test's clock. The check fails once that
 // clock has stopped, because the wait would not end. Without such a clock, the sagas report these timers as due.
-func (a *App) failedTimerWork() timerCheck {
+func failedTimerWork(clock func() time.Time) timerCheck {
 	var shown, since time.Time // the clock's latest reading, and the real time at which it first showed that
-	return func(ctx context.Context) (progress.Work, error) {
-		if a.cfg.Sagas.Clock == nil || len(a.wiring.Sagas) == 0 {
+	return func(ctx context.Context, load *Workload) (progress.Work, error) {
+		if clock == nil || len(load.Program.Sagas) == 0 {
 			return noWork, nil
 		}
 		var names []string
-		for _, d := range a.wiring.Sagas {
+		for _, d := range load.Program.Sagas {
 			names = append(names, d.Name())
 		}
-		timer, err := a.readTimer(ctx, failedTimerSQL, names)
+		timer, err := load.readTimer(ctx, failedTimerSQL, names)
 		if err != nil || timer.attempts == 0 {
 			return noWork, err
 		}
-		now := a.cfg.Sagas.Clock()
+		now := clock()
 		if since.IsZero() || !now.Equal(shown) {
 			shown = now
 			since = time.Now()
@@ -78,24 +78,24 @@ func (a *App) failedTimerWork() timerCheck {
 	}
 }
 
-// settle implements [appview.App.Settle]. Unlike WaitIdle, it waits for scheduled jobs, and for no retry of a timer.
-func (a *App) settle(ctx context.Context) (appview.Due, error) {
-	r, err := a.open(ctx)
+// Settle implements [appview.App.Settle]. Unlike [Wait], it waits for scheduled jobs, and for no retry of a timer.
+func Settle(ctx context.Context, open Open, clock func() time.Time) (appview.Due, error) {
+	load, err := open(ctx)
 	if err != nil {
 		return appview.Due{}, err
 	}
-	if r.sagas != nil {
-		r.sagas.Wake()
+	if load.Sagas != nil {
+		load.Sagas.Wake()
 	}
 	var timer upcomingTimer
-	err = a.waitIdle(ctx, func(ctx context.Context) (_ progress.Work, err error) {
-		if r.schedules != nil { // a job or a tenant that is new must have its first slot before the clock moves
-			if err := r.schedules.Refresh(ctx); err != nil {
+	err = wait(ctx, open, func(ctx context.Context, load *Workload) (_ progress.Work, err error) {
+		if load.Schedules != nil { // a job or a tenant that is new must have its first slot before the clock moves
+			if err := load.Schedules.Refresh(ctx); err != nil {
 				return noWork, err
 			}
 		}
-		timer, err = a.readTimer(ctx, nextTimerSQL)
-		if err != nil || timer == (upcomingTimer{}) || timer.at.After(a.cfg.Clock()) {
+		timer, err = load.readTimer(ctx, nextTimerSQL)
+		if err != nil || timer == (upcomingTimer{}) || timer.at.After(clock()) {
 			return noWork, err
 		}
 		return otherWork("waiting for "+timer.String(), nil)
@@ -107,8 +107,8 @@ func (a *App) settle(ctx context.Context) (appview.Due, error) {
 	if timer != (upcomingTimer{}) {
 		next = appview.Due{At: timer.at, What: timer.String()}
 	}
-	if r.dispatcher != nil {
-		if commandType, at := r.dispatcher.NextRetry(); !at.IsZero() && (next.At.IsZero() || at.Before(next.At)) {
+	if load.Dispatcher != nil {
+		if commandType, at := load.Dispatcher.NextRetry(); !at.IsZero() && (next.At.IsZero() || at.Before(next.At)) {
 			next = appview.Due{At: at, What: fmt.Sprintf("the retry of a command %q", commandType)}
 		}
 	}

@@ -1,4 +1,4 @@
-package daybook
+package idle
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 
 // hasWaitingCommands reports whether the table has a command. Call it after reading the dispatcher's checkpoint, because
 // a command enters the table when the checkpoint passes it.
-func (a *App) hasWaitingCommands(ctx context.Context, r *runtime) (waiting bool, err error) {
-	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand("SELECT "+queue.AnySQL, a.cfg.Schema)).Scan(&waiting); err != nil {
+func (load *Workload) hasWaitingCommands(ctx context.Context) (waiting bool, err error) {
+	if err := load.Background.QueryRow(ctx, pgsql.Expand("SELECT "+queue.AnySQL, load.Schema)).Scan(&waiting); err != nil {
 		return false, fmt.Errorf("daybook: look for waiting commands: %w", err)
 	}
 	return waiting, nil
@@ -27,13 +27,13 @@ func (a *App) hasWaitingCommands(ctx context.Context, r *runtime) (waiting bool,
 
 // describeRetry returns a clause that names the oldest command that is being retried. It returns "" if there is none, or
 // if the database does not answer.
-func (a *App) describeRetry(ctx context.Context) string {
+func (load *Workload) describeRetry(ctx context.Context) string {
 	var found queue.Trouble
 	b := &pgx.Batch{}
-	table := queue.Table{Schema: a.cfg.Schema}
+	table := queue.Table{Schema: load.Schema}
 	table.SetClock(b, queue.Clock{})
 	table.ReadTrouble(b, queue.Cursor{}, &found)
-	if a.pool.SendBatch(ctx, b).Close() != nil || found.Retrying == 0 {
+	if load.Pool.SendBatch(ctx, b).Close() != nil || found.Retrying == 0 {
 		return ""
 	}
 	o := found.Oldest
@@ -45,8 +45,8 @@ const maxNamedWaits = 5
 
 // describeWaits returns clauses that say what keeps commands from starting, apart from their retries. It returns "" if
 // nothing does, or if the database does not answer.
-func (a *App) describeWaits(ctx context.Context) string {
-	waits, _ := queue.Table{Schema: a.cfg.Schema}.ReadWaits(ctx, a.pool)
+func (load *Workload) describeWaits(ctx context.Context) string {
+	waits, _ := queue.Table{Schema: load.Schema}.ReadWaits(ctx, load.Pool)
 	var clauses []string
 	for _, g := range waits.Groups {
 		if clause := describeWait(g); clause != "" && len(clauses) < maxNamedWaits && !slices.Contains(clauses, "; "+clause) {
@@ -76,11 +76,11 @@ func describeWait(g queue.Group) string {
 
 // explainCommands returns clauses that say what the waiting commands wait for. It leaves out their retries unless
 // withRetry is set. ctx has already ended.
-func (a *App) explainCommands(ctx context.Context, withRetry bool) (clauses string) {
-	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
+func (load *Workload) explainCommands(ctx context.Context, withRetry bool) (clauses string) {
+	ctx, cancel := load.Latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if withRetry {
-		clauses = a.describeRetry(ctx)
+		clauses = load.describeRetry(ctx)
 	}
-	return clauses + a.describeWaits(ctx)
+	return clauses + load.describeWaits(ctx)
 }

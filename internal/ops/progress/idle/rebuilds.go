@@ -1,4 +1,4 @@
-package daybook
+package idle
 
 import (
 	"cmp"
@@ -6,30 +6,26 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // retrySwitches clears the stored error of each failed version switch. Otherwise WaitIdle could report an old failure
 // before a starting runner has retried it.
-func (a *App) retrySwitches(ctx context.Context) error {
-	r, err := a.open(ctx)
+func (load *Workload) retrySwitches(ctx context.Context) error {
+	deployed := load.Program.Deployed()
+	builds, err := deployed.Builds(ctx, load.Background, load.Schema)
 	if err != nil {
 		return err
 	}
-	builds, err := a.wiring.Deployed().Builds(ctx, a.healthDB(r), a.cfg.Schema)
-	for _, p := range a.wiring.Projections() {
-		err = cmp.Or(err, versions.RetrySwitches(ctx, a.pool, builds, registry.Ref(p.ConsumerRef())))
-	}
-	return err
+	return versions.RetrySwitches(ctx, load.Pool, builds, deployed...)
 }
 
 // rebuildWork describes one build that will finish without an operator, or returns "". A blocked build is an error.
-func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err error) {
-	builds, err := a.wiring.Deployed().Builds(ctx, a.healthDB(r), a.cfg.Schema)
+func (load *Workload) rebuildWork(ctx context.Context) (pending string, err error) {
+	builds, err := load.Program.Deployed().Builds(ctx, load.Background, load.Schema)
 	if err != nil {
 		return "", err
 	}
-	for _, p := range a.wiring.Projections() {
+	for _, p := range load.Program.Projections() {
 		ref := p.ConsumerRef()
 		siblings := versions.Named(builds, ref.Name)
 		b, unfinished := versions.Unfinished(siblings, ref.Version)
