@@ -15,6 +15,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/worker/report/endings"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Send executes a registered command on the aggregate with the given id, in this process. The command may be a value or
@@ -31,7 +36,7 @@ func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.Send
 		return bus.Reply{}, err
 	}
 	reply, err := a.bus.Send(ctx, a.payloadOf(command), append([]bus.SendOption{bus.To(id)}, opts...)...)
-	a.countUnknown(err)
+	endings.CountUnknown(&a.tally, err)
 	return reply, err
 }
 
@@ -45,7 +50,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	payload := a.payloadOf(command)
 	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), payload, append([]bus.SendOption{bus.To(id)}, opts...)...)
 	if err != nil {
-		a.countUnknown(err)
+		endings.CountUnknown(&a.tally, err)
 		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
 	}
 	if err := validate(payload); err != nil {
@@ -126,4 +131,25 @@ func validate(payload any) error {
 		return v.Validate()
 	}
 	return nil
+}
+
+// attributeOutage adds the App's shard to an outage. If the caller is a worker of another App, it also keeps that worker
+// from taking the outage for its own.
+func (a *App) attributeOutage(ctx context.Context, err *error) {
+	if !errors.Is(*err, eventstore.ErrUnavailable) || outage.Elsewhere(*err) {
+		return
+	}
+	if a.cfg.shard != "" {
+		*err = placement.Blame(a.cfg.shard, *err)
+	}
+	env, _ := instrument.EnvFrom(ctx)
+	if caller, ok := env.Pool.(*service.Pool); ok {
+		if r := a.opened.Load(); r == nil || r.pool != caller {
+			*err = outage.MarkElsewhere(*err)
+		}
+	}
+}
+
+func (a *App) countCommands(next bus.Handler) bus.Handler {
+	return endings.Counter{Tally: &a.tally, Pool: a.pool}.Count(next)
 }

@@ -1,9 +1,12 @@
-package daybook
+// Package endings judges how the commands of a bus end, and counts them for the report of the process.
+package endings
 
 import (
 	"context"
 	"errors"
 	"slices"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -17,15 +20,21 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// countCommands is the middleware that counts how commands end, for `daybook status`. A dispatcher counts its commands
+// Counter counts the commands that the application sends.
+type Counter struct {
+	Tally *report.Tally
+	Pool  *pgxpool.Pool // the application's
+}
+
+// Count is the middleware that counts how commands end, for `daybook status`. A dispatcher counts its commands
 // itself, after their last attempt, and a saga its steps.
-func (a *App) countCommands(next bus.Handler) bus.Handler {
+func (counter Counter) Count(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 		settling := c.Payload == nil || c.Deadline.Equal(instrument.SettleDeadline())
 		if settling || ctx.Err() != nil || keydetail.QueuedFrom(ctx).Type == c.Type || stage.Offered(ctx, c.ID) != nil {
 			return next(ctx, c)
 		}
-		call := a.tally.Begin(report.Work{Kind: report.CommandWork, Name: c.Type}).Using(a.pool)
+		call := counter.Tally.Begin(report.Work{Kind: report.CommandWork, Name: c.Type}).Using(counter.Pool)
 		var ending report.Ending
 		var fault error
 		defer func() { call.End(ending, fault) }() // also if a hook of the application panics
@@ -35,10 +44,10 @@ func (a *App) countCommands(next bus.Handler) bus.Handler {
 	}
 }
 
-// countUnknown counts a command whose Go type has no handler, under the name of that type. It reaches no middleware.
-func (a *App) countUnknown(err error) {
+// CountUnknown counts a command whose Go type has no handler, under the name of that type. It reaches no middleware.
+func CountUnknown(tally *report.Tally, err error) {
 	if unknown, ok := err.(*bus.UnknownCommandError); ok && unknown.GoType != "" {
-		a.tally.Record(report.Work{Kind: report.CommandWork, Name: unknown.GoType}, report.Failed, report.Mark(err, report.NoHandler, ""))
+		tally.Record(report.Work{Kind: report.CommandWork, Name: unknown.GoType}, report.Failed, report.Mark(err, report.NoHandler, ""))
 	}
 }
 
