@@ -14,9 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -47,9 +46,7 @@ type App struct {
 	sealed bool
 	wiring wiring.Program
 
-	loggedFindings sync.Map // the IDs of the findings that were logged
-	viewAudits     viewcheck.Audits
-	replayChecker  atomic.Pointer[replaycheck.Checker] // set under daybooktest and on a development database
+	checks *preflight.Checker
 
 	latency  pgsql.Latency  // measured on all of the App's connections
 	watchdog pgsql.Watchdog // watches all of them
@@ -96,6 +93,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
 	})
+	a.checks = preflight.New(preflight.Release{Program: &a.wiring, Bus: a.bus, Settings: a.cfg.checkSettings()})
 	a.identifyTelemetry()
 	return a
 }

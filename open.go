@@ -12,16 +12,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
 )
 
 const (
@@ -47,113 +44,8 @@ type runtime struct {
 	status  statusCache
 	// provisional is set if the App was opened without the start-up checks; see [App.allowHandlers].
 	provisional bool
-	// stopReplays is set on a development database; see [App.watchReplays].
+	// stopReplays is set on a development database; see [preflight.Checker.WatchReplays].
 	stopReplays func()
-}
-
-// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
-// tags and unique keys. It is idempotent, and safe from several processes at once. The database role must be allowed to
-// create tables. Migrate adds a new unique key to the stored events before it returns, and needs the privacy keys for
-// events with personal fields.
-//
-// Traffic continues meanwhile. If another transaction holds a lock that Migrate needs, Migrate logs that transaction and
-// waits until ctx ends. A migration of the schema waits for at most a minute if ctx has no deadline.
-//
-// It installs no projection or saga if the code would lose stored data; see [CheckShapes].
-//
-// On a development database, which only `daybook dev` can make, Migrate follows the edits of the program. It rebuilds the
-// projections for each new build without a new version, enforces new unique keys, starts new sagas from now, and retires
-// what the program no longer registers. If stored events or unfinished sagas no longer fit the code, it changes nothing,
-// and its error matches [ErrIncompatibleChange]. It never deletes events.
-func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
-
-func (a *App) migrate(ctx context.Context) error {
-	pool, _, err := a.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer pool.Close()
-	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema, Logger: a.cfg.Logger}); err != nil {
-		return err
-	}
-	stopWatch := pgsql.WatchDDL(ctx, pool, func(blocker string) {
-		a.cfg.Logger.Warn("daybook: Migrate is waiting for a lock; traffic continues", "blocker", blocker)
-	})
-	err = a.install(ctx, pool)
-	blocker := stopWatch()
-	if err != nil && ctx.Err() != nil && blocker != "" {
-		return fmt.Errorf("%w: %s: let that transaction finish, or end it, and migrate again", err, blocker)
-	}
-	return err
-}
-
-// install installs what the App has registered in a store that is up to date.
-func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
-	inDevelopment, err := development.IsMarked(ctx, pool)
-	if err != nil {
-		return err
-	}
-	err = a.checkTenancy(ctx, pool, true)
-	if _, misfit := errors.AsType[tenancyMisfit](err); misfit && inDevelopment {
-		return a.offerReset(ctx, pool, err)
-	} else if err != nil {
-		return err
-	}
-	if keys, err := a.openExistingKeys(ctx, pool, inDevelopment); err != nil {
-		return err
-	} else if keys != nil {
-		defer keys.Close()
-	}
-	if inDevelopment {
-		if err := a.followEdits(ctx, pool); err != nil {
-			return err
-		}
-	}
-	// Check everything before installing anything: a new saga version stops the old one from taking events.
-	recordShapes, refusals := a.checkInstall(ctx, pool)
-	if err := listMistakes(refusals...); err != nil {
-		return err
-	}
-	if err := a.checkFindings(ctx, pool); err != nil {
-		return err
-	}
-	if err := listMistakes(a.tags(pool).Install(ctx)); err != nil {
-		return err
-	}
-	if err := a.tags(pool).CatchUpKeys(ctx); err != nil {
-		return fmt.Errorf("daybook: migrate: %w", err)
-	}
-	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.Projections()...); err != nil {
-		return err
-	}
-	if err := a.installSagas(ctx, pool, false); err != nil {
-		return err
-	}
-	if err := listMistakes(recordShapes()); err != nil {
-		return err
-	}
-	return pgsql.AwaitStandbys(ctx, pool)
-}
-
-// checkInstall returns the reasons not to install the App. It works on read-only connections. If there are none, the
-// returned function records the App's names and shapes.
-func (a *App) checkInstall(ctx context.Context, pool *pgxpool.Pool) (record func() error, refusals []error) {
-	record, shapesErr := a.checkStored(ctx, pool, shapeCheck{})
-	refusals = []error{shapesErr, a.installSagas(ctx, pool, true)}
-	for _, p := range a.wiring.Projections() {
-		if errors.Is(shapesErr, ErrIncompatibleChange) {
-			break // until an event's rename is declared, its projections would wrongly seem to need a new version
-		}
-		if changed := projection.Check(ctx, pool, p); errors.As(changed, new(*projection.ShapeError)) {
-			refusals = append(refusals, changed)
-		}
-	}
-	return record, slices.DeleteFunc(refusals, func(err error) bool { return err == nil })
-}
-
-func (a *App) installSagas(ctx context.Context, pool *pgxpool.Pool, dryRun bool) error {
-	cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
-	return saga.Schema(a.cfg.Schema).InstallWith(ctx, pool, cfg, a.wiring.Sagas...)
 }
 
 // connect checks the wiring and returns a temporary pool whose settings suit the App's connections.
@@ -204,7 +96,7 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 	r := new(runtime)
 	if err := a.assemble(joined.With(ctx, nil), r); err != nil {
 		r.close()
-		return nil, explainDenied(err)
+		return nil, preflight.ExplainDenied(err)
 	}
 	a.identity.Register()
 	a.opened.Store(r)
@@ -229,18 +121,18 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		}
 		return err
 	}
-	if err := a.checkTenancy(ctx, pool, false); err != nil {
+	if err := a.checks.BeforeStart(ctx, pool); err != nil {
 		return err
 	}
-	if r.keys, err = a.openKeys(ctx, pool); err != nil {
+	if r.keys, err = a.wiring.OpenKeys(ctx, pool, a.cfg.Privacy); err != nil {
 		return err
 	}
 	r.provisional = a.replaying.Load()
 	if !r.provisional {
-		if err := a.checkStart(ctx, pool, r.store); err != nil {
+		if err := a.checks.Start(ctx, pool, r.store); err != nil {
 			return err
 		}
-		a.watchReplays(ctx, pool, r)
+		r.stopReplays = a.checks.WatchReplays(ctx, pool, a.pool)
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
 		return err
@@ -261,19 +153,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	return err
 }
 
-// checkStart checks that the store has what the App needs, and records the App's names and shapes.
-func (a *App) checkStart(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-	if err := a.checkInstalled(ctx, pool, store); err != nil {
-		return err
-	}
-	recordShapes, err := a.checkStored(ctx, pool, shapeCheck{budget: shapecheck.StartBudget()})
-	if err != nil {
-		return listMistakes(err)
-	}
-	if err := a.checkFindings(ctx, pool); err != nil {
-		return err
-	}
-	return listMistakes(recordShapes())
+// target returns what the audits of an open App read.
+func (r *runtime) target(pool *pgxpool.Pool) preflight.Target {
+	return preflight.Target{Pool: pool, Store: r.store, Development: r.stopReplays != nil}
 }
 
 func (r *runtime) close() {

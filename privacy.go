@@ -6,40 +6,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
-
-// openExistingKeys opens the privacy keys, so that Migrate can build inline views and compute tags, or rebuild
-// all projections. It returns nil if no keys exist or none are configured, because most migrations decrypt nothing.
-func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool, rebuilds bool) (*privacy.Keys, error) {
-	if !rebuilds && len(a.wiring.Inline) == 0 && !a.tags(pool).Declares() {
-		return nil, nil
-	}
-	if _, root, err := (keyring.Table{DB: pool, Schema: a.cfg.Schema}).Root(ctx); root == nil {
-		return nil, err
-	}
-	keys, err := a.openKeys(ctx, pool)
-	if errors.Is(err, privacy.ErrNoKeys) {
-		return nil, nil
-	}
-	return keys, err
-}
-
-// openKeys opens the privacy keys. It returns nil if they are neither needed nor configured.
-func (a *App) openKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
-	if !a.wiring.NeedsKeys && a.cfg.Privacy.KMS == nil {
-		return nil, nil
-	}
-	return privacy.Open(ctx, pool, a.cfg.Privacy)
-}
 
 // Forget erases the personal fields of a data subject, and records the actor and the reason. It cannot be undone.
 // With [Config.Tenants], it erases the subject of the context's tenant, which may be suspended.
@@ -58,7 +29,7 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
-	return status, a.reportRemains(status, fmt.Sprintf("subject %q is forgotten", subject))
+	return status, a.checks.ReportRemains(status, fmt.Sprintf("subject %q is forgotten", subject))
 }
 
 // erasingTenant returns the tenant of ctx, or "" without [Config.Tenants]. The erasure checks its state.
@@ -93,20 +64,7 @@ func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, acto
 	if err != nil {
 		return status, err
 	}
-	return status, a.reportRemains(status, fmt.Sprintf("stream %q is deleted", stream))
-}
-
-// reportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not accepted.
-func (a *App) reportRemains(status erasure.Status, result string) (err error) {
-	found := status.Findings()
-	finding.Accept(found, a.cfg.Accept)
-	a.logFindings(found)
-	for _, f := range found {
-		if a.cfg.Strict && !f.Accepted {
-			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
-		}
-	}
-	return err
+	return status, a.checks.ReportRemains(status, fmt.Sprintf("stream %q is deleted", stream))
 }
 
 // Erasures returns the API that starts, lists, exports and imports erasures and deletions.

@@ -12,9 +12,14 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ops/eventtable"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
+	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -162,6 +167,31 @@ func (a *App) Project(projections ...projection.Definition) {
 	}
 }
 
+// EventTable registers a projection that copies every event to the SQL view readmodels.<name>, for SQL and BI tools.
+// The payload is jsonb in the event's current form, whatever its codec. Personal fields, the actor and the headers are
+// left out, and nothing is decrypted. Pass the result to [projection.Waiter.WaitFor] to wait for a write.
+//
+// The table decodes the events of all aggregates, including those that are registered later, and the events in more.
+// Any other event has a row without a payload.
+//
+// The version starts at 1. Raise it when an event's fields, privacy tags or upcasters change; [App.Migrate] refuses the
+// change otherwise. The new version is built beside the old one.
+func (a *App) EventTable(name string, version int, more ...*eventstore.Catalog) projection.Named {
+	ref := consumer.Ref{Store: a.cfg.Schema, Name: name, Version: version}
+	table := projection.NewEventTable(eventtable.New(ref, a.cfg.Logger, func() (sources []eventtable.Source) {
+		for _, r := range a.wiring.Aggregates { // the first use of the table follows the end of registration
+			sources = append(sources, eventtable.Source{Category: r.Category, Events: r.Events})
+		}
+		for _, events := range more {
+			sources = append(sources, eventtable.Source{Events: events})
+		}
+		return sources
+	}))
+	a.Project(table)
+	a.wiring.EventTables = append(a.wiring.EventTables, name)
+	return table
+}
+
 // Sagas registers sagas and reactors, with the functions that they call. If the log already has events that would start
 // a new saga, [App.Migrate] requires a start position: wrap the saga in [saga.FromNow] or [saga.FromBeginning].
 func (a *App) Sagas(definitions ...saga.Definition) {
@@ -267,3 +297,34 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 	})
 	return in
 }
+
+// seal ends registration and returns all mistakes that can be detected without a database.
+func (a *App) seal() error {
+	a.mu.Lock()
+	a.sealed = true
+	a.mu.Unlock()
+	if a.pool == nil {
+		return errors.New("daybook: the pool is nil: pass the result of pgxpool.New to daybook.New")
+	}
+	w := &a.wiring
+	_, workersErr := a.newWorkers(sources{
+		log:    func() projection.Source { return unopenedLog{} },
+		outbox: func() outbox.Rows { return unopenedOutbox{schema: a.cfg.Schema} },
+	})
+	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
+	inlineErr := catch(func() error { projection.Inline(w.Inline...); return nil })
+	return preflight.ListMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), w.Validate(),
+		w.CheckPersonal(a.bus), a.wiring.Tags(a.pool, a.cfg.Schema).Validate(), inlineErr, workersErr, lettersErr)
+}
+
+// unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.
+type (
+	unopenedLog    struct{ projection.Source }
+	unopenedOutbox struct {
+		outbox.Rows
+		schema string
+	}
+)
+
+func (o unopenedOutbox) Schema() string { return o.schema }
+func (unopenedOutbox) Partitions() int  { return 1 }

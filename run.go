@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -49,7 +51,7 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 	defer a.release()
 	r, err := a.open(ctx)
 	if err == nil && recheck {
-		err = explainDenied(a.checkImports(ctx))
+		err = preflight.ExplainDenied(a.checkImports(ctx))
 	}
 	if err != nil {
 		if len(tasks) == 0 && errors.Is(err, context.Canceled) {
@@ -69,7 +71,7 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 		a.startWatch(ctx, &s)
 	}
 	a.startTelemetry(ctx, &s, r)
-	s.start(ctx, a.watchFindings)
+	s.start(ctx, func(ctx context.Context) error { return a.checks.Watch(ctx, r.target(a.pool), r.pool) })
 	if r.pool != nil {
 		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
 		s.start(workerCtx, r.letters.Run)
@@ -77,8 +79,8 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 		if a.cfg.cluster != nil && len(a.wiring.InboxConfigs) > 0 {
 			s.start(reportCtx, a.purgeInboxes)
 		}
-		if a.tags(a.pool).Declares() {
-			s.start(workerCtx, a.tagHistory)
+		if tags := a.wiring.Tags(r.pool.Background, a.cfg.Schema); tags.Declares() {
+			s.start(workerCtx, func(ctx context.Context) error { return tags.TagHistory(ctx, r.pool.Background, a.cfg.Logger) })
 		}
 		for _, c := range slices.Backward(r.components) {
 			s.start(workerCtx, c.Run)
@@ -86,6 +88,31 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 	}
 	r.started = time.Now()
 	return a.supervise(ctx, caller, &s, &a.cfg, tasks)
+}
+
+// checkImports repeats the check of [App.Open] if history may have been imported since.
+func (a *App) checkImports(ctx context.Context) error {
+	pool, _, err := a.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	return a.checks.Rerun(ctx, pool)
+}
+
+// limitHost tells the App's dispatcher with which others it shares its limits, and where to report those that cannot hold.
+func (a *App) limitHost() limits.Host {
+	host := limits.Host{Shard: a.cfg.shard, Report: func(f Finding) {
+		found := []Finding{f}
+		finding.Accept(found, a.cfg.Accept)
+		finding.Log(a.cfg.Logger, found[0])
+	}}
+	if group := a.cfg.limits; group != nil {
+		if _, db := group.Directory(); db != nil { // Shards.Run has found it before it runs an App
+			host.Group = group
+		}
+	}
+	return host
 }
 
 func (a *App) roleNames() (names []string) {

@@ -4,24 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
-	"sync"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -75,163 +65,16 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 		return errors.New("daybook: check shapes: nothing to check: set Aggregates, Projections, Sagas or Bus")
 	}
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
-	record, err := shapes.check(ctx, pool, shapeCheck{})
-	if err == nil {
-		// Without an App, only the aggregates' names are known, so no names are recorded.
-		_, err = names.Checker{Shapes: shapes.checker(pool, nil), Claims: shapes.aggregateClaims(), Accept: shapes.Accept}.Check(ctx)
-	}
-	if err == nil {
-		err = record()
-	}
-	if err != nil {
-		return explainDenied(listMistakes(err))
-	}
-	scopes, _ := shapes.scopes() // check has already returned any error
-	found, err := shapes.checker(pool, nil).LostTags(ctx, scopes...)
-	if err != nil {
-		return explainDenied(err)
-	}
-	found = append(found, shapes.tagFindings()...)
-	finding.Accept(found, shapes.Accept)
-	for _, f := range found {
-		finding.Log(shapes.Logger, f)
-	}
-	return nil
+	return preflight.ExplainDenied(preflight.Shapes(shapes).Verify(ctx, pool))
 }
 
 // Shapes returns the stored types that the App registers, and any registration mistakes. It does not connect.
 // It exists for daybooktest.CheckShapes, which applications call instead.
 func (a *App) Shapes() ([]shape.Scope, error) {
-	scopes, err := a.storedShapes().scopes()
+	scopes, err := a.checks.Release().Shapes().Scopes()
 	all := make([]shape.Scope, len(scopes))
 	for i, s := range scopes {
 		all[i] = s.Scope
 	}
 	return all, errors.Join(err, errors.Join(a.wiring.Mistakes...))
-}
-
-func (a *App) storedShapes() Shapes {
-	s := Shapes{
-		Aggregates: map[string]*eventstore.Catalog{}, Projections: a.wiring.Projections(), Sagas: a.wiring.Sagas, Bus: a.bus,
-		Schema: a.cfg.Schema, Logger: a.cfg.Logger, AllowDataLoss: a.cfg.AllowDataLoss,
-	}
-	for _, r := range a.wiring.Aggregates {
-		s.Aggregates[r.Category] = r.Events
-	}
-	return s
-}
-
-// checkImports repeats the check of [App.Open] if history may have been imported since.
-func (a *App) checkImports(ctx context.Context) error {
-	pool, _, err := a.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer pool.Close()
-	if imported, err := shapecheck.HasImports(ctx, pool, a.cfg.Schema); err != nil || !imported {
-		return err
-	}
-	return a.storedShapes().checkAndRecord(ctx, pool)
-}
-
-func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
-	record, err := s.check(ctx, pool, shapeCheck{budget: shapecheck.StartBudget()})
-	if err != nil {
-		return listMistakes(err)
-	}
-	return listMistakes(record())
-}
-
-// shapeCheck holds the options of a check of shapes; see [shapecheck.Checker].
-type shapeCheck struct {
-	budget      shapecheck.Budget
-	development bool
-}
-
-// check compares the shapes with the stored data. It writes nothing but the progress of a long scan. The returned
-// function records the shapes.
-func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, options shapeCheck) (record func() error, err error) {
-	scopes, err := s.scopes()
-	if err != nil {
-		return nil, err
-	}
-	safeHead := sync.OnceValues(func() (int64, error) {
-		// Migrate has no open store, so open a temporary one. These settings work with and without a pooler.
-		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.Schema, Logger: s.Logger, TransactionPooler: true})
-		if errors.Is(err, eventstore.ErrHistory) { // a restored database may be migrated before an operator sets its epoch
-			return 0, nil
-		} else if err != nil {
-			return 0, err
-		}
-		defer store.Close()
-		head, err := store.SafeHead(ctx)
-		return head.Ordinal(), err
-	})
-	checker := s.checker(pool, safeHead)
-	checker.Budget = options.budget
-	checker.Development = options.development
-	tagsErr := checker.CheckTags(ctx, scopes...)
-	if tagsErr != nil && !errors.Is(tagsErr, ErrIncompatibleChange) {
-		return nil, tagsErr
-	}
-	record, err = checker.Check(ctx, scopes...)
-	if err != nil && !errors.Is(err, ErrIncompatibleChange) {
-		return nil, err
-	}
-	return record, errors.Join(tagsErr, err)
-}
-
-func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shapecheck.Checker {
-	return shapecheck.Checker{DB: pgsql.Maintenance(pool), Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
-}
-
-// scopes returns the groups of types to check: one for each aggregate, consumer and saga state, one for the results of
-// each saga version's calls, and one for all commands.
-func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
-	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
-		if s.Aggregates[category] == nil || (eventstore.StreamID{Category: category, ID: "1"}).Validate() != nil {
-			return nil, fmt.Errorf("Shapes.Aggregates: entry %q is invalid: use the Category and Catalog of an aggregate type", category)
-		}
-		scopes = append(scopes, shapecheck.Aggregate(category, upcast.Of(s.Aggregates[category])))
-	}
-	aggregates := scopes
-	addConsumer := func(name string, events *eventstore.Catalog) {
-		if scope := shapecheck.Consumer(name, upcast.Of(events), aggregates); len(scope.Types) > 0 {
-			scopes = append(scopes, scope)
-		}
-	}
-	for i, p := range s.Projections {
-		if wiring.IsNil(p) {
-			return scopes, fmt.Errorf("Shapes.Projections: element %d is nil: pass a View or a Projection", i)
-		}
-		if p.Catalog() != nil {
-			addConsumer("projection "+p.ConsumerRef().Name, p.Catalog())
-		}
-	}
-	for i, d := range s.Sagas {
-		if wiring.IsNil(d) {
-			return scopes, fmt.Errorf("Shapes.Sagas: element %d is nil: pass a definition", i)
-		}
-		parts, err := d.Parts()
-		if err != nil {
-			return scopes, err
-		}
-		addConsumer("saga events "+d.Name(), parts.Events)
-		if parts.State != nil {
-			scopes = append(scopes, shapecheck.State(d.Name(), parts.Version(), parts.State))
-		}
-		results := upcast.Types{}
-		for _, call := range parts.Calls {
-			if call.Result != nil {
-				results[call.Type] = &upcast.Type{Name: call.Type, Chain: call.Result}
-			}
-		}
-		if len(results) > 0 {
-			scopes = append(scopes, shapecheck.Results(d.Name(), parts.Version(), results))
-		}
-	}
-	if s.Bus != nil {
-		scopes = append(scopes, shapecheck.Commands(s.Bus.StoredTypes()))
-	}
-	return scopes, nil
 }

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/mover"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 )
 
 // WithTenant returns a context for one tenant. With [Config.Tenants], commands, loads and reads need one, and reach only
@@ -52,6 +54,78 @@ func (t Tenants) Resume(ctx context.Context, name, actor, reason string) error {
 // All iterates over the tenants by name, including those that were deleted or have moved.
 func (t Tenants) All(ctx context.Context) iter.Seq2[Tenant, error] { return t.table().All(ctx) }
 
+// Delete removes all data of a suspended tenant, including its keys, queued commands, dead letters and unfinished sagas.
+// It cannot be undone. Only the name remains, with the actor and the reason, and it is never used again.
+//
+// The tenant's rows are deleted from read models that have a tenant column. Other read models are rebuilt without its
+// events, so totals across tenants change.
+//
+// Delete waits, resumes and reports remaining copies as [App.Forget] does. Do not call it from a handler.
+func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasure.Status, error) {
+	if joined.Active(ctx) {
+		return erasure.Status{}, fmt.Errorf("daybook: delete tenant %q: a deletion cannot join a transaction: call Delete after the commit", name)
+	}
+	status, err := t.app.Erasures().Forget(ctx, erasure.Request{Tenant: name, DeleteTenant: true, Actor: actor, Reason: reason})
+	if err != nil {
+		return status, err
+	}
+	if cfg := &t.app.cfg; cfg.cluster != nil {
+		for _, place := range cfg.cluster.FinishDeletion(ctx, name, cfg.shard) {
+			status.Unchecked = append(status.Unchecked, place)
+			cfg.Logger.Warn("copies of a deleted tenant may remain", "tenant", name, "place", place)
+		}
+	}
+	return status, t.app.checks.ReportRemains(status, fmt.Sprintf("tenant %q is deleted", name))
+}
+
+// Adopt copies a store without tenants into a new tenant: its streams, personal data, erasures and idempotency keys.
+// from is a migrated App for that store, whose database role owns the tables. The workers of both Apps must run, in any
+// process. Read models are complete before the tenant is served, and no effect is repeated.
+//
+// Stop the old store's callers first, because Adopt waits for its unfinished work as [Shards.Move] does. The old store
+// then becomes read-only for good, and keeps its data.
+//
+// After an error or a crash, call Adopt again. An error before the copy is complete makes the old store writable again.
+func (t Tenants) Adopt(ctx context.Context, name string, from *App) error {
+	if err := t.adopt(WithTenant(ctx, ""), name, from); err != nil {
+		return fmt.Errorf("daybook: adopt a store as tenant %q: %w", name, preflight.ExplainDenied(err))
+	}
+	return nil
+}
+
+func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
+	switch err := checkMove(ctx, name); {
+	case err != nil:
+		return err
+	case !t.app.cfg.Tenants:
+		return tenantsql.ErrDisabled
+	case old == nil || old.cfg.Tenants:
+		return errors.New("from is nil or has Config.Tenants: pass the App of a store without tenants, or use Shards.Move")
+	case t.app.cfg.cluster != nil:
+		if home, _, _ := t.app.cfg.cluster.Locate(ctx, name); home != "" && home != t.app.cfg.shard {
+			return fmt.Errorf("a tenant of this name is placed on shard %q: choose another name", home)
+		}
+	}
+	from, err := old.takeMove(ctx, "", 0)
+	if err != nil {
+		return fmt.Errorf("the old store: %w", err)
+	}
+	defer from.Pool.Close()
+	to, err := t.app.takeMove(ctx, name, from.Number)
+	if err == nil {
+		defer to.Pool.Close()
+		if cfg := &t.app.cfg; cfg.cluster != nil {
+			to.Reserve = func(ctx context.Context) error { return cfg.cluster.Place(ctx, name, cfg.shard) }
+		}
+		err = mover.Run(ctx, from, to, mover.Options{})
+	}
+	if err != nil {
+		return errors.Join(err, from.Reopen(ctx))
+	}
+	mover.LogEarlyAnswers(ctx, from.Pool, old.cfg.Schema, t.app.cfg.Logger)
+	return nil
+}
+
 // requireTenant is the middleware that refuses a command whose tenant the store does not serve.
 func (a *App) requireTenant(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
@@ -60,32 +134,4 @@ func (a *App) requireTenant(next bus.Handler) bus.Handler {
 		}
 		return next(ctx, c)
 	}
-}
-
-// tenancyMisfit is the error of a store whose data contradicts Config.Tenants.
-type tenancyMisfit string
-
-func (m tenancyMisfit) Error() string { return string(m) }
-
-// checkTenancy returns an error unless the store agrees with Config.Tenants. With enable, it gives an empty store tenants.
-func (a *App) checkTenancy(ctx context.Context, pool *pgxpool.Pool, enable bool) error {
-	table := tenantsql.Table{DB: pool, Schema: a.cfg.Schema}
-	enabled, guarded, err := table.Mode(ctx)
-	switch {
-	case err != nil:
-		return fmt.Errorf("daybook: %w", err)
-	case enabled && !a.cfg.Tenants:
-		return tenancyMisfit("daybook: Config.Tenants is false, but the store has tenants: set it")
-	case !a.cfg.Tenants || enabled && guarded:
-		return nil
-	case !enable:
-		return errors.New("daybook: Config.Tenants is set, but the store does not check tenants yet: call App.Migrate first")
-	}
-	if enabled, err := tenantsql.Enable(ctx, pool, a.cfg.Schema); err != nil {
-		return fmt.Errorf("daybook: turn tenants on: %w", err)
-	} else if !enabled {
-		return tenancyMisfit("daybook: Config.Tenants is set, but the store has events or messages without tenants: " +
-			"migrate an empty store, and copy this one into a tenant of it with Tenants.Adopt")
-	}
-	return nil
 }

@@ -1,5 +1,5 @@
-// Package edits finds out how a program has changed since it last started on a development database, and retires what
-// it no longer registers.
+// Package edits finds out how a program has changed since it last started on a development database, and makes the
+// database follow: it rebuilds what the code derives from events, and retires what the program no longer registers.
 //
 // A row of the shapes table records the build and the names of each application. Several programs may share a store, such
 // as a service and a script that fills it. A program therefore retires only the names that it has registered itself, and

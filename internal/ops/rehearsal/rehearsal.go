@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/streamfold"
 )
 
@@ -58,11 +58,7 @@ type Plan struct {
 
 // Start is the result of the checks of a start.
 type Start struct {
-	Refusals []error
-	// Findings are those that would only be logged.
-	Findings []finding.Finding
-	// NewKeys are the tags and unique keys that would be installed.
-	NewKeys []string
+	preflight.Verdict
 	// IsCopy is set if the database has yet to get its epoch.
 	IsCopy bool
 }

@@ -1,9 +1,8 @@
-package daybook
+package edits
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,47 +13,58 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/evolution/edits"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// followEdits adapts a development database to the App's code, so that the checks of an installation pass without new
+// follower applies the edits of one release.
+type follower struct {
+	preflight.Release
+	checks        *preflight.Checker
+	allowHandlers func() (end func())
+}
+
+// Follow adapts a development database to the App's code, so that the checks of an installation pass without new
 // versions. It changes nothing if stored events or unfinished work no longer fit the code.
-func (a *App) followEdits(ctx context.Context, pool *pgxpool.Pool) error {
+//
+// The handlers of projections run only between a call of allowHandlers and a call of its result.
+func Follow(ctx context.Context, pool *pgxpool.Pool, checks *preflight.Checker, allowHandlers func() (end func())) error {
+	f := follower{Release: checks.Release(), checks: checks, allowHandlers: allowHandlers}
 	lockPool, err := pgxpool.NewWithConfig(ctx, pool.Config()) // pool may have a single connection
 	if err != nil {
 		return err
 	}
 	defer lockPool.Close()
 	return pgsql.Transact(ctx, lockPool, pgsql.MaintenanceTxIdleFor(0), func(lock pgx.Tx) error {
-		if _, err := lock.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook development\x00"+a.cfg.Schema)); err != nil {
+		if _, err := lock.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook development\x00"+f.Schema)); err != nil {
 			return err
 		}
-		err := a.followEditsAlone(ctx, pool)
-		if _, listed := errors.AsType[misfits](err); err == nil || listed {
+		err := f.followEditsAlone(ctx, pool)
+		if err == nil || preflight.OffersReset(err) {
 			return err
 		}
 		return fmt.Errorf("daybook: migrate the development database: %w", err)
 	})
 }
 
-func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
-	edit, err := edits.Read(ctx, a.storedShapes().checker(pool, nil), a.program())
+func (f follower) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
+	edit, err := Read(ctx, f.Shapes().Records(pool), f.program())
 	if err != nil {
 		return err
 	}
 	if err := edit.AwaitFormerBuild(ctx); err != nil {
 		return err
 	}
-	recordShapes, err := a.checkFit(ctx, pool, edit)
+	recordShapes, err := f.checks.Fit(ctx, pool, edit.IsGone)
 	if err != nil {
 		return err
 	}
@@ -62,14 +72,14 @@ func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	// A program without a handler for Ctrl-C releases no lease, so the next start would wait for them to expire.
-	err = pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return report.ReleaseExited(ctx, tx, a.cfg.Schema) })
+	err = pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error { return report.ReleaseExited(ctx, tx, f.Schema) })
 	if err != nil {
 		return err
 	}
 	if err := edit.Retire(ctx, pool, names.Projection); err != nil { // frees the names of their tables
 		return err
 	}
-	store, err := postgres.New(ctx, pool, postgres.Config{Schema: a.cfg.Schema, Logger: a.cfg.Logger, TransactionPooler: true})
+	store, err := postgres.New(ctx, pool, postgres.Config{Schema: f.Schema, Logger: f.Logger, TransactionPooler: true})
 	if err != nil {
 		return err
 	}
@@ -79,15 +89,15 @@ func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	if edit.Changed {
-		if err := a.recompute(ctx, pool, store, head); err != nil {
+		if err := f.recompute(ctx, pool, store, head); err != nil {
 			return err
 		}
 	}
 	// A saga that returns skips events, so it is retired only now that no fold can refuse the start.
-	if err := edit.Retire(ctx, pool, names.Saga, names.Job, names.Inbox, edits.Relay.Kind); err != nil {
+	if err := edit.Retire(ctx, pool, names.Saga, names.Job, names.Inbox, Relay.Kind); err != nil {
 		return err
 	}
-	if err := a.startSagas(ctx, pool, head); err != nil {
+	if err := f.startSagas(ctx, pool, head); err != nil {
 		return err
 	}
 	if err := recordShapes(); err != nil {
@@ -96,38 +106,38 @@ func (a *App) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) error {
 	return edit.End(ctx)
 }
 
-func (a *App) program() edits.Program {
+func (f follower) program() Program {
 	executable, _ := os.Executable() // without it, such programs count as one
-	p := edits.Program{Path: cmp.Or(mainPackage(), filepath.Base(executable)), Build: report.BuildID()}
-	for _, claim := range a.claims() {
+	p := Program{Path: cmp.Or(preflight.MainPackage(), filepath.Base(executable)), Build: report.BuildID()}
+	for _, claim := range f.Claims() {
 		p.Names = append(p.Names, claim.Name)
 	}
-	if a.wiring.Publishes {
-		p.Names = append(p.Names, edits.Relay)
+	if f.Program.Publishes {
+		p.Names = append(p.Names, Relay)
 	}
 	return p
 }
 
 // recompute replaces everything that the code derives from events. The body of a function cannot be compared with that of
 // the last build, so any of it may be out of date.
-func (a *App) recompute(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, head eventstore.Position) error {
-	for _, r := range a.wiring.Aggregates {
+func (f follower) recompute(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, head eventstore.Position) error {
+	for _, r := range f.Program.Aggregates {
 		if _, err := store.Snapshots().DeleteCategory(ctx, r.Category); err != nil {
 			return err
 		}
 	}
-	enforced, err := a.tags(pool).Reinstall(ctx)
+	enforced, err := f.Program.Tags(pool, f.Schema).Reinstall(ctx)
 	if err != nil {
 		return err
 	}
 	if len(enforced) > 0 && !head.IsZero() {
-		a.cfg.Logger.Info("daybook: development: enforced new tags and unique keys", "names", enforced)
+		f.Logger.Info("daybook: development: enforced new tags and unique keys", "names", enforced)
 	}
-	return a.rebuildProjections(ctx, pool, head)
+	return f.rebuildProjections(ctx, pool, head)
 }
 
-func (a *App) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
-	subjects, err := inspectAll(a.wiring.Projections())
+func (f follower) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
+	subjects, err := wiring.InspectAll(f.Program.Projections())
 	if err != nil {
 		return err
 	}
@@ -143,8 +153,8 @@ func (a *App) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, head e
 			others = append(others, s)
 		}
 	}
-	ctx = versions.WithConfineReads(ctx, a.cfg.ConfineReads)
-	defer a.allowHandlers()()
+	ctx = versions.WithConfineReads(ctx, f.ConfineReads)
+	defer f.allowHandlers()()
 	var rebuilt []string
 	for _, s := range slices.Concat(views, others) {
 		kept, err := s.Replace(ctx, pool, head.Ordinal())
@@ -154,51 +164,36 @@ func (a *App) rebuildProjections(ctx context.Context, pool *pgxpool.Pool, head e
 		if kept == "" {
 			rebuilt = append(rebuilt, s.Ref.Name)
 		} else if !head.IsZero() {
-			a.cfg.Logger.Warn("daybook: development: a projection cannot be rebuilt, so it keeps the rows of earlier code", "name", s.Ref.Name, "cause", kept)
+			f.Logger.Warn("daybook: development: a projection cannot be rebuilt, so it keeps the rows of earlier code", "name", s.Ref.Name, "cause", kept)
 		}
 	}
 	if len(rebuilt) > 0 && !head.IsZero() {
-		a.cfg.Logger.Info("daybook: development: rebuilt the projections for this build", "names", rebuilt)
+		f.Logger.Info("daybook: development: rebuilt the projections for this build", "names", rebuilt)
 	}
 	return nil
 }
 
-// allowHandlers lets the handlers of projections use the App before everything is installed, for example to load an
-// aggregate. The returned function disconnects again, so that the next use runs the start-up checks.
-func (a *App) allowHandlers() (end func()) {
-	a.replaying.Store(true)
-	return func() {
-		a.opening <- struct{}{}
-		defer func() { <-a.opening }()
-		a.replaying.Store(false)
-		if r := a.opened.Load(); r != nil && r.provisional && a.opened.CompareAndSwap(r, nil) {
-			a.identity.Unregister()
-			r.close()
-		}
-	}
-}
-
 // startSagas installs new sagas, and resumes those that the code has again. Neither processes the stored events, unless a
 // new one is declared with saga.FromBeginning.
-func (a *App) startSagas(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
+func (f follower) startSagas(ctx context.Context, pool *pgxpool.Pool, head eventstore.Position) error {
+	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(f.Schema))
 	if err != nil {
 		return err
 	}
-	for name, definitions := range a.wiring.SagaVersions() {
+	for name, definitions := range f.Program.SagaVersions() {
 		i := slices.IndexFunc(installed, func(s admin.Installed) bool { return s.Name == name })
 		if i < 0 {
-			err = saga.Schema(a.cfg.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
+			err = saga.Schema(f.Schema).Install(ctx, pool, withDefaultStart(definitions)...)
 		} else if installed[i].Retired {
-			err = edits.Revive(ctx, pool, a.cfg.Schema, name, head)
+			err = Revive(ctx, pool, f.Schema, name, head)
 		}
 		if err != nil {
 			return err
 		}
 		if (i < 0 || installed[i].Retired) && !head.IsZero() {
-			a.cfg.Logger.Info("daybook: development: started a saga or reactor", "name", name)
+			f.Logger.Info("daybook: development: started a saga or reactor", "name", name)
 		}
-		if err := a.withdrawHigherVersions(ctx, pool, definitions); err != nil {
+		if err := f.withdrawHigherVersions(ctx, pool, definitions); err != nil {
 			return err
 		}
 	}
@@ -217,15 +212,15 @@ func withDefaultStart(definitions []saga.Definition) (started []saga.Definition)
 }
 
 // withdrawHigherVersions lets a saga process events again after its version was lowered.
-func (a *App) withdrawHigherVersions(ctx context.Context, pool *pgxpool.Pool, definitions []saga.Definition) error {
+func (f follower) withdrawHigherVersions(ctx context.Context, pool *pgxpool.Pool, definitions []saga.Definition) error {
 	name, own := definitions[0].Name(), 1
 	for _, d := range definitions {
 		own = max(own, d.Version())
 	}
-	newest, err := shapecheck.NewestSagaVersion(ctx, pool, a.cfg.Schema, name)
+	newest, err := shapecheck.NewestSagaVersion(ctx, pool, f.Schema, name)
 	if err != nil || newest <= own {
 		return err
 	}
-	operator := admin.Operator{DB: pool, Schema: a.cfg.Schema, Actor: edits.Actor, Reason: edits.Reason}
+	operator := admin.Operator{DB: pool, Schema: f.Schema, Actor: Actor, Reason: Reason}
 	return operator.Withdraw(ctx, name, own)
 }

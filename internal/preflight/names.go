@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"cmp"
@@ -19,12 +19,12 @@ import (
 )
 
 // checkStored compares the code's names and types with the stored ones. The returned function records them.
-func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, check shapeCheck) (record func() error, err error) {
-	recordShapes, shapesErr := a.storedShapes().check(ctx, pool, check)
-	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
+func checkStored(ctx context.Context, in input, check shapeCheck) (record func() error, err error) {
+	recordShapes, shapesErr := in.Shapes().check(ctx, in.Pool, check)
+	if shapesErr != nil && !errors.Is(shapesErr, shape.ErrIncompatible) {
 		return nil, shapesErr
 	}
-	checker, err := a.nameChecker(ctx, pool)
+	checker, err := in.NameChecker(ctx, in.Pool)
 	if err != nil {
 		return nil, err
 	}
@@ -38,19 +38,19 @@ func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, check shapeCh
 		if err := recordShapes(); err != nil {
 			return err
 		}
-		return checker.Shapes.RecordReaders(ctx, a.eventReaders())
+		return checker.Shapes.RecordReaders(ctx, in.eventReaders())
 	}, errors.Join(namesErr, shapesErr)
 }
 
 // eventReaders returns the consumers of events by their key in the ledger of names. The definitions must be valid.
-func (a *App) eventReaders() map[string]shapecheck.Reader {
+func (rel Release) eventReaders() map[string]shapecheck.Reader {
 	readers := map[string]shapecheck.Reader{}
 	add := func(claim names.Kind, r shapecheck.Reader) {
 		key := string(claim) + " " + r.Name
 		r.Types = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Types, readers[key].Types)))) // of all versions
 		readers[key] = r
 	}
-	for _, p := range a.wiring.Projections() {
+	for _, p := range rel.Program.Projections() {
 		subject, _ := projection.Inspect(p)
 		r := shapecheck.Reader{Kind: "view", Name: p.ConsumerRef().Name, Types: subject.Types}
 		if subject.Table == "" {
@@ -58,22 +58,22 @@ func (a *App) eventReaders() map[string]shapecheck.Reader {
 		}
 		add(names.Projection, r)
 	}
-	for _, d := range a.wiring.Sagas {
+	for _, d := range rel.Program.Sagas {
 		if parts, err := d.Parts(); err == nil && parts.Reactor != nil {
 			add(names.Saga, shapecheck.Reader{Kind: "reactor", Name: d.Name(), Types: parts.Types()})
 		} else if err == nil {
 			add(names.Saga, shapecheck.Reader{Kind: "saga", Name: d.Name(), Types: parts.Types()})
 		}
 	}
-	for _, r := range a.wiring.Routes {
+	for _, r := range rel.Program.Routes {
 		add(names.Topic, shapecheck.Reader{Kind: "topic", Name: r.Topic, Types: r.Types, Patterns: r.Patterns, Categories: r.Categories})
 	}
 	return readers
 }
 
 // renameFindings reports suspected renames that checkStored does not refuse, and renames that were accepted.
-func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	checker, err := a.nameChecker(ctx, pool)
+func renameFindings(ctx context.Context, in input) ([]Finding, error) {
+	checker, err := in.NameChecker(ctx, in.Pool)
 	if err != nil {
 		return nil, err
 	}
@@ -81,13 +81,13 @@ func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding
 	if err != nil {
 		return nil, err
 	}
-	return outsideDevelopment(ctx, pool, found, func(f Finding) bool { return f.Guess })
+	return outsideDevelopment(ctx, in.Pool, found, func(f Finding) bool { return f.Guess })
 }
 
 // auditNames reports stored names that no code registers. It is an audit, not a start-up check, because every removal
 // leaves such names for a while.
-func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	checker, err := a.nameChecker(ctx, pool)
+func auditNames(ctx context.Context, in input) ([]Finding, error) {
+	checker, err := in.NameChecker(ctx, in.Pool)
 	if err != nil {
 		return nil, err
 	}
@@ -95,36 +95,37 @@ func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	if err != nil {
 		return nil, err
 	}
-	return outsideDevelopment(ctx, pool, found, func(f Finding) bool {
+	return outsideDevelopment(ctx, in.Pool, found, func(f Finding) bool {
 		return f.Code == "unclaimed-"+string(names.Topic) || f.Code == "unclaimed-"+string(names.Group)
 	})
 }
 
-func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
-	checker := names.Checker{Shapes: a.storedShapes().checker(pool, nil), Claims: a.claims(), Program: mainPackage(), Accept: a.cfg.Accept}
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
+// NameChecker returns the comparison of the release's names with the stored ones.
+func (rel Release) NameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checker, error) {
+	checker := names.Checker{Shapes: rel.Shapes().Records(pool), Claims: rel.Claims(), Program: MainPackage(), Accept: rel.Accept}
+	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(rel.Schema))
 	for _, s := range installed {
 		checker.Sagas = append(checker.Sagas, names.InstalledSaga{Name: s.Name, Retired: s.Retired, Unfinished: s.Unfinished})
 	}
 	return checker, err
 }
 
-// mainPackage returns the import path of the program. It returns "" for a program that was built from a list of files,
+// MainPackage returns the import path of the program. It returns "" for a program that was built from a list of files,
 // because all such programs have the same path.
-func mainPackage() string {
+func MainPackage() string {
 	if build, ok := debug.ReadBuildInfo(); ok && build.Path != "command-line-arguments" {
 		return build.Path
 	}
 	return ""
 }
 
-// claims returns the stored names that the App registers. They are the same in all roles.
-func (a *App) claims() []names.Claim {
-	w, claims := &a.wiring, a.storedShapes().aggregateClaims()
+// Claims returns the stored names that the App registers. They are the same in all roles.
+func (rel Release) Claims() []names.Claim {
+	w, claims := rel.Program, rel.Shapes().aggregateClaims()
 	add := func(kind names.Kind, name string, triggers ...string) {
 		claims = append(claims, names.Claim{Name: names.Name{Kind: kind, Name: name}, Triggers: triggers})
 	}
-	commands := a.bus.StoredTypes()
+	commands := rel.Bus.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		add(names.Command, name)
 		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}

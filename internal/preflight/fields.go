@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/roundtrip"
@@ -17,23 +15,19 @@ import (
 
 // auditShapes reports the stored events that this release cannot read in full. The start-up check tolerates them after
 // a rollback.
-func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	store, err := a.Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	scopes, err := a.storedShapes().scopes()
+func auditShapes(ctx context.Context, in input) (found []Finding, _ error) {
+	scopes, err := in.Shapes().Scopes()
 	if err != nil {
 		return nil, err
 	}
 	safeHead := sync.OnceValues(func() (int64, error) {
-		head, err := store.SafeHead(ctx)
+		head, err := in.Store.SafeHead(ctx)
 		return head.Ordinal(), err
 	})
-	problems, err := a.storedShapes().checker(pool, safeHead).Audit(ctx, scopes...)
+	problems, err := in.Shapes().checker(in.Pool, safeHead).Audit(ctx, scopes...)
 	remedy := "deploy a release that reads them, then rebuild the projections that have processed them"
 	if len(problems) > 0 {
-		if marked, _ := development.IsMarked(ctx, pool); marked { // after an error, the other remedy holds too
+		if marked, _ := development.IsMarked(ctx, in.Pool); marked { // after an error, the other remedy holds too
 			remedy = "another branch has written them: switch back to it, or start afresh with `daybook reset`"
 		}
 	}
@@ -49,8 +43,8 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 	return found, err
 }
 
-func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	return a.storedShapes().tagFindings(), nil
+func shapeFindings(_ context.Context, in input) ([]Finding, error) {
+	return in.Shapes().tagFindings(), nil
 }
 
 func (s Shapes) tagFindings() []Finding { return append(s.jsonTagFindings(), s.stateTagFindings()...) }

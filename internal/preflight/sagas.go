@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"context"
@@ -7,23 +7,23 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // sagaFindings reports the sagas that this App will not advance. They are not errors, because a rolled-back release
 // must be able to start.
-func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	if !a.cfg.hasRole(Sagas) && len(a.wiring.Sagas) == 0 {
+func sagaFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	if !in.RunsSagas && len(in.Program.Sagas) == 0 {
 		return nil, nil
 	}
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
+	installed, err := admin.ListInstalled(ctx, in.Pool, admin.InSchema(in.Schema))
 	for _, s := range installed {
-		switch registered := slices.ContainsFunc(a.wiring.Sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
+		switch registered := slices.ContainsFunc(in.Program.Sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
 		case registered && s.Retired:
 			found = append(found, Finding{
 				Code: "saga-retired", Subject: s.Name, AfterRollback: true,
@@ -49,19 +49,19 @@ func unregisteredFinding(name string) Finding {
 //
 // A version below the App's newest was removed too early. The processes that still have it are about to be replaced, so
 // no rollback explains that. A higher version belongs to a newer release, whose processes may be running.
-func (a *App) versionFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
+func versionFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	registered := map[string][]int{}
-	for _, d := range a.wiring.Sagas {
+	for _, d := range in.Program.Sagas {
 		if parts, _ := d.Parts(); parts.Machine != nil { // a reactor has no instances
 			registered[d.Name()] = append(registered[d.Name()], d.Version())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(registered)) {
-		missing, err := shapecheck.OtherSagaVersions(ctx, pool, a.cfg.Schema, name, registered[name])
+		missing, err := shapecheck.OtherSagaVersions(ctx, in.Pool, in.Schema, name, registered[name])
 		if err != nil {
 			return found, err
 		}
-		newest, err := shapecheck.NewestSagaVersion(ctx, pool, a.cfg.Schema, name)
+		newest, err := shapecheck.NewestSagaVersion(ctx, in.Pool, in.Schema, name)
 		if err != nil {
 			return found, err
 		}
@@ -109,6 +109,14 @@ func outdatedFinding(name string, own, newest int, missing []int) Finding {
 }
 
 // stepFindings reports sagas whose steps, calls or awaited events were changed while instances were unfinished.
-func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	return shapecheck.ChangedSagas(ctx, pool, a.cfg.Schema, a.wiring.SagaParts())
+func stepFindings(ctx context.Context, in input) ([]Finding, error) {
+	return shapecheck.ChangedSagas(ctx, in.Pool, in.Schema, in.Program.SagaParts())
+}
+
+// dropFindings reports the events that the registered sagas have dropped.
+func dropFindings(ctx context.Context, in input) ([]Finding, error) {
+	drops, err := sagadrops.Findings(ctx, in.Pool, in.Schema)
+	drops = slices.DeleteFunc(drops, func(f Finding) bool { return !in.Program.HasSaga(f.Subject) })
+	finding.Accept(drops, in.SagaAccept)
+	return drops, err
 }

@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"context"
@@ -6,21 +6,18 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
-	"github.com/daybook-go/daybook/projection"
 )
 
 // viewFindings reports the risks in the definitions of views, windows and saga keys.
-func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspectAll(a.wiring.Projections())
-	found := a.mergedAggregates(subjects, a.declaredSources())
+func viewFindings(_ context.Context, in input) ([]Finding, error) {
+	subjects, err := wiring.InspectAll(in.Program.Projections())
+	found := in.mergedAggregates(subjects, in.declaredSources())
 	for _, s := range subjects {
 		found = append(found, s.Findings...)
 	}
@@ -28,72 +25,52 @@ func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
 }
 
 // auditKeys reports keys that merge different aggregates, in the cases that only the stored events reveal.
-func (a *App) auditKeys(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspectAll(a.wiring.Projections())
-	if err != nil || len(subjects)+len(a.wiring.Sagas) == 0 {
+func auditKeys(ctx context.Context, in input) ([]Finding, error) {
+	subjects, err := wiring.InspectAll(in.Program.Projections())
+	if err != nil || len(subjects)+len(in.Program.Sagas) == 0 {
 		return nil, err
 	}
-	sources := a.declaredSources()
-	atStart := a.mergedAggregates(subjects, sources)
-	if err := sources.Read(ctx, pool, a.cfg.Schema); err != nil {
+	sources := in.declaredSources()
+	atStart := in.mergedAggregates(subjects, sources)
+	if err := sources.Read(ctx, in.Pool, in.Schema); err != nil {
 		return nil, fmt.Errorf("audit the keys of projections and sagas: %w", err)
 	}
-	return slices.DeleteFunc(a.mergedAggregates(subjects, sources), func(f Finding) bool {
+	return slices.DeleteFunc(in.mergedAggregates(subjects, sources), func(f Finding) bool {
 		return slices.ContainsFunc(atStart, func(known Finding) bool { return known.ID() == f.ID() })
 	}), nil
 }
 
 // auditViews compares a few rows of each view and window with a replay.
-func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	projections := a.wiring.Inline
-	if a.consumesWholeLog() {
-		projections = a.wiring.Projections()
+func auditViews(ctx context.Context, in input) ([]Finding, error) {
+	projections := in.Program.Inline
+	if in.Program.ConsumesWholeLog() {
+		projections = in.Program.Projections()
 	}
-	subjects, err := inspectAll(projections)
-	r := a.opened.Load()
-	if err != nil || r == nil {
+	subjects, err := wiring.InspectAll(projections)
+	if err != nil {
 		return nil, err
 	}
-	if r.pool != nil && pool == r.pool.Background && len(subjects) > 0 { // every start runs the audit, and with it the folds
-		notes := crash.Notes{Pool: r.pool, Ref: registry.Ref{Store: a.cfg.Schema, Name: "view audit"}, Log: a.cfg.Logger}
+	if in.workers != nil && len(subjects) > 0 { // every start runs the audit, and with it the folds
+		notes := crash.Notes{Pool: in.workers, Ref: registry.Ref{Store: in.Schema, Name: "view audit"}, Log: in.Logger}
 		end, ok := notes.BeginOptional(ctx, crash.IDOf([]byte(report.BuildID())))
 		if !ok {
 			return nil, errors.New("skipped the audit of views: two audits by this build are still running, or their processes died")
 		}
 		defer end()
 	}
-	return a.viewAudits.Run(ctx, viewcheck.Log{Pool: pool, SafeHead: r.store.SafeHead}, subjects)
-}
-
-// consumesWholeLog reports whether asynchronous projections receive every event of the log, unchanged.
-func (a *App) consumesWholeLog() bool {
-	s := a.wiring.EventTopic
-	return s == nil || slices.ContainsFunc(a.wiring.Routes, func(r eventstore.Route) bool {
-		return r.Topic == s.Config.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
-	})
-}
-
-func inspectAll(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
-	for _, p := range projections {
-		s, err := projection.Inspect(p)
-		if err != nil {
-			return nil, err
-		}
-		subjects = append(subjects, s)
-	}
-	return subjects, nil
+	return in.viewAudits.Run(ctx, viewcheck.Log{Pool: in.Pool, SafeHead: in.Store.SafeHead}, subjects)
 }
 
 // declaredSources maps each event type to the categories that declare it. It skips a catalog of several types that
 // aggregates share, because that does not show which aggregate appends which type.
-func (a *App) declaredSources() viewcheck.Sources {
+func (rel Release) declaredSources() viewcheck.Sources {
 	sources := viewcheck.Sources{}
-	for _, r := range a.wiring.Aggregates {
+	for _, r := range rel.Program.Aggregates {
 		types := r.Events.Types()
 		shares := func(o wiring.Aggregate) bool {
 			return o.Category != r.Category && slices.Equal(o.Events.Types(), types)
 		}
-		if len(types) > 1 && slices.ContainsFunc(a.wiring.Aggregates, shares) {
+		if len(types) > 1 && slices.ContainsFunc(rel.Program.Aggregates, shares) {
 			continue
 		}
 		for _, t := range types {
@@ -104,7 +81,7 @@ func (a *App) declaredSources() viewcheck.Sources {
 }
 
 // mergedAggregates reports projections and sagas that are keyed by stream ID but read several categories.
-func (a *App) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.Sources) (found []Finding) {
+func (rel Release) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.Sources) (found []Finding) {
 	report := func(kind, name string, keys viewcheck.Keys, remedy string) {
 		if categories := keys.Merged(sources); len(categories) > 0 {
 			found = append(found, Finding{
@@ -116,7 +93,7 @@ func (a *App) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.S
 	for _, s := range subjects {
 		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version")
 	}
-	for _, d := range a.wiring.Sagas {
+	for _, d := range rel.Program.Sagas {
 		parts, err := d.Parts()
 		if err != nil || parts.Machine == nil {
 			continue

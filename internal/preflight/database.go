@@ -1,11 +1,10 @@
-package daybook
+package preflight
 
 import (
 	"context"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -13,13 +12,13 @@ import (
 )
 
 // historyFindings reports a missing table partition, and the settings under which readers skip events.
-func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	found, err := findingstore.CheckHistory(ctx, pool, a.cfg.Schema)
+func historyFindings(ctx context.Context, in input) ([]Finding, error) {
+	found, err := findingstore.CheckHistory(ctx, in.Pool, in.Schema)
 	if err != nil {
 		return nil, err
 	}
 	var subject, cause, remedy string
-	rows, _ := pool.Query(ctx, pgsql.Expand(unsafeLogSQL, a.cfg.Schema))
+	rows, _ := in.Pool.Query(ctx, pgsql.Expand(unsafeLogSQL, in.Schema))
 	_, err = pgx.ForEachRow(rows, []any{&subject, &cause, &remedy}, func() error {
 		found = append(found, Finding{Code: "log-unsafe", Subject: subject, Cause: cause + ", so readers can skip events", Remedy: remedy})
 		return nil
@@ -40,10 +39,10 @@ SELECT log, format('the trigger register on %s does not fire', log),
                       AND tgenabled::text IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END))`
 
 // restoreFindings reports a database service that hides its timeline, so that the store cannot detect a restore.
-func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
+func restoreFindings(ctx context.Context, in input) ([]Finding, error) {
 	const sql = `SELECT {schema}.wal_timeline() = 0 OR coalesce(current_setting('neon.timeline_id', true), '') <> ''`
 	var hidden bool
-	if err := pool.QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&hidden); err != nil || !hidden {
+	if err := in.Pool.QueryRow(ctx, pgsql.Expand(sql, in.Schema)).Scan(&hidden); err != nil || !hidden {
 		return nil, err
 	}
 	return []Finding{{
@@ -53,17 +52,17 @@ func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 }
 
 // privilegeFindings reports the roles that have more or fewer privileges than Daybook states, as after a restore.
-func (a *App) privilegeFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	return findingstore.CheckPrivileges(ctx, pool, a.cfg.Schema)
+func privilegeFindings(ctx context.Context, in input) ([]Finding, error) {
+	return findingstore.CheckPrivileges(ctx, in.Pool, in.Schema)
 }
 
 // accessFindings reports the tables and SQL views of projections that show readers the wrong rows, or deny them access.
-func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	names := a.wiring.ProjectionNames()
+func accessFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	names := in.Program.ProjectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}
-	exposures, err := versions.ListExposures(ctx, pool, a.cfg.Schema, names)
+	exposures, err := versions.ListExposures(ctx, in.Pool, in.Schema, names)
 	for _, e := range exposures {
 		f := Finding{Subject: e.Relation}
 		switch e.Kind {

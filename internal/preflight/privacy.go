@@ -1,11 +1,11 @@
-package daybook
+package preflight
 
 import (
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
@@ -13,20 +13,28 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
+// checkKMS refuses personal fields without a source of keys. A start fails on that when it opens the keys.
+func checkKMS(_ context.Context, in input, _ *outcome) error {
+	if in.Program.NeedsKeys && in.Privacy.KMS == nil && os.Getenv(privacy.KeysetEnv) == "" {
+		return fmt.Errorf("%w: set Config.Privacy.KMS or %s", privacy.ErrNoKeys, privacy.KeysetEnv)
+	}
+	return nil
+}
+
 // lostTagFindings reports the fields that another release encrypts and this one does not.
-func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	scopes, err := a.storedShapes().scopes()
+func lostTagFindings(ctx context.Context, in input) ([]Finding, error) {
+	scopes, err := in.Shapes().Scopes()
 	if err != nil {
 		return nil, err
 	}
-	return a.storedShapes().checker(pool, nil).LostTags(ctx, scopes...)
+	return in.Shapes().Records(in.Pool).LostTags(ctx, scopes...)
 }
 
 // erasureFindings reports personal data that remains after an erasure, and read models in which all forgotten subjects
 // share one key.
-func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	found, err := erasure.New(pool, a.cfg.Schema).Findings(ctx)
-	if err != nil || !a.wiring.NeedsKeys {
+func erasureFindings(ctx context.Context, in input) ([]Finding, error) {
+	found, err := erasure.New(in.Pool, in.Schema).Findings(ctx)
+	if err != nil || !in.Program.NeedsKeys {
 		return found, err
 	}
 	type key struct {
@@ -34,15 +42,15 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 		ByHandlers                bool
 		Forgotten                 int // the number of completed erasures that affected the projection
 	}
-	rows, _ := pool.Query(ctx, pgsql.Expand(textKeysSQL, a.cfg.Schema))
+	rows, _ := in.Pool.Query(ctx, pgsql.Expand(textKeysSQL, in.Schema))
 	keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[key])
 	for i, reported := 0, ""; i < len(keys) && err == nil; i++ {
 		k, shared := keys[i], false
 		if k.Projection != reported {
-			err = pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+k.Table+" WHERE "+pgsql.Quote(k.Column)+" = $1)", privacy.Erased).Scan(&shared)
+			err = in.Pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+k.Table+" WHERE "+pgsql.Quote(k.Column)+" = $1)", privacy.Erased).Scan(&shared)
 		}
 		if shared && k.ByHandlers { // not shared if the handlers insert a row per subject, adding a suffix on a collision
-			err = pool.QueryRow(ctx, fmt.Sprintf("SELECT count(*) < $2 AND bool_and(%[2]s::text = $1) IS TRUE FROM %[1]s WHERE starts_with(%[2]s::text, $1)",
+			err = in.Pool.QueryRow(ctx, fmt.Sprintf("SELECT count(*) < $2 AND bool_and(%[2]s::text = $1) IS TRUE FROM %[1]s WHERE starts_with(%[2]s::text, $1)",
 				k.Table, pgsql.Quote(k.Column)), privacy.Erased, k.Forgotten).Scan(&shared)
 		}
 		if shared {

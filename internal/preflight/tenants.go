@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"context"
@@ -15,24 +15,24 @@ import (
 )
 
 // tenantFindings reports the projections whose tables may mix the rows of tenants, or show them to the wrong readers.
-func (a *App) tenantFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	names := a.wiring.ProjectionNames()
-	if !a.cfg.Tenants || len(names) == 0 {
+func tenantFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	names := in.Program.ProjectionNames()
+	if !in.Tenants || len(names) == 0 {
 		return nil, nil
 	}
-	builds, err := versions.List(ctx, pool, a.cfg.Schema, names...)
+	builds, err := versions.List(ctx, in.Pool, in.Schema, names...)
 	if err != nil {
 		return nil, err
 	}
 	var handlers []string // the projections that run the application's SQL for one tenant
 	var indexed []string  // the tables on which a plan can outlast the naming of a tenant
 	for _, b := range slices.DeleteFunc(builds, versions.Build.IsShadow) {
-		separate, tables, err := b.CheckTenantTables(ctx, pool)
+		separate, tables, err := b.CheckTenantTables(ctx, in.Pool)
 		if err != nil {
 			return found, err
 		}
 		for _, table := range tables {
-			found = append(found, a.tableFindings(b, table)...)
+			found = append(found, in.tableFindings(b, table)...)
 			if table.UnsafeIndex && b.Role == versions.Active {
 				indexed = append(indexed, table.Name)
 			}
@@ -47,32 +47,32 @@ func (a *App) tenantFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 				Remedy: "in a new Version, list its Tables and store Metadata.Tenant in that column of each; accept this finding if the projection is global",
 			})
 		}
-		if len(tables) > 0 && !b.IsWindow() && !slices.Contains(a.wiring.EventTables, b.Name) {
+		if len(tables) > 0 && !b.IsWindow() && !slices.Contains(in.Program.EventTables, b.Name) {
 			handlers = append(handlers, b.Name)
 		}
 	}
-	if !a.cfg.ConfineReads {
+	if !in.ConfineReads {
 		return append(found, unconfinedFindings(handlers, indexed)...), nil
 	}
-	bypass, err := bypassFindings(ctx, pool)
+	bypass, err := bypassFindings(ctx, in.Pool)
 	return append(found, bypass...), err
 }
 
 // tableFindings reports what a table with the column tenant lacks.
-func (a *App) tableFindings(b versions.Build, t versions.TenantTable) (found []Finding) {
+func (rel Release) tableFindings(b versions.Build, t versions.TenantTable) (found []Finding) {
 	switch {
 	case !t.Restricted:
 		found = append(found, Finding{
 			Code: "tenant-security-missing", Subject: t.Name, Cause: t.Name + " lets SQL for one tenant reach the rows of others",
 			Remedy: fmt.Sprintf("as its owner, run ALTER TABLE %s ENABLE ROW LEVEL SECURITY, and call App.Migrate", t.Name),
 		})
-	case a.cfg.ConfineReads && !t.ConfinesReads:
+	case rel.ConfineReads && !t.ConfinesReads:
 		found = append(found, Finding{
 			Code: "tenant-security-missing", Subject: t.Name, Cause: "Config.ConfineReads is not in effect on " + t.Name,
 			Remedy: "call App.Migrate with that setting, as the table's owner",
 		})
 	}
-	if !t.Indexed && b.Role == versions.Active && slices.Contains(a.wiring.EventTables, b.Name) {
+	if !t.Indexed && b.Role == versions.Active && slices.Contains(rel.Program.EventTables, b.Name) {
 		found = append(found, Finding{
 			Code: "tenant-index-missing", Subject: t.Name,
 			Cause:  fmt.Sprintf("event table %s has no index by tenant, so a query or deletion of one tenant reads the rows of all", t.Name),
@@ -117,13 +117,13 @@ func bypassFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) 
 }
 
 // backupFindings reports the roles as which pg_dump fails, because the row-level security of read models applies to them.
-func (a *App) backupFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	if !a.cfg.Tenants {
+func backupFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	if !in.Tenants {
 		return nil, nil
 	}
 	var role string
 	var owner bool
-	rows, _ := pool.Query(ctx, pgsql.Expand(backupRolesSQL, a.cfg.Schema))
+	rows, _ := in.Pool.Query(ctx, pgsql.Expand(backupRolesSQL, in.Schema))
 	_, err := pgx.ForEachRow(rows, []any{&role, &owner}, func() error {
 		grant := fmt.Sprintf("run ALTER ROLE %s BYPASSRLS", role)
 		if owner { // with that attribute, it would escape Config.ConfineReads

@@ -1,4 +1,4 @@
-package daybook
+package preflight
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/evolution/edits"
 	"github.com/daybook-go/daybook/internal/evolution/names"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/development"
@@ -27,64 +27,70 @@ func (m misfits) Error() string {
 	return fmt.Sprintf("%s\nThis is a development database. To delete all its events and start afresh, run:\n  %s", m.mistakes.Error(), m.reset)
 }
 
-func (misfits) Is(target error) bool { return target == ErrIncompatibleChange }
+func (misfits) Is(target error) bool { return target == shape.ErrIncompatible }
+
+// OffersReset reports whether err lists why a development database no longer fits the code.
+func OffersReset(err error) bool {
+	_, listed := errors.AsType[misfits](err)
+	return listed
+}
 
 // offerReset returns causes as [misfits], or nil if there are none.
-func (a *App) offerReset(ctx context.Context, pool *pgxpool.Pool, causes ...error) error {
+func offerReset(ctx context.Context, in input, causes ...error) error {
 	joined := errors.Join(causes...)
 	if joined == nil {
 		return nil
 	}
 	var database string
-	if err := pool.QueryRow(ctx, "SELECT current_database()").Scan(&database); err != nil {
+	if err := in.Pool.QueryRow(ctx, "SELECT current_database()").Scan(&database); err != nil {
 		return errors.Join(joined, err)
 	}
-	return misfits{mistakes{joined}, development.ResetCommand(database, a.cfg.Schema)}
+	return misfits{mistakes{joined}, development.ResetCommand(database, in.Schema)}
 }
 
 // checkFit returns [misfits] if the code cannot use the stored events, the unfinished sagas or the queued commands.
-// Otherwise the returned function records the App's names and shapes.
-func (a *App) checkFit(ctx context.Context, pool *pgxpool.Pool, edit *edits.Edit) (record func() error, _ error) {
-	record, shapesErr := a.checkStored(ctx, pool, shapeCheck{development: true})
-	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
-		return nil, shapesErr
+func checkFit(ctx context.Context, in input, out *outcome) error {
+	record, shapesErr := checkStored(ctx, in, shapeCheck{development: true})
+	if shapesErr != nil && !errors.Is(shapesErr, shape.ErrIncompatible) {
+		return shapesErr
 	}
-	stranded, err := a.strandedSagas(ctx, pool, edit)
+	stranded, err := strandedSagas(ctx, in)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	causes := []error{shapesErr}
-	finding.Accept(stranded, a.cfg.Accept)
+	finding.Accept(stranded, in.Accept)
 	for _, f := range stranded {
 		if !f.Accepted {
 			causes = append(causes, fmt.Errorf("%s: %s", f.Cause, f.Remedy))
 		}
 	}
-	return record, a.offerReset(ctx, pool, causes...)
+	out.record = record
+	return offerReset(ctx, in, causes...)
 }
 
 // strandedSagas returns the findings about unfinished instances that the code cannot advance.
-func (a *App) strandedSagas(ctx context.Context, pool *pgxpool.Pool, edit *edits.Edit) ([]Finding, error) {
-	found, err := a.stepFindings(ctx, pool)
+func strandedSagas(ctx context.Context, in input) ([]Finding, error) {
+	found, err := stepFindings(ctx, in)
 	if err != nil {
 		return nil, err
 	}
-	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
+	installed, err := admin.ListInstalled(ctx, in.Pool, admin.InSchema(in.Schema))
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range installed {
-		if s.Unfinished && edit.IsGone(names.Name{Kind: names.Saga, Name: s.Name}) {
+		if s.Unfinished && in.isGone(names.Name{Kind: names.Saga, Name: s.Name}) {
 			found = append(found, unregisteredFinding(s.Name))
 		}
 	}
-	byName := a.wiring.SagaVersions()
+	byName := in.Program.SagaVersions()
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		var own []int
 		for _, d := range byName[name] {
 			own = append(own, d.Version())
 		}
-		missing, err := shapecheck.OtherSagaVersions(ctx, pool, a.cfg.Schema, name, own)
+		missing, err := shapecheck.OtherSagaVersions(ctx, in.Pool, in.Schema, name, own)
 		if err != nil {
 			return nil, err
 		}

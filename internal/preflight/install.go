@@ -1,0 +1,91 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// checkAllStored refuses code that would lose or misread stored data, however long the scan takes.
+func checkAllStored(ctx context.Context, in input, out *outcome) (err error) {
+	out.record, err = checkStored(ctx, in, shapeCheck{})
+	out.incompatible = errors.Is(err, shape.ErrIncompatible)
+	return err
+}
+
+// checkStoredAtStart is checkAllStored within the budget of a start.
+func checkStoredAtStart(ctx context.Context, in input, out *outcome) (err error) {
+	out.record, err = checkStored(ctx, in, shapeCheck{budget: shapecheck.StartBudget()})
+	return ListMistakes(err)
+}
+
+// checkSagaInstall refuses the sagas that cannot be installed.
+func checkSagaInstall(ctx context.Context, in input, _ *outcome) error {
+	return in.Program.InstallSagas(ctx, in.Pool, in.Schema, true)
+}
+
+// checkProjectionShapes refuses each projection that has changed without a new version.
+func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
+	if out.incompatible {
+		return nil // until an event's rename is declared, its projections would wrongly seem to need a new version
+	}
+	var refused several
+	for _, p := range in.Program.Projections() {
+		if changed := projection.Check(ctx, in.Pool, p); errors.As(changed, new(*projection.ShapeError)) {
+			refused = append(refused, changed)
+		}
+	}
+	if len(refused) == 0 {
+		return nil
+	}
+	return refused
+}
+
+// checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that
+// starts from now would miss the events appended before its installation.
+func checkInstalled(ctx context.Context, in input, _ *outcome) error {
+	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx)}
+	status, err := in.Store.Status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range in.Program.Sagas {
+		if !slices.ContainsFunc(status.Consumers, func(c postgres.ConsumerStatus) bool { return c.Consumer == saga.ReplyTopic(d.Name()) }) {
+			errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
+		}
+	}
+	return ListMistakes(errs...)
+}
+
+// appendFindings reports a relay or inline projection that is installed but not registered. Both get their input during
+// an append, so they can never catch up on this App's events. They do not prevent the start, because they may be
+// retired, or belong to a newer release or another application.
+func appendFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	consumers, err := registry.FedByAppends(ctx, in.Pool, in.Schema)
+	for _, c := range consumers {
+		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Name }
+		switch {
+		case c.Kind == registry.Relay && !in.Program.Publishes:
+			found = append(found, Finding{
+				Code: "events-not-published", AfterRollback: true,
+				Cause:  "the store has a relay, but this App's events will never be published",
+				Remedy: "call App.Publish, or run `daybook retire outbox-relay` if no topic is needed any more",
+			})
+		case c.Kind == registry.Inline && !slices.ContainsFunc(in.Program.Projections(), sameName):
+			found = append(found, Finding{
+				Code: "inline-projection-unregistered", Subject: c.Name, AfterRollback: true,
+				Cause:  fmt.Sprintf("the installed inline projection %q will miss this App's events", c.Name),
+				Remedy: "pass it to App.Project in every process that appends",
+			})
+		}
+	}
+	return found, err
+}

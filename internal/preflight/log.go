@@ -1,0 +1,55 @@
+package preflight
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+)
+
+// findingLog logs each finding once in the life of an App.
+type findingLog struct {
+	logger *slog.Logger
+	logged sync.Map // the IDs of the findings that were logged
+}
+
+func (l *findingLog) once(found []Finding) {
+	for _, f := range found {
+		if _, logged := l.logged.LoadOrStore(f.ID(), true); !logged {
+			finding.Log(l.logger, f)
+		}
+	}
+}
+
+func (l *findingLog) has(f Finding) bool {
+	_, logged := l.logged.Load(f.ID())
+	return logged
+}
+
+// ReportUncheckedDuplicate logs a finding for an idempotency key that was repeated without a request to compare. A
+// start-up check cannot detect this, because the key is passed at run time.
+func (c *Checker) ReportUncheckedDuplicate(operation string) {
+	found := []Finding{{
+		Code: "key-without-request", Subject: operation,
+		Cause:  "a call was answered as a duplicate by its idempotency key alone, so a different command under that key would be lost",
+		Remedy: "pass aggregate.ForRequest with the request's bytes, or use App.Send with bus.WithKey",
+	}}
+	finding.Accept(found, c.release.Accept)
+	c.log.once(found)
+}
+
+// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not accepted.
+func (c *Checker) ReportRemains(status erasure.Status, result string) (err error) {
+	found := status.Findings()
+	finding.Accept(found, c.release.Accept)
+	c.log.once(found)
+	for _, f := range found {
+		if c.release.Strict && !f.Accepted {
+			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
+		}
+	}
+	return err
+}

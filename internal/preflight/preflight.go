@@ -1,0 +1,114 @@
+// Package preflight checks a program against its database: for Migrate, at the start, every hour and in a rehearsal.
+//
+// One table, in table.go, lists every check. A row says when its check runs, and whether it may stop a start. A [Checker]
+// has a method for each occasion, which runs the rows that are due.
+package preflight
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/evolution/names"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/internal/worker/limits"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+// Settings is the part of an App's configuration that the checks read.
+type Settings struct {
+	// These fields are as in daybook.Config, with its defaults.
+	Schema        string
+	Logger        *slog.Logger
+	Strict        bool
+	Accept        []string
+	AllowDataLoss []string
+	Tenants       bool
+	ConfineReads  bool
+	Privacy       privacy.Config
+
+	// SagaAccept is Config.Sagas.Accept.
+	SagaAccept []string
+	// RunsSagas and RunsMessaging are set if the process has that role.
+	RunsSagas, RunsMessaging bool
+	// Limits holds the limits that shards share. It is nil without shards.
+	Limits *limits.Group
+}
+
+// Release is the code that is checked. Its registrations must be complete and valid before a check runs.
+type Release struct {
+	Program *wiring.Program
+	Bus     *bus.Bus
+	Settings
+}
+
+// Target is the database against which a release is checked.
+type Target struct {
+	// Pool may have a single connection, which health checks share, so a check must hold only one connection at a time,
+	// and briefly.
+	Pool *pgxpool.Pool
+	// Store is set for a start and for audits. Migrate and rehearsals have no open store.
+	Store *postgres.Store
+	// Development is set for a development database, on the occasions beforeMigrate and onEdit, and for audits.
+	Development bool
+}
+
+// Checker runs the checks of one release. It logs each finding once, and keeps the stored findings current. It is safe for
+// concurrent use.
+type Checker struct {
+	release Release
+	table   []check
+
+	log           findingLog
+	viewAudits    viewcheck.Audits
+	replayChecker atomic.Pointer[replaycheck.Checker]
+}
+
+// New returns the Checker of a release. It does not connect.
+func New(release Release) *Checker {
+	return &Checker{release: release, table: table, log: findingLog{logger: release.Logger}}
+}
+
+// Release returns the code that c checks.
+func (c *Checker) Release() Release { return c.release }
+
+// input is what a check receives.
+type input struct {
+	Release
+	Target
+
+	isGone     func(names.Name) bool // onEdit: the edit has removed the name
+	hasTenants bool                  // onRehearsal: the store has tenants
+	workers    *service.Pool         // onAudit: the pool of which Target.Pool is a part
+
+	// Audits remember their earlier results in these.
+	log         *findingLog
+	viewAudits  *viewcheck.Audits
+	replays     *replaycheck.Checker
+	reportStale func(ctx context.Context, pool *pgxpool.Pool, category string) error
+}
+
+func (c *Checker) input(target Target) input {
+	return input{
+		Release:     c.release,
+		Target:      target,
+		log:         &c.log,
+		viewAudits:  &c.viewAudits,
+		replays:     c.ReplayChecker(),
+		reportStale: c.reportStale,
+	}
+}
+
+// outcome is what the refusing checks of one occasion leave for the later ones, and for the caller.
+type outcome struct {
+	record       func() error // records the release's names and shapes
+	incompatible bool         // the release cannot read the stored data
+	newKeys      []string     // the tags and unique keys that Migrate would add
+}

@@ -1,0 +1,59 @@
+package preflight
+
+import (
+	"context"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+const (
+	// reviewInterval is the longest time between two runs of the checks in a running App.
+	reviewInterval = time.Hour
+	// rebuildPoll is how often an App checks whether a view with a finding has been rebuilt.
+	rebuildPoll = 2 * time.Second
+)
+
+// Findings runs all checks that report findings, and logs and stores the results.
+func (c *Checker) Findings(ctx context.Context, target Target) ([]Finding, error) {
+	return c.refresh(ctx, c.input(target), c.due(onRequest))
+}
+
+// Watch keeps the stored findings current until ctx ends. Only a process with workers runs the audits, on their
+// background connection. workers is nil in other processes.
+func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Pool) error {
+	var checks []check // the start-up checks have just run
+	hourly := c.due(onReview)
+	if workers != nil {
+		target.Pool = workers.Background
+		checks = c.due(onAudit)
+		hourly = c.due(onReview | onAudit)
+	}
+	in := c.input(target)
+	in.workers = workers
+	views, _ := wiring.InspectAll(in.Program.Projections()) // the definitions were validated at start
+	for ctx.Err() == nil {
+		if err := c.review(ctx, in, checks); err != nil && ctx.Err() == nil {
+			in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
+		}
+		checks = hourly
+		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
+		due := time.Now().Add(backoff.Jitter(reviewInterval))
+		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !c.viewAudits.Rebuilt(ctx, in.Pool, views) {
+		}
+	}
+	return nil
+}
+
+// review is refresh with a deadline on the application's pool, which has no watchdog.
+func (c *Checker) review(ctx context.Context, in input, checks []check) error {
+	if in.workers == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reviewInterval)
+		defer cancel()
+	}
+	_, err := c.refresh(ctx, in, checks)
+	return err
+}

@@ -1,0 +1,191 @@
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/evolution/names"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// Shapes lists the parts of a program that read stored data. It has the fields of daybook.Shapes, which describes them.
+type Shapes struct {
+	Aggregates  map[string]*eventstore.Catalog
+	Projections []projection.Definition
+	Sagas       []saga.Definition
+	Bus         *bus.Bus
+
+	Schema        string
+	Logger        *slog.Logger
+	AllowDataLoss []string
+	Accept        []string
+}
+
+// Shapes returns the parts of the release that read stored data.
+func (rel Release) Shapes() Shapes {
+	s := Shapes{
+		Aggregates: map[string]*eventstore.Catalog{}, Projections: rel.Program.Projections(), Sagas: rel.Program.Sagas, Bus: rel.Bus,
+		Schema: rel.Schema, Logger: rel.Logger, AllowDataLoss: rel.AllowDataLoss,
+	}
+	for _, r := range rel.Program.Aggregates {
+		s.Aggregates[r.Category] = r.Events
+	}
+	return s
+}
+
+// Verify implements daybook.CheckShapes, for a program without an App.
+func (s Shapes) Verify(ctx context.Context, pool *pgxpool.Pool) error {
+	record, err := s.check(ctx, pool, shapeCheck{})
+	if err == nil {
+		// Without an App, only the aggregates' names are known, so no names are recorded.
+		_, err = names.Checker{Shapes: s.Records(pool), Claims: s.aggregateClaims(), Accept: s.Accept}.Check(ctx)
+	}
+	if err == nil {
+		err = record()
+	}
+	if err != nil {
+		return ListMistakes(err)
+	}
+	scopes, _ := s.Scopes() // check has already returned any error
+	found, err := s.Records(pool).LostTags(ctx, scopes...)
+	if err != nil {
+		return err
+	}
+	found = append(found, s.tagFindings()...)
+	finding.Accept(found, s.Accept)
+	for _, f := range found {
+		finding.Log(s.Logger, f)
+	}
+	return nil
+}
+
+// checkImports repeats the check of shapes if history may have been imported since the start.
+func checkImports(ctx context.Context, in input, _ *outcome) error {
+	if imported, err := shapecheck.HasImports(ctx, in.Pool, in.Schema); err != nil || !imported {
+		return err
+	}
+	return in.Shapes().checkAndRecord(ctx, in.Pool)
+}
+
+func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
+	record, err := s.check(ctx, pool, shapeCheck{budget: shapecheck.StartBudget()})
+	if err != nil {
+		return ListMistakes(err)
+	}
+	return ListMistakes(record())
+}
+
+// shapeCheck holds the options of a check of shapes; see [shapecheck.Checker].
+type shapeCheck struct {
+	budget      shapecheck.Budget
+	development bool
+}
+
+// check compares the shapes with the stored data. It writes nothing but the progress of a long scan. The returned
+// function records the shapes.
+func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, options shapeCheck) (record func() error, err error) {
+	scopes, err := s.Scopes()
+	if err != nil {
+		return nil, err
+	}
+	safeHead := sync.OnceValues(func() (int64, error) {
+		// Migrate has no open store, so open a temporary one. These settings work with and without a pooler.
+		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.Schema, Logger: s.Logger, TransactionPooler: true})
+		if errors.Is(err, eventstore.ErrHistory) { // a restored database may be migrated before an operator sets its epoch
+			return 0, nil
+		} else if err != nil {
+			return 0, err
+		}
+		defer store.Close()
+		head, err := store.SafeHead(ctx)
+		return head.Ordinal(), err
+	})
+	checker := s.checker(pool, safeHead)
+	checker.Budget = options.budget
+	checker.Development = options.development
+	tagsErr := checker.CheckTags(ctx, scopes...)
+	if tagsErr != nil && !errors.Is(tagsErr, shape.ErrIncompatible) {
+		return nil, tagsErr
+	}
+	record, err = checker.Check(ctx, scopes...)
+	if err != nil && !errors.Is(err, shape.ErrIncompatible) {
+		return nil, err
+	}
+	return record, errors.Join(tagsErr, err)
+}
+
+// Records returns access to the rows of the table of shapes.
+func (s Shapes) Records(pool *pgxpool.Pool) shapecheck.Checker { return s.checker(pool, nil) }
+
+func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shapecheck.Checker {
+	return shapecheck.Checker{DB: pgsql.Maintenance(pool), Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
+}
+
+// Scopes returns the groups of types to check: one for each aggregate, consumer and saga state, one for the results of
+// each saga version's calls, and one for all commands.
+func (s Shapes) Scopes() (scopes []shapecheck.Scope, err error) {
+	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
+		if s.Aggregates[category] == nil || (eventstore.StreamID{Category: category, ID: "1"}).Validate() != nil {
+			return nil, fmt.Errorf("Shapes.Aggregates: entry %q is invalid: use the Category and Catalog of an aggregate type", category)
+		}
+		scopes = append(scopes, shapecheck.Aggregate(category, upcast.Of(s.Aggregates[category])))
+	}
+	aggregates := scopes
+	addConsumer := func(name string, events *eventstore.Catalog) {
+		if scope := shapecheck.Consumer(name, upcast.Of(events), aggregates); len(scope.Types) > 0 {
+			scopes = append(scopes, scope)
+		}
+	}
+	for i, p := range s.Projections {
+		if wiring.IsNil(p) {
+			return scopes, fmt.Errorf("Shapes.Projections: element %d is nil: pass a View or a Projection", i)
+		}
+		if p.Catalog() != nil {
+			addConsumer("projection "+p.ConsumerRef().Name, p.Catalog())
+		}
+	}
+	for i, d := range s.Sagas {
+		if wiring.IsNil(d) {
+			return scopes, fmt.Errorf("Shapes.Sagas: element %d is nil: pass a definition", i)
+		}
+		parts, err := d.Parts()
+		if err != nil {
+			return scopes, err
+		}
+		addConsumer("saga events "+d.Name(), parts.Events)
+		if parts.State != nil {
+			scopes = append(scopes, shapecheck.State(d.Name(), parts.Version(), parts.State))
+		}
+		results := upcast.Types{}
+		for _, call := range parts.Calls {
+			if call.Result != nil {
+				results[call.Type] = &upcast.Type{Name: call.Type, Chain: call.Result}
+			}
+		}
+		if len(results) > 0 {
+			scopes = append(scopes, shapecheck.Results(d.Name(), parts.Version(), results))
+		}
+	}
+	if s.Bus != nil {
+		scopes = append(scopes, shapecheck.Commands(s.Bus.StoredTypes()))
+	}
+	return scopes, nil
+}

@@ -1,0 +1,58 @@
+package wiring
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
+	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+)
+
+// InspectAll returns the untyped forms of projections.
+func InspectAll(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
+	for _, p := range projections {
+		s, err := projection.Inspect(p)
+		if err != nil {
+			return nil, err
+		}
+		subjects = append(subjects, s)
+	}
+	return subjects, nil
+}
+
+// ConsumesWholeLog reports whether asynchronous projections receive every event of the log, unchanged.
+func (w *Program) ConsumesWholeLog() bool {
+	s := w.EventTopic
+	return s == nil || slices.ContainsFunc(w.Routes, func(r eventstore.Route) bool {
+		return r.Topic == s.Config.Topic && len(r.Categories)+len(r.Types)+len(r.Patterns) == 0 && r.Where == nil && r.Map == nil
+	})
+}
+
+// Tags returns the admin of the App's tags and unique keys. Only aggregates declare them, because only they append.
+func (w *Program) Tags(pool *pgxpool.Pool, schema string) tagadmin.Admin {
+	admin := tagadmin.Admin{DB: pool, Schema: schema}
+	for _, r := range w.Aggregates {
+		admin.Writers = append(admin.Writers, tagadmin.Writer{Category: r.Category, Events: r.Events})
+	}
+	return admin
+}
+
+// OpenKeys opens the privacy keys. It returns nil if they are neither needed nor configured.
+func (w *Program) OpenKeys(ctx context.Context, pool *pgxpool.Pool, cfg privacy.Config) (*privacy.Keys, error) {
+	if !w.NeedsKeys && cfg.KMS == nil {
+		return nil, nil
+	}
+	return privacy.Open(ctx, pool, cfg)
+}
+
+// InstallSagas installs the sagas. With dryRun, it only returns the reasons not to.
+func (w *Program) InstallSagas(ctx context.Context, pool *pgxpool.Pool, schema string, dryRun bool) error {
+	cfg := saga.InstallConfig{RequireStart: true, RefuseRename: true, DryRun: dryRun}
+	return saga.Schema(schema).InstallWith(ctx, pool, cfg, w.Sagas...)
+}
