@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/appview"
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/preflight"
@@ -86,9 +86,9 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		}
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
 		if cfg.Tenants {
-			builtIn = slices.Insert(builtIn, 0, keydetail.Passive(a.requireTenant))
+			builtIn = slices.Insert(builtIn, 0, conduct.Declare(conduct.Passive, a.requireTenant))
 		}
-		counting := []bus.Middleware{keydetail.Inert(a.countCommands)}
+		counting := []bus.Middleware{conduct.Declare(conduct.Inert, a.countCommands)}
 		a.bus = bus.New(busConfig, slices.Concat(counting, a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
