@@ -4,7 +4,6 @@ import (
 	"context"
 	"iter"
 
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/chain"
@@ -14,8 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/tagging"
-	"github.com/daybook-go/daybook/internal/versions"
-	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -174,22 +171,6 @@ func (lazyStore) CachesByDefault() {}
 // KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.
 // Otherwise a release would trust the snapshots of an older release, which ignored a newly added event field.
 func (lazyStore) KeyedByEventShapes() {}
-
-// NotePersonalLoad records that a projection's handler loaded an aggregate with personal fields, so that an erasure
-// rebuilds the projection. Repository.Load calls it. Loads inside a command are ignored, because a rebuild executes no
-// commands.
-func (lazyStore) NotePersonalLoad(ctx context.Context) {
-	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
-		handlertx.NoteRead(ctx, versions.AggregateSource)
-	}
-}
-
-// NoteLoad is like NotePersonalLoad for any aggregate, so that the deletion of a stream rebuilds the projection.
-func (lazyStore) NoteLoad(ctx context.Context, category string) {
-	if _, inCommand := bus.CommandFrom(ctx); !inCommand && handlertx.From(ctx) != nil {
-		handlertx.NoteRead(ctx, versions.StreamSource(category))
-	}
-}
 
 func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
 	s, err := l.app.Open(ctx)

@@ -21,23 +21,12 @@ type tenantErasureCounter interface {
 	ErasuresByTenant(ctx context.Context) (personal.Erasures, error)
 }
 
-// loadObserver is implemented by stores that track which callers load personal fields.
-type loadObserver interface {
-	NotePersonalLoad(ctx context.Context)
-}
-
-// categoryObserver is implemented by stores that track which callers load streams that may be deleted later.
-type categoryObserver interface {
-	NoteLoad(ctx context.Context, category string)
-}
-
 // erasureTracker prevents a state that was folded from personal fields from outliving an erasure. Cached states and
 // snapshots carry their tenant's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {
 	personal bool           // some event has personal fields
 	untagged atomic.Bool    // no event has any now, but a load has met one that was stored with them
 	counter  erasureCounter // nil without store support
-	observer loadObserver   // nil without personal fields or store support
 	last     atomic.Uint64  // the most recently read erasure count of the whole store
 	removed  atomic.Uint64  // the most recently read [personal.Erasures.Removed]
 }
@@ -48,9 +37,6 @@ func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker
 		return ok && personal.Has(t)
 	})}
 	e.counter, _ = store.(erasureCounter)
-	if e.personal {
-		e.observer, _ = store.(loadObserver)
-	}
 	return e
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/replaycheck"
@@ -78,15 +79,9 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	for _, opt := range opts {
 		opt(&config)
 	}
-	if r.erasures.observer != nil {
-		r.erasures.observer.NotePersonalLoad(ctx)
-	}
 	stream, err := r.stream(ctx, id)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", r.typ.stream(id), err)
-	}
-	if observer, ok := r.store.(categoryObserver); ok {
-		observer.NoteLoad(ctx, stream.Category)
 	}
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {
 		switch {
@@ -99,6 +94,9 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 		}
 		return r.read(ctx, stream)
 	})
+	if handler := copies.From(ctx); handler != nil {
+		handler.NoteStream(stream.Category, r.erasures.applies())
+	}
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
@@ -181,6 +182,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
 	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt(), &c.state.declared)
+	ctx = copies.Without(ctx)
 	return context.WithValue(c.withMetadata(ctx), commandKey{}, c)
 }
 

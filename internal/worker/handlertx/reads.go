@@ -37,13 +37,23 @@ type Reads struct {
 	inspectedAt, recordedAt time.Time
 }
 
-// NoteRead records that the handler of ctx, if there is one, reads a projection or [versions.AggregateSource]. The handler
-// may read on another connection, whose locks are not inspected.
+// NoteRead records that the handler of ctx, if there is one, reads a projection. The handler may read on another
+// connection, whose locks are not inspected.
 func NoteRead(ctx context.Context, source string) {
-	s := From(ctx)
-	if s == nil {
-		return
+	if s := From(ctx); s != nil {
+		s.noteSource(source)
 	}
+}
+
+// NoteStream implements [copies.Recorder].
+func (s *Session) NoteStream(category string, personal bool) {
+	if personal {
+		s.noteSource(versions.AggregateSource)
+	}
+	s.noteSource(versions.StreamSource(category))
+}
+
+func (s *Session) noteSource(source string) {
 	if t, ok := s.tx.(*Tap); ok {
 		t.mu.Lock()
 		defer t.mu.Unlock()

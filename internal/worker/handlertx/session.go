@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -48,6 +49,7 @@ func Open(ctx context.Context, tx pgx.Tx, tag string) (*Session, context.Context
 	if tag != "" {
 		s.tag = "\n/* " + tag + " */"
 	}
+	ctx = copies.With(ctx, s)
 	return s, context.WithValue(ctx, sessionKey{}, s), s.wrap(consumer.Guard(tx), false)
 }
 

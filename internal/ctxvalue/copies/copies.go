@@ -1,0 +1,30 @@
+// Package copies tells a projection which streams its handlers read, so that an erasure or a deletion also reaches the
+// values that they copy. The link is the handler's context, so it does not depend on the store that is read.
+package copies
+
+import "context"
+
+// Recorder receives the reads of a projection's handlers. It must be safe for concurrent use.
+type Recorder interface {
+	// NoteStream records a read of a stream of the category, and whether that may have personal fields.
+	NoteStream(category string, personal bool)
+}
+
+type key struct{}
+
+// With returns the context for the handlers whose reads r receives.
+func With(ctx context.Context, r Recorder) context.Context { return context.WithValue(ctx, key{}, r) }
+
+// From returns nil outside a handler.
+func From(ctx context.Context) Recorder {
+	r, _ := ctx.Value(key{}).(Recorder)
+	return r
+}
+
+// Without returns the context for a command. Its reads do not count, because a rebuild executes no commands.
+func Without(ctx context.Context) context.Context {
+	if From(ctx) == nil {
+		return ctx
+	}
+	return With(ctx, nil)
+}
