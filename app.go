@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -31,6 +32,10 @@ type App struct {
 	cfg   Config
 	bus   *bus.Bus
 	queue *commands.Queue
+
+	store     Store
+	abilities *ability.Set // of store, without Config.ObserveStore
+	speedups  ability.Collector
 
 	// hooks and collect are nil without Config.Telemetry.
 	hooks   *instrument.Hooks
@@ -77,6 +82,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.checkWiring = sync.OnceValue(a.seal)
 	a.wiring = wiring.Program{Inboxes: map[string]*inbox.Inbox{}}
 	a.register(a.attachTelemetry)
+	a.register(a.setUpStore)
 
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger, FieldClock: cfg.Clock} // deadlines use real time
 	a.bus = bus.New(busConfig)                                                                                      // a fallback, in case the middleware is invalid
@@ -84,7 +90,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		if i := slices.IndexFunc(cfg.Middleware, func(m bus.Middleware) bool { return m == nil }); i >= 0 {
 			return fmt.Errorf("Config.Middleware: middleware %d is nil: remove it", i+1)
 		}
-		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
+		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(a.store, cfg.Idempotency...)}
 		if cfg.Tenants {
 			builtIn = slices.Insert(builtIn, 0, conduct.Declare(conduct.Passive, a.requireTenant))
 		}
@@ -106,7 +112,7 @@ func (a *App) Queue() *commands.Queue { return a.queue }
 
 // Store returns the store of the App's repositories, as [aggregate.Transact] needs it. It connects on first use, so it
 // can be passed around during registration. [App.Open] gives access to the PostgreSQL-specific methods.
-func (a *App) Store() Store { return lazyStore{a} }
+func (a *App) Store() Store { return a.store }
 
 func (a *App) wake() {
 	if r := a.opened.Load(); r != nil {

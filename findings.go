@@ -3,7 +3,6 @@ package daybook
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/replaycheck"
@@ -48,18 +47,3 @@ func (c *Config) checkSettings() preflight.Settings {
 func (a *App) checkReplays(checker *replaycheck.Checker) (replay func(context.Context) error) {
 	return a.checks.CheckReplays(checker, a.pool)
 }
-
-var _ keydetail.Reporter = lazyStore{}
-
-// ReportUncheckedDuplicate implements [keydetail.Reporter].
-func (l lazyStore) ReportUncheckedDuplicate(operation string) {
-	l.app.checks.ReportUncheckedDuplicate(operation)
-}
-
-// ReportStale stores a finding when a load has discarded stale snapshots.
-func (l lazyStore) ReportStale(ctx context.Context, category string) {
-	l.app.checks.ReportStale(ctx, l.app.pool, &l.app.latency, category)
-}
-
-// ReplayChecker implements [replaycheck.Source].
-func (l lazyStore) ReplayChecker() *replaycheck.Checker { return l.app.checks.ReplayChecker() }

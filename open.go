@@ -121,6 +121,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		}
 		return err
 	}
+	r.store.Abilities().Speedups = &a.speedups // for repositories on the result of Open
 	if err := a.checks.BeforeStart(ctx, pool); err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ func (a *App) Snapshots(policy snapshot.Policy) aggregate.Option {
 	if policy.Clock == nil {
 		policy.Clock = a.cfg.Clock
 	}
-	return aggregate.WithSnapshots(lazyStore{a}, policy)
+	return aggregate.WithSnapshots(a.store, policy)
 }
 
 // Command registers a command that one aggregate decides. Its name is stored, so keep it when the Go type is renamed.

@@ -2,17 +2,19 @@ package daybook
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -29,6 +31,57 @@ type Store interface {
 // the store can open only afterwards: it needs all routes and inline views, and a migrated schema.
 type lazyStore struct{ app *App }
 
+var _ ability.Complete = lazyStore{}
+
+func (l lazyStore) Abilities() *ability.Set { return l.app.abilities }
+
+// defaultCacheBytes is the size of a repository's cache, unless it has [aggregate.WithCache].
+const defaultCacheBytes = 16 << 20
+
+// setUpStore declares what the App's store can do, and applies Config.ObserveStore.
+func (a *App) setUpStore(*wiring.Program) error {
+	store := lazyStore{a}
+	a.store = store
+	a.abilities = ability.New(store)
+	a.abilities.Speedups = &a.speedups
+	a.abilities.Cache = ability.On(defaultCacheBytes)
+	a.abilities.Chains = ability.On(store.chains)
+	// The bus needs the store, and the checks need the bus, so neither exists yet.
+	a.abilities.App = ability.On(ability.App{
+		Hooks:                    a.hooks,
+		Build:                    report.BuildID,
+		Refusals:                 func() *refusals.Set { return a.bus.Refusals() },
+		ReplayChecker:            func() *replaycheck.Checker { return a.checks.ReplayChecker() },
+		ReportStale:              func(ctx context.Context, category string) { a.checks.ReportStale(ctx, a.pool, &a.latency, category) },
+		ReportUncheckedDuplicate: func(operation string) { a.checks.ReportUncheckedDuplicate(operation) },
+	})
+	if a.cfg.ObserveStore == nil {
+		return nil
+	}
+	wrapper := a.cfg.ObserveStore(store)
+	if wiring.IsNil(wrapper) {
+		return errors.New("Config.ObserveStore: the result is nil: return a wrapper of the argument")
+	}
+	a.store = &observedStore{Store: wrapper, observed: store}
+	return nil
+}
+
+// observedStore is the wrapper of Config.ObserveStore, with the declaration that it only observes.
+type observedStore struct {
+	Store
+	observed lazyStore
+}
+
+func (o *observedStore) ObservedStore() eventstore.StreamReader { return o.observed }
+
+// chains returns nil before the App is open.
+func (l lazyStore) chains() *chain.Table {
+	if r := l.app.opened.Load(); r != nil {
+		return r.store.Abilities().ChainTable()
+	}
+	return nil
+}
+
 type eventSeq = iter.Seq2[eventstore.RecordedEvent, error]
 
 func failedRead(err error) eventSeq {
@@ -36,6 +89,9 @@ func failedRead(err error) eventSeq {
 }
 
 func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	if detour := l.app.abilities.Detour(writes); detour != nil {
+		return detour.Append(ctx, writes...)
+	}
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return eventstore.AppendResult{}, err
@@ -44,6 +100,7 @@ func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (even
 }
 
 func (l lazyStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) eventSeq {
+	l.app.abilities.AnswerSearch(ctx)
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return failedRead(err)
@@ -77,6 +134,9 @@ func (l lazyStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, e
 }
 
 func (l lazyStore) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	if detour := l.app.abilities.Detour(writes); detour != nil {
+		return detour.AppendOnce(ctx, claim, outcome, writes...)
+	}
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return eventstore.Outcome{}, err
@@ -110,6 +170,7 @@ func (l lazyStore) WithStreamsLocked(ctx context.Context, claim *eventstore.Clai
 }
 
 func (l lazyStore) Load(ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version) (snapshot.Snapshot, eventSeq, error) {
+	l.app.abilities.AnswerSearch(ctx)
 	s, err := l.app.Open(ctx)
 	if err != nil {
 		return snapshot.Snapshot{}, nil, err
@@ -142,36 +203,6 @@ func (l lazyStore) DeleteCategory(ctx context.Context, category string) (int64, 
 	return s.Snapshots().DeleteCategory(ctx, category)
 }
 
-// OpenedStore returns the store that l forwards to, or nil before the App is open. Sagas use it to recognize the
-// repositories whose events they can append themselves.
-func (l lazyStore) OpenedStore() *postgres.Store {
-	if r := l.app.opened.Load(); r != nil {
-		return r.store
-	}
-	return nil
-}
-
-// Chains lets commands on one stream share a transaction; see [postgres.Store.Chains].
-func (l lazyStore) Chains(store any) *chain.Table {
-	s := l.OpenedStore()
-	if s == nil || store != any(l) {
-		return nil
-	}
-	return s.Chains(s)
-}
-
-var _ refusals.Keeper = lazyStore{}
-
-// Refusals lets a duplicate find the error of its stored code, without running its unit of work.
-func (l lazyStore) Refusals() *refusals.Set { return l.app.bus.Refusals() }
-
-// CachesByDefault is a marker method. It gives repositories a cache unless they have [aggregate.WithCache].
-func (lazyStore) CachesByDefault() {}
-
-// KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.
-// Otherwise a release would trust the snapshots of an older release, which ignored a newly added event field.
-func (lazyStore) KeyedByEventShapes() {}
-
 func (l lazyStore) Erasures(ctx context.Context) (uint64, error) {
 	s, err := l.app.Open(ctx)
 	if err != nil {
@@ -196,9 +227,6 @@ func (l lazyStore) TaggedHead(ctx context.Context, tag string) (tagging.Head, er
 	return s.TaggedHead(ctx, tag)
 }
 
-// TelemetryHooks returns the hooks that instrument every repository on the App's store, regardless of its observer.
-func (l lazyStore) TelemetryHooks() *instrument.Hooks { return l.app.hooks }
-
 // Tenant returns the tenant of ctx if the App serves it, or "" without [Config.Tenants].
 func (l lazyStore) Tenant(ctx context.Context) (string, error) {
 	if !l.app.cfg.Tenants {
@@ -210,7 +238,3 @@ func (l lazyStore) Tenant(ctx context.Context) (string, error) {
 	}
 	return s.Tenant(ctx)
 }
-
-// Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
-// builds against a replay.
-func (lazyStore) Build() string { return report.BuildID() }

@@ -1,13 +1,13 @@
 package aggregate
 
 import (
-	"context"
 	"fmt"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/tagging/verdict"
@@ -98,11 +98,6 @@ func (b *boundary) setUp(state stateType, event reflect.Type, types []eventstore
 	b.cache = newBoundaryCache(state)
 }
 
-// taggedReader is a store that supports boundaries.
-type taggedReader interface {
-	ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error
-}
-
 // Read folds the events whose tag has the given value, in log order, followed by those that w has decided so far. It
 // returns the zero state if there are none. If another such event is stored before w commits, [Transact] runs the unit
 // of work again.
@@ -120,25 +115,25 @@ func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
 
 func (b *boundary) readValue(w *Work, value string) (stateBox, error) {
 	var none stateBox
-	store, ok := w.store.(taggedReader)
+	tags := w.abilities.Tags
 	switch {
 	case w.ended.Load():
 		return none, misuse("boundary %q was read after the unit of work ended: use a Work only inside the function passed to Transact", b.tag)
 	case w.failed != nil:
 		return none, w.failed
-	case !ok:
-		return none, w.fail(misuse("a store of type %T cannot read boundary %q: pass App.Store() to Transact", w.store, b.tag))
+	case !tags.IsOn():
+		return none, w.fail(misuse("a store of type %T cannot read boundary %q: %s", w.store, b.tag, tags.Off.Remedy))
 	case len(w.conditions) == tagging.MaxConditions:
 		return none, w.fail(misuse("boundary %q exceeds the limit of %d reads in a unit of work: split the command", b.tag, tagging.MaxConditions))
 	}
-	state, err := b.read(w, store, tagging.Query{Key: tagging.Key{Name: b.tag, Value: value}, Types: b.stored})
+	state, err := b.read(w, tags.Value, tagging.Query{Key: tagging.Key{Name: b.tag, Value: value}, Types: b.stored})
 	if err != nil {
 		return none, w.fail(wrapStoreError(w.operation, err))
 	}
 	return state, nil
 }
 
-func (b *boundary) read(w *Work, store taggedReader, q tagging.Query) (state stateBox, _ error) {
+func (b *boundary) read(w *Work, store ability.TagReader, q tagging.Query) (state stateBox, _ error) {
 	invalid := &eventstore.InvalidError{Field: "boundary", Value: b.tag, Reason: "is read with a value that no event can have"}
 	if q.Value == "" { // the result would be the zero state, whatever has been stored
 		invalid.Remedy = "pass a value that is not empty"
@@ -168,7 +163,7 @@ func (b *boundary) read(w *Work, store taggedReader, q tagging.Query) (state sta
 }
 
 // readAll folds all stored events that q selects.
-func (b *boundary) readAll(w *Work, store taggedReader, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
+func (b *boundary) readAll(w *Work, store ability.TagReader, q tagging.Query) (state stateBox, condition tagging.Condition, err error) {
 	condition.Query = q
 	var read *replaycheck.Read
 	if checker := w.checker(); checker != nil {

@@ -1,7 +1,6 @@
 package aggregate
 
 import (
-	"context"
 	"errors"
 	"hash/maphash"
 	"log/slog"
@@ -11,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -22,11 +22,6 @@ const (
 	// costs a round trip and a copy, which shorter reads would not repay.
 	cacheAfterEvents = 32
 )
-
-// taggedHeadReader is a store whose boundaries can be cached.
-type taggedHeadReader interface {
-	TaggedHead(ctx context.Context, tag string) (tagging.Head, error)
-}
 
 // boundaryCache holds the states of a boundary's long tag values. The version of an entry is the position of its last
 // event, and replayed is the number of later events that a read has folded. An entry of version 0 has no state yet.
@@ -73,12 +68,12 @@ func (c *boundaryCache) sweep(store string, counts personal.Erasures) {
 }
 
 // readStored folds the stored events that q selects, starting from a cached state if there is a valid one.
-func (b *boundary) readStored(w *Work, store taggedReader, q tagging.Query) (stateBox, tagging.Condition, error) {
-	heads, ok := store.(taggedHeadReader)
-	if !ok || w.pinned != nil || !reflect.ValueOf(w.store).Comparable() {
+func (b *boundary) readStored(w *Work, store ability.TagReader, q tagging.Query) (stateBox, tagging.Condition, error) {
+	heads := w.abilities.TagHeads
+	if !heads.IsOn() || w.pinned != nil || !reflect.ValueOf(w.store).Comparable() {
 		return b.readAll(w, store, q)
 	}
-	r := cachedRead{boundary: b, work: w, store: store, heads: heads, query: q, key: b.cache.key(w, q.Value)}
+	r := cachedRead{boundary: b, work: w, store: store, heads: heads.Value, query: q, key: b.cache.key(w, q.Value)}
 	if cached, ok := b.cache.get(r.key); ok {
 		state, condition, err := r.resume(cached)
 		if errors.Is(err, tagging.ErrOutdated) && cached.version > 0 {
@@ -113,8 +108,8 @@ func (b *boundary) warnUncached(err error) {
 type cachedRead struct {
 	boundary *boundary
 	work     *Work
-	store    taggedReader
-	heads    taggedHeadReader
+	store    ability.TagReader
+	heads    ability.TagHeadReader
 	query    tagging.Query
 	key      eventstore.StreamID
 	outdated bool // the entry has failed a check
@@ -245,11 +240,11 @@ func (r *cachedRead) countErasures(hasPersonal bool) (uint64, error) {
 	if !hasPersonal {
 		return 0, nil
 	}
-	counter, ok := r.store.(erasureCounter)
-	if !ok {
+	counter := r.work.abilities.Erasures
+	if !counter.IsOn() {
 		return 0, tagging.ErrOutdated
 	}
-	counts, err := (&erasureTracker{counter: counter}).read(r.work.ctx)
+	counts, err := counter.Value.ErasuresByTenant(r.work.ctx)
 	if errors.Is(err, personal.ErrNoKeys) { // the personal fields may have been those of another store
 		return 0, tagging.ErrOutdated
 	}

@@ -2,7 +2,6 @@ package aggregate
 
 import (
 	"context"
-	"log/slog"
 	"math"
 	"strings"
 	"sync"
@@ -34,20 +33,14 @@ func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = &maxBytes })
 }
 
-// defaultCacheBytes is the size of a repository's cache on a [cachingStore].
-const defaultCacheBytes = 16 << 20
-
-// cachingStore is implemented by stores whose repositories have a cache by default.
-type cachingStore interface{ CachesByDefault() }
-
 // setUpCache creates the cache. uncopyable is the reason why states cannot be copied, or nil. Only a cache that the
 // caller has asked for fails or warns.
 func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
 	size := 0
 	if maxBytes != nil {
 		size = *maxBytes
-	} else if _, ok := r.store.(cachingStore); ok && uncopyable == nil {
-		size = defaultCacheBytes
+	} else if uncopyable == nil {
+		size = r.abilities.Cache.Value
 	}
 	if size <= 0 {
 		return nil
@@ -57,9 +50,7 @@ func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
 	}
 	r.cache = newCache(size)
 	r.copier.maxFrozen = size / 4
-	if maxBytes == nil {
-		r.cache.warned.Do(func() {})
-	}
+	r.cache.requested = maxBytes != nil
 	return nil
 }
 
@@ -84,8 +75,9 @@ func (p resumePoint) size(stream eventstore.StreamID) int {
 
 // cache is a repository's LRU cache of states, bounded by bytes. It is safe for concurrent use.
 type cache struct {
-	maxBytes int
-	warned   sync.Once // only the first state that cannot be cached is logged
+	maxBytes  int
+	requested bool      // by WithCache
+	warned    sync.Once // only the first state that cannot be cached is logged
 
 	mu sync.Mutex
 	// lru is an interface, because every package that names a Repository would compile the methods of the concrete type.
@@ -216,13 +208,7 @@ func (r *repository) newResumePoint(l loaded) (resumePoint, bool) {
 	}
 	state, err := r.copier.copy(l.state)
 	if err != nil && r.cache != nil {
-		r.cache.warned.Do(func() {
-			logger := slog.Default()
-			if r.snapshots != nil {
-				logger = r.snapshots.policy.Logger
-			}
-			logger.Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
-		})
+		r.cache.warned.Do(func() { r.reportUncached(err) })
 	}
 	return resumePoint{state: state, stateInfo: l.stateInfo}, err == nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -20,6 +21,7 @@ import (
 // this file convert the result of an attempt into the caller's result.
 type command struct {
 	store     Store
+	abilities *ability.Set
 	tenant    string // empty in a store without tenants
 	operation string // includes the aggregate's ID; used in errors and to compare requests
 	name      string // omits the ID; used in metrics
@@ -113,8 +115,8 @@ func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 	if c.key == nil {
 		return receipt, nil
 	}
-	if reporter, ok := c.store.(keydetail.Reporter); ok && outcome.Repeated && c.key.unchecked {
-		reporter.ReportUncheckedDuplicate(c.name)
+	if outcome.Repeated && c.key.unchecked && c.abilities.App.IsOn() {
+		c.abilities.App.Value.ReportUncheckedDuplicate(c.name)
 	}
 	return receipt, c.key.outcomeError(outcome)
 }
@@ -170,7 +172,7 @@ func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, er
 // an error to enforce a rule across streams.
 func (c *command) inlineRefusal(err error) error {
 	// A failed append has broken the caller's transaction, so no refusal could be stored there.
-	if _, inTx := c.store.(transactionBound); inTx || !isRefusal(err) {
+	if c.abilities.InTransaction || !isRefusal(err) {
 		return nil
 	}
 	for _, r := range slices.Concat(c.config.refusals, c.work.refusals()) {

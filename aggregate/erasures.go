@@ -11,33 +11,20 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// erasureCounter is implemented by stores that count erased data subjects.
-type erasureCounter interface {
-	Erasures(ctx context.Context) (uint64, error)
-}
-
-// tenantErasureCounter is implemented by the erasureCounters that also count for each tenant.
-type tenantErasureCounter interface {
-	ErasuresByTenant(ctx context.Context) (personal.Erasures, error)
-}
-
 // erasureTracker prevents a state that was folded from personal fields from outliving an erasure. Cached states and
 // snapshots carry their tenant's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {
-	personal bool           // some event has personal fields
-	untagged atomic.Bool    // no event has any now, but a load has met one that was stored with them
-	counter  erasureCounter // nil without store support
-	last     atomic.Uint64  // the most recently read erasure count of the whole store
-	removed  atomic.Uint64  // the most recently read [personal.Erasures.Removed]
+	personal bool          // some event has personal fields
+	untagged atomic.Bool   // no event has any now, but a load has met one that was stored with them
+	last     atomic.Uint64 // the most recently read erasure count of the whole store
+	removed  atomic.Uint64 // the most recently read [personal.Erasures.Removed]
 }
 
-func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker {
-	e := &erasureTracker{personal: slices.ContainsFunc(catalog.Types(), func(name string) bool {
+func newErasureTracker(catalog *eventstore.Catalog) *erasureTracker {
+	return &erasureTracker{personal: slices.ContainsFunc(catalog.Types(), func(name string) bool {
 		t, ok := catalog.GoType(name)
 		return ok && personal.Has(t)
 	})}
-	e.counter, _ = store.(erasureCounter)
-	return e
 }
 
 // applies reports whether states may hold personal values.
@@ -51,21 +38,13 @@ func (e *erasureTracker) noteFolded(data []byte) {
 	}
 }
 
-func (e *erasureTracker) read(ctx context.Context) (personal.Erasures, error) {
-	if counter, ok := e.counter.(tenantErasureCounter); ok {
-		return counter.ErasuresByTenant(ctx)
-	}
-	total, err := e.counter.Erasures(ctx)
-	return personal.Erasures{Total: total}, err
-}
-
 // countErasures returns the erasure count of a stream's tenant, or that of a store without tenants. stream is a stored
 // ID. After an erasure, it also evicts the cached states that may hold forgotten values, in any tenant.
 func (r *repository) countErasures(ctx context.Context, stream eventstore.StreamID) (uint64, error) {
-	if r.erasures.counter == nil || !r.erasures.applies() {
+	if !r.abilities.Erasures.IsOn() || !r.erasures.applies() {
 		return 0, nil
 	}
-	counts, err := r.erasures.read(ctx)
+	counts, err := r.abilities.Erasures.Value.ErasuresByTenant(ctx)
 	if err != nil {
 		return 0, err
 	}

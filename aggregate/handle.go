@@ -6,7 +6,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Result describes the outcome of [Repository.Handle].
@@ -65,7 +64,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 }
 
 func (r *repository) handle(ctx context.Context, id string, decide decider, opts []HandleOption) (Result[stateBox], error) {
-	tenant, err := tenancy.Check(ctx, r.store)
+	tenant, err := r.abilities.Tenant(ctx)
 	if err != nil {
 		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
 	}
@@ -73,7 +72,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)
 	c := command{
-		store: r.store, tenant: tenant, operation: "handle " + short.String(), name: "handle " + r.typ.category,
+		store: r.store, abilities: r.abilities, tenant: tenant, operation: "handle " + short.String(), name: "handle " + r.typ.category,
 		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
 		streams: []eventstore.StreamID{stream},
 	}
@@ -82,7 +81,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	}
 	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
 	if r.useQueues {
-		c.queues = []queueKey{{r.store, stream}}
+		c.queues = []queueKey{{r.abilities.Store, stream}}
 	}
 	var m *member
 	c.run = func(w *Work) error {

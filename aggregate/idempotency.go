@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -112,10 +113,11 @@ func encodeRequest(operation string, request []byte) []byte {
 
 // commandKey is the idempotency key of one running command.
 type commandKey struct {
-	store    eventstore.OnceAppender
-	claim    eventstore.Claim
-	option   *IdempotencyOption
-	refusals []Refusal
+	store     eventstore.OnceAppender
+	abilities *ability.Set
+	claim     eventstore.Claim
+	option    *IdempotencyOption
+	refusals  []Refusal
 	// aliases are other encodings of the request, under which the same command may be stored.
 	aliases [][]byte
 	// likelyDuplicate makes the command look up its outcome before it decides.
@@ -130,10 +132,10 @@ type commandKey struct {
 	unidentified *eventstore.Outcome
 }
 
-func newCommandKey(ctx context.Context, store any, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
-	once, ok := store.(eventstore.OnceAppender)
-	if !ok {
-		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: use one that is an eventstore.OnceAppender", store)}
+func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
+	keys := abilities.Keys
+	if !keys.IsOn() {
+		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: %s", abilities.Store, keys.Off.Remedy)}
 	}
 	claim, err := option.claim(ctx, tenant, operation)
 	if err != nil {
@@ -146,7 +148,7 @@ func newCommandKey(ctx context.Context, store any, tenant string, option *Idempo
 		}
 		usage.used.Store(true)
 	}
-	k := &commandKey{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
+	k := &commandKey{store: keys.Value, abilities: abilities, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
 	k.resends = maxResend
 	if private := keydetail.PrivateFrom(ctx); private.Key == option.key {
 		k.private, k.resends = true, maxResend+private.Retries*(1+maxResend)
@@ -224,7 +226,7 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 		outcome.Code = marked.Code
 		return outcome, true
 	}
-	_, ofApp := appRefusals(k.store, nil)
+	_, ofApp := appRefusals(k.abilities, nil)
 	outcome.Code = codeOf(err, k.refusals, typeRefusals, builtinRefusals, ofApp)
 	return outcome, true
 }
@@ -319,11 +321,12 @@ const expireOperation = "expire"
 // It is safe to call Expire while the command is running. Exactly one of the two outcomes is stored.
 func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts ...KeyOption) (eventstore.Outcome, error) {
 	option := WithIdempotencyKey(key, opts...)
-	tenant, err := tenancy.Check(ctx, store)
+	abilities := ability.Of(store)
+	tenant, err := abilities.Tenant(ctx)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
-	k, err := newCommandKey(ctx, store, tenant, &option, expireOperation, nil)
+	k, err := newCommandKey(ctx, abilities, tenant, &option, expireOperation, nil)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}

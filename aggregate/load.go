@@ -16,7 +16,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // Loaded is the state of an aggregate at a version. The caller owns the state.
@@ -100,7 +99,7 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}
-	if checker := replaycheck.Of(r.store); checker != nil {
+	if checker := r.abilities.ReplayChecker(); checker != nil {
 		checker.NoteAggregate(r.typ.replayFold())
 	}
 	return state.state, state.version, nil
@@ -204,7 +203,7 @@ func (r *repository) observeLoad(ctx context.Context, stream eventstore.StreamID
 	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
 	defer span.End(&err)
 	start := time.Now()
-	if state, err = load(ctx); err != nil {
+	if state, err = load(r.hidden.Attach(ctx)); err != nil {
 		err = r.explainUnknownType(ctx, stream, err)
 	}
 	if span.Recording() {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -29,7 +30,7 @@ type periods struct {
 }
 
 // newPeriods returns nil if typ has no opening events.
-func newPeriods(store Store, typ *definition, policy snapshot.Policy) *periods {
+func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *periods {
 	if len(typ.opening) == 0 {
 		return nil
 	}
@@ -42,12 +43,13 @@ func newPeriods(store Store, typ *definition, policy snapshot.Policy) *periods {
 	return p
 }
 
-// forLoad returns the context for a read of the current state from store, which may then skip earlier periods.
-func (r *repository) forLoad(ctx context.Context, store any) context.Context {
+// forLoad returns the context for a read of the current state from store, which may then skip earlier periods. An
+// observing wrapper receives whole events, but only those of the current period.
+func (r *repository) forLoad(ctx context.Context, store any, abilities *ability.Set) context.Context {
 	if r.periods == nil {
 		return prefetch.ForFold(ctx, store)
 	}
-	return prefetch.FromPeriod(ctx, store)
+	return prefetch.FromPeriod(ctx, abilities.Store)
 }
 
 // loadPeriod returns the current state without using a snapshot.
@@ -55,7 +57,7 @@ func (r *repository) loadPeriod(ctx context.Context, stream eventstore.StreamID)
 	if err := stream.Validate(); err != nil {
 		return loaded{}, err
 	}
-	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store), stream, eventstore.Range{}))
+	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store, r.abilities), stream, eventstore.Range{}))
 }
 
 // foldPeriod folds events that begin with the stream's first event or with an opening event. If that opening event

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -31,12 +31,11 @@ func (d *definition) declareRefusals(set *refusals.Set, opts []HandleOption) {
 }
 
 // appRefusals returns the declarations of the App that owns store, if any. used has those for the given streams.
-func appRefusals(store any, streams []eventstore.OutcomeStream) (used, all []Refusal) {
-	keeper, ok := store.(refusals.Keeper)
-	if !ok {
+func appRefusals(store *ability.Set, streams []eventstore.OutcomeStream) (used, all []Refusal) {
+	if !store.App.IsOn() {
 		return nil, nil
 	}
-	for _, d := range keeper.Refusals().All() {
+	for _, d := range store.App.Value.Refusals().All() {
 		all = append(all, Refusal{d.Code, d.Err})
 		if slices.ContainsFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.Category == d.Category }) {
 			used = append(used, Refusal{d.Code, d.Err})
@@ -58,7 +57,7 @@ func errorsOf(code string, declared ...[]Refusal) (found []error) {
 // declaredError returns the first error that is declared with the code of a stored refusal, or nil. If it may be the wrong
 // one, declaredError leaves the outcome to [command.identifyRefusal].
 func (k *commandKey) declaredError(outcome eventstore.Outcome) error {
-	used, all := appRefusals(k.store, outcome.Streams)
+	used, all := appRefusals(k.abilities, outcome.Streams)
 	candidates := errorsOf(outcome.Code, k.refusals, builtinRefusals, used)
 	if len(candidates) == 0 {
 		candidates = errorsOf(outcome.Code, all)
@@ -85,7 +84,7 @@ func (c *command) identifyRefusal(ctx context.Context, err error) error {
 	}
 	outcome := *c.key.unidentified
 	w := &Work{
-		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
+		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
 		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
 	}
 	for _, s := range outcome.Streams {
@@ -95,7 +94,7 @@ func (c *command) identifyRefusal(ctx context.Context, err error) error {
 	if w.failed != nil && (IsTransient(w.failed) || ctx.Err() != nil) {
 		return w.failed
 	}
-	_, ofApp := appRefusals(c.store, nil)
+	_, ofApp := appRefusals(c.abilities, nil)
 	candidates := errorsOf(outcome.Code, c.config.refusals, w.refusals(), ofApp)
 	if i := slices.IndexFunc(candidates, func(declared error) bool { return errors.Is(again, declared) }); i >= 0 {
 		refused.sentinel = candidates[i]
@@ -123,12 +122,13 @@ func StoreRefusal(ctx context.Context, store eventstore.OnceAppender, d refusals
 	if option == nil {
 		return misuse("StoreRefusal has no key: pass the result of ContextWithIdempotencyKey")
 	}
-	tenant, err := tenancy.Check(ctx, store)
+	abilities := ability.Of(store)
+	tenant, err := abilities.Tenant(ctx)
 	if err != nil {
 		return err
 	}
 	// Every operation also looks for its outcome under that of an expiry.
-	k, err := newCommandKey(ctx, store, tenant, option, expireOperation, nil)
+	k, err := newCommandKey(ctx, abilities, tenant, option, expireOperation, nil)
 	if err != nil {
 		return err
 	}

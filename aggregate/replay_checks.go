@@ -11,7 +11,7 @@ import (
 // checker returns nil, except under a test kit and on a development database. An App learns the kind of its database
 // when it connects, which can happen during the unit of work.
 func (w *Work) checker() *replaycheck.Checker {
-	return cmp.Or(replaycheck.Of(w.store), replaycheck.Of(w.observer))
+	return cmp.Or(w.abilities.ReplayChecker(), replaycheck.Of(w.observer))
 }
 
 func (t *definition) replayFold() replaycheck.Fold {

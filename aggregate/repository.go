@@ -7,9 +7,8 @@ import (
 	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -25,6 +24,8 @@ type Repository[S, E any] struct {
 // repository is the untyped core of a [Repository].
 type repository struct {
 	store       Store
+	abilities   *ability.Set
+	hidden      *ability.Search // for the store behind an undeclared wrapper
 	typ         *definition
 	retry       Retry
 	observer    eventstore.Observer
@@ -95,38 +96,38 @@ func (r *repository) setUp(store Store, typ *definition, opts []Option) {
 	for _, opt := range opts {
 		opt.applyRepository(&config)
 	}
-	if _, bound := store.(transactionBound); bound && config.snapshotStore != nil {
+	r.abilities = ability.Of(store)
+	if r.abilities.InTransaction && config.snapshotStore != nil {
 		// The background goroutine would use the transaction concurrently with its owner.
 		panic(fmt.Sprintf("aggregate: new repository %q: snapshots on a store that is bound to a transaction: leave WithSnapshots out", typ.category))
 	}
 	r.store = store
 	r.typ = typ
 	r.retry = config.retry
-	r.observer = instrument.Of(store).Beside(config.observer)
+	r.observer = r.abilities.App.Value.Hooks.Beside(config.observer)
 	if r.observer == nil {
 		r.observer = eventstore.NopObserver{}
 	}
-	r.useQueues, r.erasures = !config.noQueues, newErasureTracker(store, typ.catalog)
-	if r.erasures.personal && r.erasures.counter == nil && (config.cacheBytes != nil && *config.cacheBytes > 0 || config.snapshotStore != nil) {
+	r.useQueues, r.erasures = !config.noQueues, newErasureTracker(typ.catalog)
+	if r.erasures.personal && !r.abilities.Erasures.IsOn() && (config.cacheBytes != nil && *config.cacheBytes > 0 || config.snapshotStore != nil) {
 		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
-			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
+			"%s; otherwise leave WithCache and WithSnapshots out", typ.category, store, r.abilities.Erasures.Off.Remedy))
 	}
-	r.periods = newPeriods(store, typ, config.policy)
-	var err error
-	r.copier, err = newStateCopier(typ.state) // only a cache requires a copier
-	if err := r.setUpCache(config.cacheBytes, err); err != nil {
+	r.periods = newPeriods(r.abilities, typ, config.policy)
+	var uncopyable error
+	r.copier, uncopyable = newStateCopier(typ.state) // only a cache requires a copier
+	if err := r.setUpCache(config.cacheBytes, uncopyable); err != nil {
 		panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
 	}
 	if config.snapshotStore != nil {
+		var err error
 		if r.snapshots, err = newSnapshots(config.snapshotStore, config.policy, typ, r.storeSnapshot); err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
 		r.copier = cmp.Or(r.copier, r.snapshots.copier) // a snapshot is taken from a copy that no decision has modified
 	}
+	r.reportSpeedups(config, uncopyable)
 }
-
-// transactionBound is implemented by stores that run inside a caller's transaction.
-type transactionBound interface{ BoundToTransaction() }
 
 // Type returns the type of the repository's aggregates.
 func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
@@ -134,6 +135,6 @@ func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
 // stream returns the stored ID of an aggregate of the tenant of ctx, which the caller is about to load.
 func (r *repository) stream(ctx context.Context, id string) (eventstore.StreamID, error) {
 	readtoken.NoteCurrent(ctx)
-	tenant, err := tenancy.Check(ctx, r.store)
+	tenant, err := r.abilities.Tenant(ctx)
 	return r.typ.stream(id).InTenant(tenant), err
 }

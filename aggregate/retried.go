@@ -79,7 +79,7 @@ func (c *command) decideAhead(ctx context.Context) (d *decision) {
 // it on the states that the earlier command saw, and compares the events. It also sets the result, which is not stored.
 func (c *command) repeats(ctx context.Context, earlier *Receipt, began time.Time) (bool, error) {
 	w := &Work{
-		ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
+		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
 		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
 	}
 	written := 0

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
@@ -85,8 +86,7 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 	if len(c.streams) == 0 || !last && !c.config.exclusive {
 		return nil
 	}
-	locker, _ := c.store.(eventstore.StreamLocker)
-	return locker
+	return c.abilities.Locks.Value
 }
 
 // execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
@@ -99,7 +99,7 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 		return c.executeStaged(ctx, s)
 	}
 	option := cmp.Or(c.config.key, keyFromContext(ctx))
-	if _, keepsKeys := c.store.(eventstore.OnceAppender); keepsKeys && option == nil {
+	if c.abilities.Keys.IsOn() && option == nil {
 		if attempt := keydetail.AttemptFrom(ctx); attempt != nil {
 			return c.executeInAttempt(ctx, attempt)
 		}
@@ -110,7 +110,7 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 // executeWithKey is the retry loop of [command.execute]. option is nil for a command without a key.
 func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption) (receipt Receipt, err error) {
 	if option != nil {
-		if c.key, err = newCommandKey(ctx, c.store, c.tenant, option, c.operation, c.config.refusals); err != nil {
+		if c.key, err = newCommandKey(ctx, c.abilities, c.tenant, option, c.operation, c.config.refusals); err != nil {
 			return Receipt{}, err
 		}
 		unlock, err := c.key.lock(ctx)
@@ -120,7 +120,7 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 		defer func() { unlock(receipt.Repeated) }()
 	}
 	defer c.leaveQueues()
-	c.chains = chainsOf(ctx, c.store)
+	c.chains = chainsOf(ctx, c.abilities)
 	if c.chains != nil {
 		c.chains.Enter()
 		defer c.chains.Leave()
@@ -187,7 +187,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	switch {
 	case locker == nil && c.merge(ctx):
 		c.merged++
-		outcome, err = c.append(ctx, c.store)
+		outcome, err = c.append(ctx)
 	case locker == nil && c.shares():
 		outcome, refusal, err = c.decideShared(ctx)
 	default:
@@ -231,7 +231,7 @@ func (c *command) decideAlone(ctx context.Context, locker eventstore.StreamLocke
 	}
 	refusal = c.decide(ctx)
 	if refusal == nil {
-		outcome, err = c.append(ctx, c.store)
+		outcome, err = c.append(ctx)
 	}
 	return outcome, refusal, err
 }
@@ -244,7 +244,7 @@ func (c *command) decide(ctx context.Context) error {
 		c.work = ahead.work
 		return ahead.err
 	}
-	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
+	w := &Work{ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
 	w.observer = c.config.observer
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
@@ -263,7 +263,7 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 	err = locker.WithStreamsLocked(tagging.WithLocks(ctx, c.tags), claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
 		refusal = c.decide(ctx)
 		if decided = refusal == nil; decided {
-			outcome, err = c.append(ctx, locked)
+			outcome, err = c.appendTo(ctx, c.abilities.Via(locked))
 			appendErr = err
 		}
 		return cmp.Or(refusal, err)
@@ -278,7 +278,11 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 func (c *command) storesOutcome() bool { return c.key != nil && !c.key.private }
 
 // append sends the decided events and, if the command stores one, its outcome. It does not retry.
-func (c *command) append(ctx context.Context, appender eventstore.Appender) (eventstore.Outcome, error) {
+func (c *command) append(ctx context.Context) (eventstore.Outcome, error) {
+	return c.appendTo(ctx, c.abilities.Plain(c.store))
+}
+
+func (c *command) appendTo(ctx context.Context, appender ability.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
 	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
 	if events == 0 { // the outcome records the versions that were read, but the store does not check them
@@ -298,7 +302,7 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 		}
 	} else if c.storesOutcome() {
 		// newCommandKey has checked that the store also implements AppendOnce.
-		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
+		outcome, err = appender.AppendOnce(ctx, c.key.claim, outcome, writes...)
 	} else if events > 0 {
 		var result eventstore.AppendResult
 		result, err = appender.Append(ctx, writes...)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
@@ -28,11 +29,6 @@ const (
 // errDecideAgain ends a shared attempt that has stored nothing, and does not count as a retry.
 var errDecideAgain = errors.New("decide again")
 
-// chainingStore is implemented by stores whose appends can build on uncommitted ones. It returns nil for a wrapper.
-type chainingStore interface {
-	Chains(store any) *chain.Table
-}
-
 // sharing is the part of a command that concerns the other commands on its streams.
 type sharing struct {
 	chains     *chain.Table // nil if the command cannot share an append
@@ -45,11 +41,11 @@ type sharing struct {
 	contested  bool     // another process keeps writing one of its streams
 }
 
-func chainsOf(ctx context.Context, store Store) *chain.Table {
-	if s, ok := store.(chainingStore); ok && !joined.Active(ctx) {
-		return s.Chains(store)
+func chainsOf(ctx context.Context, store *ability.Set) *chain.Table {
+	if joined.Active(ctx) {
+		return nil
 	}
-	return nil
+	return store.ChainTable()
 }
 
 // shares reports whether the next attempt may build on other commands. A caller who has turned off retries expects the
@@ -89,7 +85,7 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 		case refusal != nil:
 			return outcome, refusal, nil
 		case final || !w.chainable() && !w.recalled():
-			outcome, err = c.append(ctx, c.store)
+			outcome, err = c.append(ctx)
 			return outcome, nil, err
 		case !w.chainable():
 			return outcome, nil, c.stopSharing()
@@ -101,7 +97,7 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 			return outcome, nil, err
 		}
 		if c.isAlone(waited) {
-			outcome, err = c.append(ctx, c.store)
+			outcome, err = c.append(ctx)
 			return outcome, nil, err
 		}
 		if w.markOutdated(waited) || !c.link() {

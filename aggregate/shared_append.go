@@ -87,7 +87,7 @@ func (c *command) appendLinked(ctx context.Context) (outcome eventstore.Outcome,
 			link.Last[source.stream] = source.lastID
 		}
 	}
-	outcome, err = c.append(ctx, c.chains.Linked(link))
+	outcome, err = c.appendTo(ctx, c.abilities.Via(c.chains.Linked(link)))
 	if conflict, ok := errors.AsType[*eventstore.ConflictError](err); ok {
 		c.noteOtherWriter(conflict.Stream)
 	}
@@ -127,7 +127,7 @@ func (c *command) unlink(err error) {
 // and other events may have their versions by now, so it first reads the events that it follows.
 func (c *command) sendAgain(ctx context.Context) (eventstore.Outcome, error) {
 	if c.linked == nil {
-		return c.append(ctx, c.store)
+		return c.append(ctx)
 	}
 	for _, earlier := range c.work.earlierAppends() {
 		if err := waitFor(ctx, earlier.ended); err != nil {
@@ -139,7 +139,7 @@ func (c *command) sendAgain(ctx context.Context) (eventstore.Outcome, error) {
 			return eventstore.Outcome{}, err
 		}
 	}
-	return c.append(ctx, c.store)
+	return c.append(ctx)
 }
 
 // confirm checks that the stream has the state's last event. It returns a conflict only if an append that follows this

@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/snapshot"
@@ -27,6 +28,7 @@ var (
 
 type snapshots struct {
 	store       snapshot.Store
+	abilities   *ability.Set // of store
 	policy      snapshot.Policy
 	fingerprint string
 	bound       int // the most events that the policy expects a load to fold; negative if unbounded
@@ -55,7 +57,9 @@ func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition,
 		bound = -1
 	}
 	format := policy.Codec.ContentType() + upcast.Of(typ.catalog).Fingerprint() // upcasters change the folded state
-	if _, ok := store.(interface{ KeyedByEventShapes() }); ok {
+	abilities := ability.Of(store)
+	// Without its event types, a release would trust the snapshots of an older one, which ignored a newly added field.
+	if abilities.App.IsOn() {
 		for _, name := range typ.catalog.Types() {
 			t, _ := typ.catalog.GoType(name)
 			format += snapshot.Fingerprint(t, name, 0)
@@ -64,11 +68,11 @@ func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition,
 	fingerprint := snapshot.Fingerprint(typ.state.goType, format, policy.Revision)
 	audited, _ := lru.New[eventstore.StreamID, eventstore.Position](maxAudited) // the size is valid
 	return &snapshots{
-		store: store, policy: policy, fingerprint: fingerprint, bound: bound,
+		store: store, abilities: abilities, policy: policy, fingerprint: fingerprint, bound: bound,
 		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
 		queue:    newSnapshotQueue(policy.Queue, save),
 		copier:   newEncodingCopier(typ.state, policy.Codec), exact: exactFormat(typ.state, policy.Codec.ContentType()), audited: audited,
-		builds: newBuilds(store, typ.userEvolve),
+		builds: newBuilds(abilities, typ.userEvolve),
 	}, nil
 }
 
@@ -94,7 +98,7 @@ func (r *repository) loadWithSnapshot(ctx context.Context, stream eventstore.Str
 	}
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
-	reading := r.forLoad(ctx, s.store)
+	reading := r.forLoad(ctx, s.store, s.abilities)
 	for range s.policy.Keep {
 		stored, events, err := s.store.Load(reading, stream, fingerprint, before)
 		if err != nil {

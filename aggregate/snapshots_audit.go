@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -52,13 +52,11 @@ type builds struct {
 }
 
 // newBuilds includes the name of evolve in the build, so that tests can run two releases in one executable.
-func newBuilds(store, evolve any) *builds {
+func newBuilds(store *ability.Set, evolve any) *builds {
 	b := &builds{credit: map[string]int{}, stale: map[string]bool{}}
-	if named, ok := store.(interface{ Build() string }); ok {
+	if app := store.App.Value; store.App.IsOn() {
 		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
-		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(named.Build()+function)))
-	}
-	if app, ok := store.(interface{ ReportStale(context.Context, string) }); ok {
+		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(app.Build()+function)))
 		b.report = app.ReportStale
 	}
 	return b
@@ -148,7 +146,7 @@ func (r *repository) auditSnapshots(ctx context.Context, ids []string) (stale bo
 	if r.snapshots == nil {
 		return false, nil
 	}
-	tenant, err := tenancy.Check(ctx, r.store)
+	tenant, err := r.abilities.Tenant(ctx)
 	if err != nil && !errors.Is(err, eventstore.ErrNoTenant) { // without a tenant, ids are the stored ones
 		return false, fmt.Errorf("aggregate: audit the snapshots of %q: %w", r.typ.category, err)
 	}

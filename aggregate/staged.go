@@ -15,7 +15,7 @@ import (
 // else, including refusals, to a dispatcher. It stores no outcome, because the saga records the command in that same
 // transaction.
 func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt, error) {
-	if c.config.key != nil || c.config.exclusive || !s.Accepts(c.store) {
+	if c.config.key != nil || c.config.exclusive || !s.Accepts(c.abilities.Store) {
 		return Receipt{}, stage.ErrDeferred
 	}
 	c.previous, _ = s.Previous.(*member)
@@ -29,15 +29,9 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	if writes[0].Closes || writes[0].PeriodStart > 0 { // the saga's statement can do neither
 		return Receipt{}, stage.ErrDeferred
 	}
-	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
-	defer span.End(new(error))
-	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
-	if err != nil || tenancy.Mark(c.tenant, writes[0].Events) != nil {
-		return Receipt{}, stage.ErrDeferred
-	}
-	result, err := s.Append(writes[0], c.work.order[0]) // only Handle is staged, so there is one member
+	result, err := c.abilities.Via(stagedAppender{c, s}).Append(ctx, writes...)
 	if err != nil {
-		return Receipt{}, err
+		return Receipt{}, stage.ErrDeferred
 	}
 	if option := keyFromContext(ctx); option != nil {
 		option.usage.used.Store(true)
@@ -46,6 +40,23 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	receipt, err := c.receipt(eventstore.Outcome{Kind: eventstore.OutcomeDone, Token: result.Token, RecordedAt: result.RecordedAt, Streams: streams})
 	receipt.Attempts = c.attempts
 	return receipt, err
+}
+
+// stagedAppender hands the events of a command to its saga.
+type stagedAppender struct {
+	command *command
+	stage   *stage.Command
+}
+
+func (a stagedAppender) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	c := a.command
+	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
+	defer span.End(new(error))
+	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
+	if err != nil || tenancy.Mark(c.tenant, writes[0].Events) != nil {
+		return eventstore.AppendResult{}, stage.ErrDeferred
+	}
+	return a.stage.Append(writes[0], c.work.order[0]) // only Handle is staged, so there is one member
 }
 
 // stagedState returns a copy of the state after m's events, which are not stored yet.

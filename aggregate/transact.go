@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -104,12 +105,13 @@ type Receipt struct {
 // function that Daybook retries, such as a saga's call or a scheduled job, a command without a key gets one. To
 // recognize it in a later attempt, Transact and Handle also decide on the states that the earlier attempt saw.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
-	tenant, err := tenancy.Check(ctx, store)
+	abilities := ability.Of(store)
+	tenant, err := abilities.Tenant(ctx)
 	if err != nil {
 		return Receipt{}, wrapStoreError("transact", err)
 	}
 	readtoken.NoteCurrent(ctx)
-	c := command{store: store, tenant: tenant, operation: "transact", name: "transact", run: run}
+	c := command{store: store, abilities: abilities, tenant: tenant, operation: "transact", name: "transact", run: run}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}

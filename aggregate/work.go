@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -17,6 +18,7 @@ import (
 type Work struct {
 	ctx       context.Context // the context of the Transact call, which the Work never outlives
 	store     Store
+	abilities *ability.Set
 	observer  eventstore.Observer // may be nil
 	tenant    string              // empty in a store without tenants
 	operation string
@@ -81,7 +83,7 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 		}
 	}
 	for _, c := range w.conditions { // no category has a space
-		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
+		queues = append(queues, queueKey{w.abilities.Store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
 	}
 	// A global lock order prevents deadlocks between commands that share several queues.
 	slices.SortFunc(queues, func(a, b queueKey) int {

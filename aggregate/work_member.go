@@ -124,7 +124,7 @@ func (m *member) version() eventstore.Version {
 func (m *member) created() bool { return m.creating }
 
 func (m *member) queueKey() (queueKey, bool) {
-	return queueKey{m.repository.store, m.id}, m.repository.useQueues
+	return queueKey{m.repository.abilities.Store, m.id}, m.repository.useQueues
 }
 
 func (m *member) refusals() []Refusal { return m.repository.typ.refusals }

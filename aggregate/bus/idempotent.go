@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -114,7 +115,7 @@ func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
 	if sender == "" || sender == c.Metadata.Tenant {
 		return nil
 	}
-	if tenant, err := tenancy.Check(ctx, i.store); tenant == "" || err != nil {
+	if tenant, err := ability.Of(i.store).Tenant(ctx); tenant == "" || err != nil {
 		return err
 	}
 	return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: tenancy.Mismatch(c.Metadata.Tenant, sender)}

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -31,6 +32,8 @@ type Config struct {
 
 // Store is an in-memory event store. It is safe for concurrent use.
 type Store struct {
+	abilities *ability.Set
+
 	clock      func() time.Time
 	partitions int
 	epoch      uuid.UUID
@@ -80,6 +83,7 @@ func New(config Config) *Store {
 	if s.clock == nil {
 		s.clock = time.Now
 	}
+	s.abilities = ability.New(s)
 	return s
 }
 
@@ -100,4 +104,12 @@ func cloneEvent(e eventstore.RecordedEvent) eventstore.RecordedEvent {
 	e.Data = bytes.Clone(e.Data)
 	e.Metadata.Headers = maps.Clone(e.Metadata.Headers)
 	return e
+}
+
+// Abilities says what the store can do. It exists for Daybook's own packages; applications do not need it.
+func (s *Store) Abilities() *ability.Set {
+	if s == nil {
+		return nil
+	}
+	return s.abilities
 }

@@ -29,7 +29,7 @@ func lacksEventIDs(writes []eventstore.Write) (lacks bool) {
 
 // appendInAttempt appends for a function that Daybook retries, under a key from the attempt.
 func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt, writes []eventstore.Write) (eventstore.AppendResult, error) {
-	tenant, err := tenancy.Check(ctx, s)
+	tenant, err := s.Tenant(ctx)
 	if err != nil {
 		return eventstore.AppendResult{}, err
 	}

@@ -20,8 +20,9 @@ const (
 )
 
 // Chains returns the means for commands on one stream to share a transaction. It returns nil if appends cannot share
-// one, or if store is not s: a wrapper must see every append. It exists for package aggregate; applications do not need
-// it.
+// one, or if store is not s: a wrapper must see every append.
+//
+// Deprecated: Repositories find this themselves. A wrapper keeps it by implementing [eventstore.ObservingStore].
 func (s *Store) Chains(store any) *chain.Table {
 	if store != any(s) {
 		return nil

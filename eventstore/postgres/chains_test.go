@@ -20,7 +20,7 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 	cash := eventstore.StreamID{Category: "account", ID: "cash"}
 	fees := eventstore.StreamID{Category: "account", ID: "fees"}
 	getsTurn := func(s *postgres.Store, stream eventstore.StreamID) bool {
-		unlock := s.Chains(s).LockTurn(t.Context(), stream)
+		unlock := s.Abilities().ChainTable().LockTurn(t.Context(), stream)
 		if unlock != nil {
 			unlock()
 		}
@@ -29,7 +29,7 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 
 	var unlock func()
 	livetest.Eventually(t, "the first store has the turn", func() bool {
-		unlock = frozen.Chains(frozen).LockTurn(t.Context(), cash)
+		unlock = frozen.Abilities().ChainTable().LockTurn(t.Context(), cash)
 		return unlock != nil
 	})
 	if getsTurn(frozen, fees) {

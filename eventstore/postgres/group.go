@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
@@ -34,10 +33,9 @@ type groupQueue = groupcommit.Queue[*plan]
 
 var streamSeed = maphash.MakeSeed()
 
-// newGroupQueue returns nil if appends cannot share transactions. Hooks of the store and of the application's pool
-// expect the context of a single caller.
-func (s *Store) newGroupQueue(pool *pgxpool.Pool) *groupQueue {
-	if s.cfg.DisableGroupCommit || len(s.cfg.Hooks) > 0 || pgsql.PrepareHook(pool.Config()) != nil {
+// newGroupQueue returns nil if appends cannot share transactions.
+func (s *Store) newGroupQueue() *groupQueue {
+	if !s.abilities.Chains.IsOn() {
 		return nil
 	}
 	return &groupQueue{Threshold: groupThreshold, Workers: min(2, 1+int(s.cfg.MaxConns)/4), Commit: s.commitGroup}

@@ -20,6 +20,7 @@ import (
 // ReadStream reads one stream; see [eventstore.StreamReader]. It fetches pages of up to 1,000 events or 4 MiB, and
 // keeps no transaction open between them. The pages are consistent because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	s.abilities.AnswerSearch(ctx)
 	if err := s.checkStream(ctx, stream); err != nil {
 		return failedRead(err)
 	}

@@ -30,6 +30,7 @@ func (s *Store) Snapshots() *Snapshots { return &Snapshots{store: s} }
 func (s *Snapshots) Load(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version,
 ) (snapshot.Snapshot, iter.Seq2[eventstore.RecordedEvent, error], error) {
+	s.store.abilities.AnswerSearch(ctx)
 	if err := cmp.Or(stream.Validate(), s.store.checkStream(ctx, stream)); err != nil {
 		return snapshot.Snapshot{}, nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
@@ -23,10 +24,7 @@ func (o *Outbox) Staging() staging.Store {
 type stagingStore struct{ store *Store }
 
 func (s stagingStore) Accepts(store any) bool {
-	if app, ok := store.(interface{ OpenedStore() *Store }); ok {
-		store = app.OpenedStore()
-	}
-	return store == any(s.store)
+	return ability.Of(store).ChainTable() == s.store.chains
 }
 
 func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() staging.Result {

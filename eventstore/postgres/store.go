@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
@@ -117,6 +118,8 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 // Everything works without [Store.Run]. With it, other processes learn of appends immediately instead of by polling,
 // and table partitions are added in advance.
 type Store struct {
+	abilities *ability.Set
+
 	pool         *ownPool
 	cfg          Config
 	group        *groupQueue         // nil without group commit
@@ -170,7 +173,8 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
-	s.group, s.sharing = s.newGroupQueue(pool), s.newSharing(pool)
+	s.abilities = s.newAbilities(pool)
+	s.group, s.sharing = s.newGroupQueue(), s.newSharing(pool)
 	s.chains = s.newChains()
 	pool, err = pgsql.NewPool(ctx, ownConfig(pool, cfg))
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 )
 
 // Tenant returns the tenant of ctx. It fails if that tenant is missing, unknown, suspended or moved. A store without
-// tenants returns "". Repositories call it, so a type that wraps the store must forward it.
+// tenants returns "". Repositories call it, so a type that wraps the store must forward it, or be an
+// [eventstore.ObservingStore].
 func (s *Store) Tenant(ctx context.Context) (string, error) {
 	if !s.hasTenants {
 		return "", nil
@@ -112,7 +113,7 @@ func (s *Store) checkStream(ctx context.Context, stream eventstore.StreamID) err
 	case !named || owner != tenant:
 		return &eventstore.InvalidError{
 			Field: "stream", Value: stream.String(), Reason: fmt.Sprintf("is not a stream of tenant %q", tenant),
-			Remedy: "pass the stored ID, which StreamID.InTenant returns; a type that wraps the store must forward its method Tenant",
+			Remedy: "pass the stored ID, which StreamID.InTenant returns; a type that wraps the store must forward its method Tenant, or be an eventstore.ObservingStore",
 		}
 	}
 	_, err := s.admit(ctx, owner)

@@ -22,9 +22,6 @@ type Set struct {
 	all []Declaration
 }
 
-// Keeper is implemented by a store that knows the declarations of its App.
-type Keeper interface{ Refusals() *Set }
-
 // Add adds d, unless the set has it.
 func (s *Set) Add(d Declaration) {
 	s.mu.Lock()

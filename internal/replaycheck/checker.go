@@ -20,7 +20,7 @@ const (
 	guardEvery  = 100
 )
 
-// Source is a store or an observer that can ask for commands to be checked.
+// Source is an observer that can ask for commands to be checked.
 type Source interface {
 	// ReplayChecker returns nil if they are not checked.
 	ReplayChecker() *Checker

@@ -13,11 +13,9 @@ import (
 // of calls from a dispatcher on the same bus. It exists for package saga; applications do not need it.
 func (s *SagaSender) Staging() *staging.Executor {
 	var store staging.Store
-	if rows, ok := s.rows.(interface{ Staging() staging.Store }); ok {
-		store = rows.Staging()
-	}
 	var readBack staging.ReadBack
-	if rows, ok := s.rows.(interface{ ReadBack(string) staging.ReadBack }); ok {
+	if rows, ok := s.rows.(staging.Outbox); ok {
+		store = rows.Staging()
 		readBack = rows.ReadBack(Topic)
 	}
 	return &staging.Executor{

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/consumer"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -159,7 +159,7 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	}
 	var result eventstore.AppendResult
 	write := controlWrite(v.spec.Name, flush, to)
-	tenant, err := tenancy.Check(ctx, store)
+	tenant, err := ability.Of(store).Tenant(ctx)
 	if write.Stream = write.Stream.InTenant(tenant); err == nil {
 		result, err = store.Append(ctx, write)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -103,7 +104,7 @@ func TestHTTPCallerSelectsTheTenant(t *testing.T) {
 	}})
 	livetest.Check(t, err)
 	commandhttp.Query(api, "GET /tenant", commandhttp.Read[string]{Wait: commandhttp.NoWait, Load: func(ctx context.Context, _ *http.Request) (string, error) {
-		return tenancy.Check(ctx, a.Store())
+		return ability.Of(a.Store()).Tenant(ctx)
 	}})
 	op := a.run(t, daybook.WithTenant(t.Context(), "acme"), "1", apptest.Place{Cents: 1})
 	for tenant, want := range map[string]struct {

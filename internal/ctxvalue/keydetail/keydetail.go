@@ -55,9 +55,6 @@ func PrivateFrom(ctx context.Context) Private {
 	return c.private
 }
 
-// Reporter is implemented by a store that reports duplicates whose requests could not be compared.
-type Reporter interface{ ReportUncheckedDuplicate(operation string) }
-
 // Target returns the detail of a command whose target is not part of its payload. The format must not change, because
 // its hash is stored.
 func Target(target string) []byte { return []byte("\x00to\x00" + target) }

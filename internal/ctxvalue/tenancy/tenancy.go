@@ -86,20 +86,6 @@ func AsWorker(ctx context.Context, tenant string) context.Context {
 // IsWorker reports whether ctx derives from [AsWorker] for tenant.
 func IsWorker(ctx context.Context, tenant string) bool { return ctx.Value(workerKey{}) == tenant }
 
-// Store is implemented by the stores that can have tenants.
-type Store interface {
-	// Tenant returns the tenant of ctx if the store serves it. A store without tenants returns "" and no error.
-	Tenant(ctx context.Context) (string, error)
-}
-
-// Check calls the Tenant method of store, if it has one.
-func Check(ctx context.Context, store any) (string, error) {
-	if s, ok := store.(Store); ok {
-		return s.Tenant(ctx)
-	}
-	return "", nil
-}
-
 // Prefix returns the stored form of a name that is unique within a tenant, such as a saga's key: "acme/order-7".
 func Prefix(tenant, name string) string {
 	if tenant == "" {

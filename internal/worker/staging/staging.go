@@ -24,6 +24,13 @@ type Executor struct {
 	ReadBack ReadBack
 }
 
+// Outbox is the outbox of a store in which sagas can execute commands.
+type Outbox interface {
+	// Staging returns nil if appends cannot share a transaction.
+	Staging() Store
+	ReadBack(topic string) ReadBack
+}
+
 // ReadBack adds to b a read of the messages with the given IDs, which earlier statements of its transaction enqueue. Call
 // passOn after the commit. If it reports true, the readers of this process have the messages without a query, and all
 // readers were woken. passOn is nil if nothing was added to b.
@@ -39,7 +46,8 @@ type Command struct {
 
 // Store appends the events of staged commands.
 type Store interface {
-	// Accepts reports whether a repository's store is this store. A wrapper is not, because it must see every append.
+	// Accepts reports whether a repository's store is this store. An undeclared wrapper is not, because it may change
+	// an append.
 	Accepts(store any) bool
 	// Queue adds an append to b, and returns a function that gives its result after b was sent. Each write has events
 	// and its own stream, and is accepted or rejected alone. The append does not wait for a locked stream.

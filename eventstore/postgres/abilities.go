@@ -1,0 +1,49 @@
+package postgres
+
+import (
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/worker/staging"
+)
+
+var (
+	_ ability.Complete         = (*Store)(nil)
+	_ ability.TenantChecker    = (*TxStore)(nil)
+	_ ability.TagReader        = (*TxStore)(nil)
+	_ ability.TransactionBound = (*TxStore)(nil)
+	_ tagging.KeyIndex         = (*TxStore)(nil)
+	_ staging.Outbox           = (*Outbox)(nil)
+)
+
+// Abilities says what the store can do. It exists for Daybook's own packages; applications do not need it.
+func (s *Store) Abilities() *ability.Set {
+	if s == nil {
+		return nil
+	}
+	return s.abilities
+}
+
+// newAbilities decides whether appends can share transactions. Hooks of the store and of the application's pool expect
+// the context of a single caller.
+func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
+	set := ability.New(s)
+	if s.cfg.DisableGroupCommit {
+		set.Unshared = append(set.Unshared, ability.GroupCommitDisabled)
+	}
+	if len(s.cfg.Hooks) > 0 {
+		set.Unshared = append(set.Unshared, ability.AppendHooks)
+	}
+	if pgsql.PrepareHook(pool.Config()) != nil {
+		set.Unshared = append(set.Unshared, ability.PoolHook)
+	}
+	if len(set.Unshared) > 0 {
+		set.Chains.Off = set.Unshared[0]
+	} else {
+		set.Chains = ability.On(func() *chain.Table { return s.chains })
+	}
+	return set
+}

@@ -1,0 +1,100 @@
+// Package ability says what an event store can do beyond appending and reading, and why not.
+//
+// [Of] is the only place that asks a store. Repositories, the bus and sagas use the [Set] that it returns.
+package ability
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/replaycheck"
+)
+
+// Set has the abilities of one store. It does not change once the store is in use.
+type Set struct {
+	// Store is the store itself or, for an [eventstore.ObservingStore], the store behind it.
+	Store any
+	// InTransaction is set if the store runs in a transaction of its caller.
+	InTransaction bool
+
+	// Any store can offer these abilities, by having their methods.
+	Keys     Optional[eventstore.OnceAppender]
+	Locks    Optional[eventstore.StreamLocker]
+	Tenants  Optional[TenantChecker]
+	Erasures Optional[TenantErasureCounter]
+	Tags     Optional[TagReader]
+	TagHeads Optional[TagHeadReader]
+
+	// Only Daybook's own stores offer the rest. A wrapper keeps it only if it declares that it observes.
+
+	// Cache is the size in bytes of a repository's cache, unless an option sets it.
+	Cache Optional[int]
+	// Chains lets commands on one stream share a commit, and a saga append their events in its own transaction. The
+	// function returns nil while an App is not open, and if its PostgreSQL store lacks the ability.
+	Chains Optional[func() *chain.Table]
+	// Unshared has all the reasons why a PostgreSQL store shares no commits. Chains.Off is the first.
+	Unshared []Reason
+	// App is what an App does for the repositories on its store.
+	App Optional[App]
+	// Speedups receives the speed-ups that repositories lack. It is nil if the store has no log.
+	Speedups *Collector
+
+	detours  *detours
+	observer eventstore.Appender // nil unless a wrapper observes Store
+}
+
+// Optional is an ability that a store may lack. Value is then zero, and Off gives the reason.
+type Optional[T any] struct {
+	Value T
+	Off   Reason
+}
+
+// On returns an ability that the store has.
+func On[T any](value T) Optional[T] { return Optional[T]{Value: value} }
+
+// IsOn reports whether the store has the ability.
+func (o Optional[T]) IsOn() bool { return o.Off.IsZero() }
+
+// App is what an App does for the repositories on its store. All fields but Hooks are set.
+type App struct {
+	// Hooks instrument every repository, regardless of its observer.
+	Hooks *instrument.Hooks
+	// Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
+	// builds against a replay.
+	Build func() string
+	// Refusals lets a duplicate find the error of its stored code, without running its unit of work.
+	Refusals func() *refusals.Set
+	// ReplayChecker returns nil, except under a test kit and on a development database.
+	ReplayChecker func() *replaycheck.Checker
+	// ReportStale is called when a load has discarded stale snapshots.
+	ReportStale func(ctx context.Context, category string)
+	// ReportUncheckedDuplicate is called when an idempotency key was repeated without a request to compare.
+	ReportUncheckedDuplicate func(operation string)
+}
+
+// Tenant returns the tenant of ctx if the store serves it, or "" for a store without tenants.
+func (s *Set) Tenant(ctx context.Context) (string, error) {
+	if !s.Tenants.IsOn() {
+		return "", nil
+	}
+	return s.Tenants.Value.Tenant(ctx)
+}
+
+// ChainTable returns nil if commands cannot share commits now.
+func (s *Set) ChainTable() *chain.Table {
+	if !s.Chains.IsOn() {
+		return nil
+	}
+	return s.Chains.Value()
+}
+
+// ReplayChecker returns nil if commands are not compared with replays.
+func (s *Set) ReplayChecker() *replaycheck.Checker {
+	if !s.App.IsOn() {
+		return nil
+	}
+	return s.App.Value.ReplayChecker()
+}
