@@ -14,9 +14,15 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/ops/mover"
+	"github.com/daybook-go/daybook/internal/ops/mover/carrier"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 )
 
@@ -143,6 +149,118 @@ func (s *Shards) Add(ctx context.Context, tenant, shard string) error {
 		return s.mistake
 	} else if err := s.cluster.Add(ctx, tenant, shard); err != nil {
 		return fmt.Errorf("daybook: add tenant: %w", err)
+	}
+	return nil
+}
+
+// Move moves a tenant to a shard, and removes its data from the one that it leaves. It carries the move out in this
+// process, and returns when the move has ended. The workers of both shards must run, in any process.
+//
+// The tenant is served while its events are copied. During the final pause, which [Config.MaxMovePause] limits, its
+// commands, loads and reads fail with [eventstore.ErrTenantMoved], which is retryable. Read models are complete before
+// the target serves the tenant, and no effect is repeated.
+//
+// The move is stored, so `daybook tenant move` shows and cancels it, and it always ends without another call:
+//
+//   - If Move fails or ctx ends, the move is cancelled, and the tenant stays in service on its source.
+//   - If the tenant has already left the source by then, the workers of [Shards.Run] finish the move. The error says so.
+//   - If the process is killed, those workers resume the move after [Config.Lease].
+//
+// Calling Move with the source shard cancels an unfinished move. Of two concurrent calls for a tenant, the later one takes
+// over, and the earlier one waits for the result. Do not call Move from a handler.
+//
+// Moving a tenant to the shard that it is on removes an older copy that the restore of another shard has brought back.
+func (s *Shards) Move(ctx context.Context, tenant, shard string) error {
+	err := cmp.Or(s.checkWiring(), checkMove(ctx, tenant))
+	if err == nil {
+		err = s.evictOutdated(WithTenant(ctx, ""), tenant)
+	}
+	for home := ""; err == nil && (home != shard || home == ""); { // twice if it is too late to cancel
+		home, err = s.moves().Move(WithTenant(ctx, ""), tenant, shard)
+	}
+	if err != nil {
+		return fmt.Errorf("daybook: move tenant %q to shard %q: %w", tenant, shard, explainDenied(err))
+	}
+	return nil
+}
+
+func checkMove(ctx context.Context, tenant string) error {
+	if joined.Active(ctx) {
+		return errors.New("the call cannot join a transaction: make it after the commit")
+	}
+	return tenancy.CheckName(tenant)
+}
+
+func (s *Shards) moves() *carrier.Moves {
+	return &carrier.Moves{
+		Cluster: s.cluster, Lease: s.cfg.Lease, MaxPause: s.cfg.MaxMovePause, Logger: s.cfg.Logger,
+		Take: func(ctx context.Context, shard, tenant string, number int64, source bool) (*mover.Side, error) {
+			return s.apps[shard].takeSide(ctx, tenant, number, source)
+		},
+	}
+}
+
+// evictOutdated removes the older copies of a tenant that restores have brought back.
+func (s *Shards) evictOutdated(ctx context.Context, tenant string) error {
+	for _, shard := range s.cluster.Outdated(ctx, tenant) {
+		err := mover.Evict(ctx, s.cluster, tenant, shard, false)
+		if err == nil {
+			err = s.apps[shard].removeMoved(ctx, tenant, false)
+		}
+		if err != nil {
+			return fmt.Errorf("remove the older copy from shard %q: %w", shard, err)
+		}
+	}
+	return nil
+}
+
+// takeMove takes over the App's side of a move. The caller closes the side's pool.
+func (a *App) takeMove(ctx context.Context, tenant string, number int64) (*mover.Side, error) {
+	return a.takeSide(ctx, tenant, number, false)
+}
+
+// takeSide is [App.takeMove]. If the side is the source of a stored move, it refuses the tenant's deletion from now on.
+func (a *App) takeSide(ctx context.Context, tenant string, number int64, source bool) (*mover.Side, error) {
+	store, err := a.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pool, _, err := a.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	side := &mover.Side{
+		Claim: tenantsql.Claim{Schema: a.cfg.Schema, Tenant: tenant, Number: number}, Pool: pool, Store: store, Tags: a.tags(pool),
+		Remove: func(ctx context.Context, returning bool) error { return a.removeMoved(ctx, tenant, returning) },
+	}
+	if source {
+		err = tenantsql.Table{DB: pool, Schema: a.cfg.Schema}.MarkCopying(ctx, tenant, number)
+	}
+	if err == nil {
+		err = side.Take(ctx)
+	}
+	if err != nil {
+		pool.Close()
+		return nil, err
+	}
+	return side, nil
+}
+
+// removeMoved removes the data of a tenant that has left. The tenant cannot return while a read model may still have
+// its rows, because that would apply its events twice.
+func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) error {
+	status, err := a.Erasures().Forget(ctx, erasure.Request{Tenant: tenant, Moved: true, Actor: "daybook", Reason: "move"})
+	if err != nil {
+		return err
+	} else if !returning {
+		return a.reportRemains(status, fmt.Sprintf("tenant %q has left", tenant))
+	}
+	found := status.Findings()
+	finding.Accept(found, a.cfg.Accept)
+	for _, f := range found {
+		if !f.Accepted {
+			return fmt.Errorf("%w: %s", ErrFinding, f)
+		}
 	}
 	return nil
 }

@@ -7,12 +7,16 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/mover"
+	"github.com/daybook-go/daybook/internal/ops/mover/carrier"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // probeGrace is how long a readiness probe waits for the other shards once one is ready. Probes often time out after a
@@ -198,4 +202,63 @@ func (s *Shards) health(ctx context.Context, check func(*App, context.Context) e
 		h.State = "unavailable"
 	}
 	return h
+}
+
+// runMoves runs until ctx ends, and then hands its moves over to other processes.
+func (s *Shards) runMoves(ctx context.Context) error {
+	ctx = WithTenant(ctx, "")
+	var pauses sync.WaitGroup
+	defer pauses.Wait()
+	for _, shard := range s.cluster.Names() {
+		pauses.Go(func() { s.endPauses(ctx, shard) })
+	}
+	s.moves().Run(ctx)
+	return nil
+}
+
+// endPauses reopens the tenants of a shard whose pause is overdue, until ctx ends. It needs no other shard.
+func (s *Shards) endPauses(ctx context.Context, shard string) {
+	service.Periodic{
+		Every: carrier.Poll, Delayed: true, Logger: s.apps[shard].cfg.Logger,
+		Failed: "ending the overdue pauses of tenants failed", Recovered: "overdue pauses of tenants are ended again",
+		Do: func(ctx context.Context) error {
+			if _, waits := s.notStarted.Load(shard); waits {
+				return nil
+			}
+			ctx, cancel := context.WithTimeout(ctx, placement.Timeout)
+			defer cancel()
+			if err := mover.ReopenOverdue(ctx, s.cluster.Pools[shard], s.cfg.Schema); !pgsql.IsOutage(err) { // the shard's App reports an outage
+				return err
+			}
+			return nil
+		},
+	}.Run(ctx)
+}
+
+const (
+	// watchEvery is the longest time between two looks at the tenants that a shard holds after a restore.
+	watchEvery = 4 * time.Second
+	// firstWatchGrace is how long a shard's workers wait at their start for the search for older copies.
+	firstWatchGrace = time.Second
+)
+
+// startWatch starts the search for older copies of tenants, and waits briefly for its first result.
+func (a *App) startWatch(ctx context.Context, s *supervisor) {
+	watcher := placement.Watcher{Cluster: a.cfg.cluster, Shard: a.cfg.shard}
+	first, checked := context.WithTimeout(ctx, firstWatchGrace)
+	defer checked()
+	s.start(ctx, func(ctx context.Context) error {
+		service.Periodic{
+			Every:     watchEvery,
+			Logger:    a.cfg.Logger,
+			Failed:    "comparing the tenants with those of the other shards failed",
+			Recovered: "the tenants are compared with those of the other shards again",
+			Do: func(ctx context.Context) error {
+				defer checked()
+				return watcher.Check(ctx)
+			},
+		}.Run(ctx)
+		return nil
+	})
+	<-first.Done()
 }

@@ -1,11 +1,10 @@
-package daybook
+package carrier
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 )
 
 const (
@@ -30,8 +30,8 @@ var errMoveCancelled = errors.New("the move was cancelled")
 
 // carrier makes one attempt at a stored move, whose lease it holds.
 type carrier struct {
-	shards *Shards
-	move   placement.Move
+	moves *Moves
+	move  placement.Move
 	// called is set for Shards.Move, whose caller learns of a failure. Every error then takes the move back.
 	called bool
 
@@ -41,15 +41,10 @@ type carrier struct {
 	newPhase  chan struct{}
 }
 
-func (s *Shards) moveLease() placement.Lease {
-	host, _ := os.Hostname() // the name is only shown
-	return placement.Lease{Worker: fmt.Sprintf("%s:%d", host, os.Getpid()), Length: cmp.Or(s.cfg.Lease, defaultMoveLease)}
-}
-
 // carry takes a move as far as it can, and then ends it or leaves it to the workers. It returns the tenant's shard if the
 // move has ended, even with an error.
-func (s *Shards) carry(ctx context.Context, m placement.Move, called bool) (home string, _ error) {
-	c := &carrier{shards: s, move: m, called: called, progress: m.Progress, newPhase: make(chan struct{}, 1)}
+func (s *Moves) carry(ctx context.Context, m placement.Move, called bool) (home string, _ error) {
+	c := &carrier{moves: s, move: m, called: called, progress: m.Progress, newPhase: make(chan struct{}, 1)}
 	working, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
 	forward, interrupt := context.WithCancel(working)
@@ -70,25 +65,25 @@ func (s *Shards) carry(ctx context.Context, m placement.Move, called bool) (home
 			delay = 0
 			obstacle = nil
 		}
-		_ = s.cluster.ReleaseMove(storing, m, c.progress.Phase, delay, obstacle) // otherwise the lease runs out
+		_ = s.Cluster.ReleaseMove(storing, m, c.progress.Phase, delay, obstacle) // otherwise the lease runs out
 		return "", err
 	}
 	cause := err
 	if home == m.From && (errors.Is(err, errMoveCancelled) || called && ctx.Err() != nil) {
 		cause = nil
 	}
-	return home, errors.Join(err, s.cluster.EndMove(storing, m, home, c.progress, cause))
+	return home, errors.Join(err, s.Cluster.EndMove(storing, m, home, c.progress, cause))
 }
 
 // renew keeps the lease and stores the progress until ctx ends. The move goes on while the directory is down.
 func (c *carrier) renew(ctx context.Context, interrupt func(), lose func(error)) {
-	lease := c.shards.moveLease()
+	lease := c.moves.moveLease()
 	began := time.Now()
 	for backoff.SleepOrWake(ctx, min(time.Second, lease.Length/3), c.newPhase) {
 		c.mu.Lock()
 		progress := c.progress
 		c.mu.Unlock()
-		m, err := c.shards.cluster.RenewMove(ctx, c.move, lease, progress, time.Since(began) >= steadyAfter)
+		m, err := c.moves.Cluster.RenewMove(ctx, c.move, lease, progress, time.Since(began) >= steadyAfter)
 		if errors.Is(err, tenantsql.ErrTakenOver) {
 			lose(err)
 		} else if err == nil && m.Cancel && !c.move.Cancel {
@@ -152,10 +147,10 @@ func (e unreachedError) Unwrap() error { return e.error }
 
 // take takes a side with a number. The target needs that of the source, which a repeated pause raises.
 func (c *carrier) take(ctx context.Context, shard string, number int64) (*mover.Side, error) {
-	if err := c.shards.cluster.Verify(ctx, shard); err != nil {
+	if err := c.moves.Cluster.Verify(ctx, shard); err != nil {
 		return nil, unreachedError{err}
 	}
-	side, err := c.shards.apps[shard].takeSide(ctx, c.move.Tenant, number, shard == c.move.From)
+	side, err := c.moves.Take(ctx, shard, c.move.Tenant, number, shard == c.move.From)
 	if err != nil {
 		return nil, unreachedError{placement.Blame(shard, err)}
 	}
@@ -169,7 +164,7 @@ func (c *carrier) handOver(ctx context.Context, from *mover.Side) error {
 		return err
 	}
 	defer to.Pool.Close()
-	return mover.Run(ctx, from, to, mover.Options{MaxPause: cmp.Or(c.move.MaxPause, c.shards.cfg.MaxMovePause), Report: c.report})
+	return mover.Run(ctx, from, to, mover.Options{MaxPause: cmp.Or(c.move.MaxPause, c.moves.MaxPause), Report: c.report})
 }
 
 // finish completes the move of a tenant that has left the source.
@@ -186,7 +181,7 @@ func (c *carrier) finish(ctx context.Context, from *mover.Side) (home string, _ 
 func (c *carrier) remove(ctx context.Context, from *mover.Side) (home string, _ error) {
 	c.report(mover.Progress{Phase: mover.Removing})
 	err := from.Remove(ctx, false)
-	if err != nil && !errors.Is(err, ErrFinding) {
+	if err != nil && !errors.Is(err, preflight.ErrFinding) {
 		return "", fmt.Errorf("shard %q has the tenant now, but its data remains on the source until the workers remove it: %w", c.move.To, err)
 	}
 	return c.move.To, err
@@ -246,7 +241,7 @@ func (c *carrier) fail(ctx context.Context, cause error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), placement.Timeout)
 	defer cancel()
-	if err := c.shards.cluster.FailMove(ctx, c.move, cause); err != nil {
+	if err := c.moves.Cluster.FailMove(ctx, c.move, cause); err != nil {
 		return fmt.Errorf("the move could not be cancelled, so the workers continue it: %w", err)
 	}
 	return nil
@@ -268,7 +263,7 @@ func (c *carrier) discard(ctx context.Context, from *mover.Side) (home string, _
 		defer to.Pool.Close()
 		err = to.Discard(ctx, false)
 	}
-	if err != nil && !errors.Is(err, ErrFinding) { // the target reports its findings itself
+	if err != nil && !errors.Is(err, preflight.ErrFinding) { // the target reports its findings itself
 		return "", fmt.Errorf("shard %q has the tenant again, but a copy may remain on the target until the workers remove it: %w", c.move.From, err)
 	}
 	return c.move.From, nil
