@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/internal/worker/inboxguard"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -61,7 +62,7 @@ type App struct {
 	opened      atomic.Pointer[runtime]
 	replaying   atomic.Bool // Migrate is running the handlers of projections on a development database
 
-	deletedTenants sync.Map // of all shards, as far as purgeInboxes has read them
+	inboxGuard *inboxguard.Guard // nil unless the App is a shard
 }
 
 // phase is a stage of an App's lifecycle. Health reports it as the state.

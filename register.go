@@ -291,7 +291,7 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 		if _, taken := w.Inboxes[name]; taken {
 			return fmt.Errorf("%s is registered twice: give each its own Name", name)
 		}
-		in, err = inbox.New(a.pool, broker, cfg, a.guardInbox(handler))
+		in, err = inbox.New(a.pool, broker, cfg, a.inboxGuard.Wrap(handler))
 		w.Inboxes[name] = in
 		return errors.Join(err, a.cfg.checkSameSchema(name+": Schema", cfg.Schema))
 	})

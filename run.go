@@ -76,8 +76,8 @@ func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
 		workerCtx := limits.WithHost(service.WithPool(ctx, r.pool), a.limitHost())
 		s.start(workerCtx, r.letters.Run)
 		s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
-		if a.cfg.cluster != nil && len(a.wiring.InboxConfigs) > 0 {
-			s.start(reportCtx, a.purgeInboxes)
+		if a.inboxGuard != nil && len(a.wiring.InboxConfigs) > 0 {
+			s.start(reportCtx, a.inboxGuard.Purge)
 		}
 		if tags := a.wiring.Tags(r.pool.Background, a.cfg.Schema); tags.Declares() {
 			s.start(workerCtx, func(ctx context.Context) error { return tags.TagHistory(ctx, r.pool.Background, a.cfg.Logger) })

@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/inboxguard"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 )
 
@@ -97,8 +98,11 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 	for i, topic := range cfg.Relay.HeadTopics {
 		cfg.Relay.HeadTopics[i] = strings.ReplaceAll(topic, "{shard}", name)
 	}
-	s.cluster.Pools[name], s.apps[name] = own, New(pool, cfg)
-	cfg.limits.Shards[name] = s.apps[name].bus
+	app := New(pool, cfg)
+	app.inboxGuard = &inboxguard.Guard{Cluster: s.cluster, Shard: name, Pool: pool, Logger: cfg.Logger, Serves: app.serves}
+	s.cluster.Pools[name] = own
+	s.apps[name] = app
+	cfg.limits.Shards[name] = app.bus
 	return nil
 }
 

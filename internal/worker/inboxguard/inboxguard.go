@@ -1,63 +1,81 @@
-package daybook
+// Package inboxguard keeps the inboxes of a shard from storing data of tenants that are elsewhere or deleted.
+package inboxguard
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// guardInbox fails a message whose handler used this shard's transaction for a tenant that is not on it. An inbox
+// Guard guards all inboxes of one shard. It is safe for concurrent use.
+type Guard struct {
+	Cluster *placement.Cluster
+	Shard   string
+	Pool    *pgxpool.Pool // the application's pool for the shard
+	Logger  *slog.Logger
+	// Serves reports whether a tenant is active on the shard. It usually takes no query.
+	Serves func(ctx context.Context, tenant string) bool
+
+	deletedTenants sync.Map // of all shards, as far as Purge has read them
+}
+
+// Wrap fails a message whose handler used this shard's transaction for a tenant that is not on it. An inbox
 // receives the messages of all tenants. Those of a deleted tenant are skipped, so that they leave no dead letters.
-func (a *App) guardInbox(handler inbox.Handler) inbox.Handler {
-	if a.cfg.shard == "" || handler == nil {
+// A nil Guard returns handler as it is.
+func (g *Guard) Wrap(handler inbox.Handler) inbox.Handler {
+	if g == nil || handler == nil {
 		return handler
 	}
 	return func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		tenant := tenancy.Of(&m.EventData)
-		if _, listed := a.deletedTenants.Load(tenant); listed && a.isDeleted(ctx, tenant) { // a restore can undo a deletion
+		if _, listed := g.deletedTenants.Load(tenant); listed && g.isDeleted(ctx, tenant) { // a restore can undo a deletion
 			return sentinel.ErrDeletedElsewhere
 		}
 		var watched txWatcher
 		err := handler(ctx, &pgsql.Intercepted{Tx: tx, By: &watched}, m)
-		if err != nil && tenant != "" && !watched.used.Load() && a.isDeleted(ctx, tenant) {
+		if err != nil && tenant != "" && !watched.used.Load() && g.isDeleted(ctx, tenant) {
 			return sentinel.ErrDeletedElsewhere
 		}
-		if err != nil || tenant == "" || !watched.used.Load() || a.serves(ctx, tenant) {
+		if err != nil || tenant == "" || !watched.used.Load() || g.Serves(ctx, tenant) {
 			return err
 		}
-		row, err := tenantsql.Table{DB: tx, Schema: a.cfg.Schema}.Get(ctx, tenant)
+		row, err := tenantsql.Table{DB: tx, Schema: g.Cluster.Schema}.Get(ctx, tenant)
 		if err == nil && (row.State == tenancy.Unknown || row.State == tenancy.Left || row.State == tenancy.Arriving) {
 			return fmt.Errorf("daybook: the inbox's handler used the transaction of shard %q for tenant %q, which is not on it: "+
-				"call Shards.Send with a key, or run the inbox in an App that is not a shard", a.cfg.shard, tenant)
+				"call Shards.Send with a key, or run the inbox in an App that is not a shard", g.Shard, tenant)
 		}
 		return err
 	}
 }
 
 // isDeleted reports whether a shard confirms the deletion of tenant.
-func (a *App) isDeleted(ctx context.Context, tenant string) bool {
-	_, state, _ := a.cfg.cluster.Locate(ctx, tenant)
+func (g *Guard) isDeleted(ctx context.Context, tenant string) bool {
+	_, state, _ := g.Cluster.Locate(ctx, tenant)
 	return state == tenancy.Deleting || state == tenancy.Deleted
 }
 
-// purgeInboxes applies the deletions that this shard's inboxes have missed, through a crash, an outage or a restore.
-func (a *App) purgeInboxes(ctx context.Context) error {
-	reporter, leave := service.Reporter(ctx, a.cfg.Schema, a.pool)
+// Purge applies the deletions that this shard's inboxes have missed, through a crash, an outage or a restore.
+func (g *Guard) Purge(ctx context.Context) error {
+	reporter, leave := service.Reporter(ctx, g.Cluster.Schema, g.Pool)
 	defer leave()
-	cluster, purged := a.cfg.cluster, map[string][]string{}
+	cluster, purged := g.Cluster, map[string][]string{}
 	service.Periodic{
-		Every: time.Minute, Logger: a.cfg.Logger, Reporter: reporter, Name: "deleted tenants",
+		Every: time.Minute, Logger: g.Logger, Reporter: reporter, Name: "deleted tenants",
 		Failed: "removing deleted tenants from the inboxes failed", Recovered: "deleted tenants are removed from the inboxes again",
 		Do: func(ctx context.Context) error {
 			for _, shard := range cluster.Names() {
@@ -66,9 +84,9 @@ func (a *App) purgeInboxes(ctx context.Context) error {
 					continue
 				}
 				for _, tenant := range deleted {
-					a.deletedTenants.Store(tenant, true)
+					g.deletedTenants.Store(tenant, true)
 				}
-				if _, err := cluster.PurgeInboxes(ctx, a.cfg.shard, deleted); err != nil {
+				if _, err := cluster.PurgeInboxes(ctx, g.Shard, deleted); err != nil {
 					return err
 				}
 				purged[shard] = deleted
