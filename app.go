@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/internal/worker/inboxguard"
 	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/internal/worker/report/endings"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
@@ -95,7 +96,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		if cfg.Tenants {
 			builtIn = slices.Insert(builtIn, 0, conduct.Declare(conduct.Passive, a.requireTenant))
 		}
-		counting := []bus.Middleware{conduct.Declare(conduct.Inert, a.countCommands)}
+		counting := []bus.Middleware{conduct.Declare(conduct.Inert, endings.Counter{Tally: &a.tally, Pool: pool}.Count)}
 		a.bus = bus.New(busConfig, slices.Concat(counting, a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err

@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/appview"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/progress/idle"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -198,8 +197,6 @@ func writeProbe(w http.ResponseWriter, h eventstore.Health) {
 	_ = json.NewEncoder(w).Encode(newProbeBody(h)) // fails only if the client has gone
 }
 
-type statusCache = overview.StatusCache
-
 // WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
 // do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
 // token instead.
@@ -231,7 +228,7 @@ func (a *App) workload(ctx context.Context) (*idle.Workload, error) {
 	return &idle.Workload{
 		Program: &a.wiring, Store: r.store, Schema: a.cfg.Schema,
 		Pool: a.pool, Background: a.healthDB(r), Latency: &a.latency,
-		DeadLetters: a.cfg.DeadLetters, Tags: a.tags(a.pool),
+		DeadLetters: a.cfg.DeadLetters, Tags: a.wiring.Tags(a.pool, a.cfg.Schema),
 		Sagas: r.sagas, Dispatcher: r.dispatcher, Schedules: r.schedules,
 	}, nil
 }

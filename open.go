@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -41,7 +42,7 @@ type runtime struct {
 	gauges *pgxpool.Pool
 	// started is when Run started the workers. It is set before the phase becomes running.
 	started time.Time
-	status  statusCache
+	status  overview.StatusCache
 	// provisional is set if the App was opened without the start-up checks; see [App.allowHandlers].
 	provisional bool
 	// stopReplays is set on a development database; see [preflight.Checker.WatchReplays].

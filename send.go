@@ -149,7 +149,3 @@ func (a *App) attributeOutage(ctx context.Context, err *error) {
 		}
 	}
 }
-
-func (a *App) countCommands(next bus.Handler) bus.Handler {
-	return endings.Counter{Tally: &a.tally, Pool: a.pool}.Count(next)
-}

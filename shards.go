@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/worker/inboxguard"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 )
@@ -132,7 +133,7 @@ func (s *Shards) checkWiring() error {
 			}
 		}
 	}
-	return listMistakes(errs...)
+	return preflight.ListMistakes(errs...)
 }
 
 // Migrate calls [App.Migrate] on all shards at once, and records each new shard in the directory. If a shard fails, the
@@ -183,7 +184,7 @@ func (s *Shards) Move(ctx context.Context, tenant, shard string) error {
 		home, err = s.moves().Move(WithTenant(ctx, ""), tenant, shard)
 	}
 	if err != nil {
-		return fmt.Errorf("daybook: move tenant %q to shard %q: %w", tenant, shard, explainDenied(err))
+		return fmt.Errorf("daybook: move tenant %q to shard %q: %w", tenant, shard, preflight.ExplainDenied(err))
 	}
 	return nil
 }
@@ -234,7 +235,7 @@ func (a *App) takeSide(ctx context.Context, tenant string, number int64, source 
 		return nil, err
 	}
 	side := &mover.Side{
-		Claim: tenantsql.Claim{Schema: a.cfg.Schema, Tenant: tenant, Number: number}, Pool: pool, Store: store, Tags: a.tags(pool),
+		Claim: tenantsql.Claim{Schema: a.cfg.Schema, Tenant: tenant, Number: number}, Pool: pool, Store: store, Tags: a.wiring.Tags(pool, a.cfg.Schema),
 		Remove: func(ctx context.Context, returning bool) error { return a.removeMoved(ctx, tenant, returning) },
 	}
 	if source {
@@ -257,7 +258,7 @@ func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) er
 	if err != nil {
 		return err
 	} else if !returning {
-		return a.reportRemains(status, fmt.Sprintf("tenant %q has left", tenant))
+		return a.checks.ReportRemains(status, fmt.Sprintf("tenant %q has left", tenant))
 	}
 	found := status.Findings()
 	finding.Accept(found, a.cfg.Accept)

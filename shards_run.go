@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/mover/carrier"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -88,11 +89,11 @@ func (s *Shards) runShard(ctx context.Context, shard string, tried chan<- error)
 			if app.opened.Load() == nil {
 				_, err = app.open(ctx)
 			} else {
-				err = explainDenied(app.checkImports(ctx))
+				err = preflight.ExplainDenied(app.checkImports(ctx))
 			}
 			err = placement.Blame(shard, pgsql.MarkOutage(err))
 		} else if last == "" && ctx.Err() == nil && !pgsql.IsOutage(err) && !errors.Is(err, placement.ErrNotJoined) {
-			return explainDenied(err)
+			return preflight.ExplainDenied(err)
 		}
 		if ctx.Err() != nil {
 			return nil
