@@ -64,7 +64,8 @@ type Config struct {
 	Roles []Role
 	// MaxConns limits the connections that the App opens, in addition to those of the pool passed to [New].
 	// Default 16, at least 6, or 8 with a KMS. An erasure, the check of a slow statement, and a slow reading of Health
-	// or the gauges briefly take one more each.
+	// or the gauges briefly take one more each. The start, Migrate, Rehearse, and the move or adoption of
+	// a tenant each open a temporary pool.
 	MaxConns int32
 	// Schema is the PostgreSQL schema of the event store. Default "daybook".
 	Schema string
