@@ -49,6 +49,9 @@ func PersonalTypes(versions []flow.Parts) (names []string) {
 	}
 	for _, p := range versions {
 		for _, name := range p.Types() {
+			if p.Events == nil { // a machine that decodes its events itself
+				break
+			}
 			if t, ok := p.Events.GoType(name); ok {
 				check(t)
 			}
