@@ -135,7 +135,7 @@ type commandKey struct {
 func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
 	keys := abilities.Keys
 	if !keys.IsOn() {
-		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: %s", abilities.Store, keys.Off.Remedy)}
+		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: %s", abilities.Outermost(), keys.Off.Remedy)}
 	}
 	claim, err := option.claim(ctx, tenant, operation)
 	if err != nil {

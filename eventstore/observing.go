@@ -8,7 +8,7 @@ import "github.com/daybook-go/daybook/internal/tagging"
 //
 // Repositories on such a wrapper keep all that the wrapped store can do, such as the cache, shared commits, the local steps
 // of sagas, tenants and boundaries. Each of their events passes through the wrapper's Append or, with an idempotency key,
-// AppendOnce. A cached state may be used without a read.
+// AppendOnce, so keys need a wrapper that is a [OnceAppender]. A cached state may be used without a read.
 //
 // Each wrapper of several must declare the method itself. Embedding another ObservingStore is not enough.
 type ObservingStore interface {

@@ -75,6 +75,14 @@ type App struct {
 	ReportUncheckedDuplicate func(operation string)
 }
 
+// Outermost returns the store as the application has passed it, for an error text.
+func (s *Set) Outermost() any {
+	if s.observer != nil {
+		return s.observer
+	}
+	return s.Store
+}
+
 // Tenant returns the tenant of ctx if the store serves it, or "" for a store without tenants.
 func (s *Set) Tenant(ctx context.Context) (string, error) {
 	if !s.Tenants.IsOn() {

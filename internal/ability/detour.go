@@ -73,10 +73,7 @@ func (a Appender) Append(ctx context.Context, writes ...eventstore.Write) (event
 
 // AppendOnce implements [eventstore.OnceAppender]. The store must have Keys.
 func (a Appender) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
-	direct, ok := a.direct.(eventstore.LockedStreams)
-	if !ok { // an observer without the method
-		return a.set.Keys.Value.AppendOnce(ctx, claim, outcome, writes...)
-	}
+	direct := a.direct.(eventstore.LockedStreams)
 	if !a.detour || firstID(writes) == uuid.Nil {
 		return direct.AppendOnce(ctx, claim, outcome, writes...)
 	}

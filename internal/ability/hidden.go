@@ -33,7 +33,7 @@ var readerType = reflect.TypeFor[eventstore.StreamReader]()
 // findEmbedded reads only embedded stores, which the wrapper's promoted methods also read without a lock.
 func findEmbedded(wrapper reflect.Value, wrappers int) *Set {
 	for _, field := range embedded(wrapper) {
-		if wrappers == 0 || !field.Type().Implements(readerType) {
+		if wrappers == 0 || !hasMethods(field, readerType) {
 			continue
 		}
 		if field.CanInterface() && field.Kind() != reflect.Struct && !field.IsZero() {

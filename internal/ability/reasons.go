@@ -22,12 +22,14 @@ func Wrapped(wrapper any) Reason {
 	}
 }
 
+var noKeys = Reason{"the store has no method AppendOnce", "use one that is an eventstore.OnceAppender"}
+
 // none returns the set of a store that only appends and reads.
 func none(store any) *Set {
 	const forward = "forward it to the wrapped store or, " + declareWrapper
 	withoutApp := Reason{"the store is not App.Store()", "create the repository with daybook.Aggregate"}
 	s := &Set{Store: store}
-	s.Keys.Off = Reason{"the store has no method AppendOnce", "use one that is an eventstore.OnceAppender"}
+	s.Keys.Off = noKeys
 	s.Locks.Off = Reason{"the store has no method WithStreamsLocked", forward}
 	s.Tenants.Off = Reason{"the store has no method Tenant", forward}
 	s.Erasures.Off = Reason{"the store has no method Erasures", forward}

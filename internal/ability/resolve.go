@@ -38,6 +38,7 @@ func resolve(store any, wrappers int) *Set {
 		if !reflect.ValueOf(s.Store).Comparable() { // it identifies the queues of streams
 			s.Store = store
 		}
+		s.Keys = Optional[eventstore.OnceAppender]{Off: noKeys} // the inner store's would hide appends from the wrapper
 		s.observer, _ = store.(eventstore.Appender)
 	} else {
 		s = none(store)
@@ -62,8 +63,7 @@ func observed(store any) eventstore.StreamReader {
 	}
 	inner := wrapper.ObservedStore()
 	for _, field := range embedded(reflect.ValueOf(store)) {
-		promotes := field.Type().Implements(observingType) || reflect.PointerTo(field.Type()).Implements(observingType)
-		if promotes && !sameType(field, reflect.ValueOf(inner)) {
+		if hasMethods(field, observingType) && !sameType(field, reflect.ValueOf(inner)) {
 			return nil
 		}
 	}
@@ -71,6 +71,11 @@ func observed(store any) eventstore.StreamReader {
 }
 
 var observingType = reflect.TypeFor[eventstore.ObservingStore]()
+
+// hasMethods reports whether an embedded field can give its struct the methods of an interface.
+func hasMethods(field reflect.Value, methods reflect.Type) bool {
+	return field.Type().Implements(methods) || reflect.PointerTo(field.Type()).Implements(methods)
+}
 
 func sameType(a, b reflect.Value) bool {
 	a = indirect(a)

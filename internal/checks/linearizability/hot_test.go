@@ -39,7 +39,7 @@ func TestHotAccounts(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	first := banktest.Start(t, pool)
-	second := banktest.Start(t, pool)
+	second := banktest.Start(t, pool, banktest.Observed)
 	var journal banktest.Journal
 	for _, tellers := range [][]banktest.Teller{{first.Tell}, {first.Tell, second.Tell}} {
 		stop := journal.Load(t, 32, tellers...)
@@ -64,7 +64,7 @@ func TestHotAccountsSurviveCutConnections(t *testing.T) {
 	pool := pgtest.New(t)
 	var wire banktest.Wire
 	first := banktest.Start(t, wired(t, pool, &wire))
-	second := banktest.Start(t, wired(t, pool, &wire))
+	second := banktest.Start(t, wired(t, pool, &wire), banktest.Observed)
 	var cuts atomic.Int64
 	wire.Intercept(func() banktest.Fate {
 		if rand.IntN(12) > 0 {

@@ -129,8 +129,12 @@ type Bank struct {
 }
 
 // New returns a bank that is neither migrated nor running.
-func New(pool *pgxpool.Pool) *Bank {
-	b := &Bank{App: daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})}
+func New(pool *pgxpool.Pool, choices ...func(*daybook.Config)) *Bank {
+	cfg := daybook.Config{Logger: slog.New(slog.DiscardHandler)}
+	for _, choose := range choices {
+		choose(&cfg)
+	}
+	b := &Bank{App: daybook.New(pool, cfg)}
 	b.accounts = daybook.Aggregate(b.App, accountType)
 	daybook.Handle(b.App, "bank.order", func(ctx context.Context, _ string, o Order) (bus.Reply, error) {
 		answer, err := b.execute(ctx, o)
@@ -139,10 +143,15 @@ func New(pool *pgxpool.Pool) *Bank {
 	return b
 }
 
+// Observed is the choice of a store behind an observing wrapper.
+func Observed(cfg *daybook.Config) {
+	cfg.ObserveStore = func(store daybook.Store) daybook.Store { return struct{ daybook.Store }{store} }
+}
+
 // Start returns a bank that runs until the test ends.
-func Start(t *testing.T, pool *pgxpool.Pool) *Bank {
+func Start(t *testing.T, pool *pgxpool.Pool, choices ...func(*daybook.Config)) *Bank {
 	t.Helper()
-	b := New(pool)
+	b := New(pool, choices...)
 	t.Cleanup(b.App.Close)
 	apptest.Start(t, b.App)
 	return b
