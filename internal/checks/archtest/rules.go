@@ -44,6 +44,8 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", pgx, "a domain's tests run without PostgreSQL"},
 	{"aggregate/bus", pgx, "the command bus is independent of PostgreSQL"},
 	{"aggregate/commandhttp", pgx, "the HTTP API is independent of PostgreSQL"},
+	{"internal/ability", pgx, "package aggregate asks it what a store can do"},
+	{"internal/ability", module + "aggregate", "stores declare their abilities without knowing repositories"},
 	{"", openTelemetry, "only programs that import package telemetry link OpenTelemetry"},
 	{"telemetry", openTelemetry + "/sdk", "the application chooses the SDK"},
 	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},
@@ -71,5 +73,5 @@ var restrictedModules = []struct {
 	{cobra, []string{"cmd", "examples"}, nil},
 	{openTelemetry, []string{"telemetry", "examples"}, []string{"internal/checks"}},
 	// Only App, the outbox packages, programs and test helpers use a message broker.
-	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/broker", "internal/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga"}},
+	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/broker", "internal/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga", "internal/preflight"}},
 }
