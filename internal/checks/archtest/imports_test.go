@@ -79,6 +79,11 @@ func checkImports(p listedPackage) []string {
 	fault := func(parts ...string) {
 		faults = append(faults, display(name)+" "+strings.Join(parts, ""))
 	}
+	for _, path := range slices.Concat(p.TestImports, p.XTestImports) {
+		if dep, local := localName(path); local && dep == "" && slices.Contains(testedWithoutApp, name) {
+			fault("must not import the root package in its tests: pass values, or move the test to internal/checks/e2e")
+		}
+	}
 	for _, o := range restrictedModules {
 		checkRestricted := func(paths []string, allowed ...string) {
 			for _, path := range paths {
@@ -136,6 +141,17 @@ func display(name string) string {
 		return "the root package"
 	}
 	return name
+}
+
+func TestPartsOfAppMayNotImportIt(t *testing.T) {
+	app := []string{strings.TrimSuffix(module, "/")}
+	for _, name := range testedWithoutApp {
+		for _, p := range []listedPackage{{ImportPath: module + name, Deps: app}, {ImportPath: module + name, XTestImports: app}} {
+			if faults := checkImports(p); len(faults) != 1 || !strings.Contains(faults[0], "the root package") {
+				t.Errorf("%+v: got %q, want one fault about the root package", p, faults)
+			}
+		}
+	}
 }
 
 func TestCheckFindsFaults(t *testing.T) {

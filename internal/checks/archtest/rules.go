@@ -35,6 +35,10 @@ var layers = []layer{
 
 const shared = "shared"
 
+// testedWithoutApp lists the packages that App passes values to. The layers keep them from importing the root package, and
+// their tests must not import it either.
+var testedWithoutApp = []string{"internal/ability", "internal/preflight", "internal/wiring"}
+
 // neverReach lists the dependencies that a package must not have, directly or indirectly.
 var neverReach = []struct{ pkg, prefix, why string }{
 	{"eventstore", pgx, "the core is independent of PostgreSQL"},
