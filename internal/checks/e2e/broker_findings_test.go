@@ -3,7 +3,6 @@ package e2e_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -25,21 +23,6 @@ type lossyBroker struct {
 
 func (b lossyBroker) Audit(_ context.Context, topic string) ([]daybook.Finding, error) {
 	return []daybook.Finding{{Code: "broker-drops-messages", Subject: topic, Cause: b.setting, Remedy: "remove " + b.setting}}, nil
-}
-
-func TestInboxesOnOneTopicShareAFinding(t *testing.T) {
-	t.Parallel()
-	app := daybook.New(pgtest.New(t), daybook.Config{})
-	for name, setting := range map[string]string{"audit": "a TTL", "billing": "a TTL", "stock": "a limit"} {
-		app.Inbox(lossyBroker{setting: setting}, inbox.Config{Name: name, Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
-	}
-	t.Cleanup(app.Close)
-	found, err := app.Findings(t.Context())
-	livetest.Check(t, err)
-	want := daybook.Finding{Code: "broker-drops-messages", Subject: "orders", Cause: "a TTL; a limit", Remedy: "remove a TTL; remove a limit"}
-	if !slices.Equal(found, []daybook.Finding{want}) {
-		t.Errorf("findings %v, want %v", found, want)
-	}
 }
 
 // unreachableBroker fails its audit while it is down.

@@ -1,4 +1,4 @@
-package daybook_test
+package e2e_test
 
 import (
 	"errors"
@@ -129,22 +129,6 @@ func TestRefusedMigrateLeavesTheOldVersionRunning(t *testing.T) {
 	apptest.PlaceOrder(t, old, "2")
 	livetest.Check(t, apptest.WaitIdle(t, old))
 	apptest.WantStatus(t, pool, apptest.OrderStatus, "2", "shipped")
-}
-
-func TestMisspelledEventNamesAreReported(t *testing.T) {
-	t.Parallel()
-	view, broker := apptest.StatusView("typo"), apptest.NewRecorder()
-	view.Events, view.Folds = eventstore.NewCatalog(eventstore.TypeOf[apptest.Placed]("order.place")), view.Folds[:1]
-	app := apptest.New(t, pgtest.Empty(t), apptest.RegisterShop)
-	app.Project(view)
-	app.Sagas(saga.Define(saga.Process[apptest.Order]{
-		Name: "typo", Version: 1, Events: view.Events, Start: saga.StartOn(func(saga.Event[apptest.Placed]) apptest.Order { return apptest.Order{} }),
-		Steps: []saga.Step[apptest.Order]{{Name: "pay", Send: saga.Send(func(apptest.Order) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
-	}))
-	app.PublishRoute(eventstore.Route{Topic: "a", Categories: []string{"orders"}}, broker)
-	app.PublishRoute(eventstore.Route{Topic: "b", Types: []string{"order.payed"}}, broker)
-	apptest.WantError(t, app.Migrate(t.Context()), `projection "typo": Events`, `saga "typo": Events`, `stores it as "order.placed"`,
-		`Categories: "orders"`, `Types: "order.payed"`)
 }
 
 func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {

@@ -1,0 +1,293 @@
+package preflight
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/limits"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// scenarios test the rows of the table. Each must raise the rows that it names, and also pass them.
+var scenarios = map[string]struct {
+	run  func(*fixture)
+	rows []string
+}{
+	"definitions":   {testDefinitions, []string{"field tags", "view definitions", "source of keys", "shared limits"}},
+	"stored events": {testStoredEvents, []string{"stored data", "stored data at start", "imported data", "unreadable events", "unclaimed names", "renames", "privacy tags"}},
+	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "access to read models"}},
+	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit"}},
+	"database":      {testDatabase, []string{"history", "restore detection", "privileges", "tenancy to rehearse"}},
+	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
+	"snapshots":     {testSnapshots, []string{"snapshots", "stale snapshots"}},
+	"brokers":       {testBrokers, []string{"broker settings"}},
+	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "tables of tenants", "backup roles"}},
+	"erasures":      {testErasures, []string{"erasures"}},
+}
+
+func TestEveryCheckIsRaisedAndPassed(t *testing.T) {
+	t.Parallel()
+	var covered []string
+	for name, s := range scenarios {
+		covered = append(covered, s.rows...)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, nil)
+			s.run(f)
+			for _, row := range s.rows {
+				if !slices.Contains(f.raised, row) || !slices.Contains(f.passed, row) {
+					t.Errorf("%s needs a case that raises it, and one that passes", row)
+				}
+			}
+		})
+	}
+	for _, row := range table {
+		if !slices.Contains(covered, row.name) {
+			t.Errorf("no scenario tests the row %q", row.name)
+		}
+	}
+}
+
+func testDefinitions(f *fixture) {
+	f.passes(f.release(orders, totals), "field tags", "view definitions", "source of keys")
+
+	type hidden struct {
+		Card string `json:"-"`
+	}
+	f.raises(f.release(withAggregate("order", placedAs[hidden]())), "field tags", "json-hidden-field:order.placed")
+	f.raises(f.release(orders, withAggregate("quote", events), totals), "view definitions", "key-merges-aggregates:totals")
+	f.raises(f.release(func(r *Release) { r.Program.NeedsKeys = true }), "source of keys", "Config.Privacy.KMS")
+
+	shard := func(concurrency int) *bus.Bus {
+		b := bus.New(bus.Config{})
+		limit := bus.WithLimit(&bus.Limit{Concurrency: concurrency})
+		bus.Handle(b, bus.TypeOf[pay]("pay", limit), func(context.Context, pay) (bus.Reply, error) { return bus.Reply{}, nil })
+		return b
+	}
+	withLimits := func(first, second int) option {
+		return func(r *Release) {
+			r.Limits = &limits.Group{Shards: map[string]limits.Routes{"a": shard(first), "b": shard(second)}}
+		}
+	}
+	f.passes(f.release(withLimits(1, 1)), "shared limits")
+	f.raises(f.release(withLimits(1, 2)), "shared limits", "limit-differs:pay")
+}
+
+func testStoredEvents(f *fixture) {
+	type encrypted struct {
+		ID    string `privacy:"subject"`
+		Phone string `privacy:"personal"`
+	}
+	type plain struct{ ID, Phone string }
+	customers := withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[encrypted]("joined")))
+	plainCustomers := withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[plain]("joined")))
+	f.Pool = pgtest.New(f)
+	f.open()
+	same := f.install(orders, customers)
+	f.place("order", "1")
+	f.passes(same, "stored data", "stored data at start", "unreadable events", "unclaimed names", "renames", "privacy tags")
+
+	changed := f.release(withAggregate("order", placedAs[renamedField]()), customers)
+	f.raises(changed, "stored data", "Cents")
+	f.raises(changed, "stored data at start", "Cents")
+	f.raises(changed, "unreadable events", "unreadable-events:order.placed")
+	f.raises(f.release(withAggregate("purchase", events), customers), "renames", "renamed-aggregate:order")
+	f.raises(f.release(customers), "unclaimed names", "unclaimed-aggregate:order")
+	f.raises(f.release(orders, plainCustomers), "privacy tags", "personal-tag-lost:joined")
+
+	f.passes(changed, "imported data") // nothing was imported
+	_, err := f.Store.Import(f.Context(), func(yield func(eventstore.RecordedEvent, error) bool) {
+		data := eventstore.EventData{ID: uuid.New(), Type: "order.lost", ContentType: "application/json", Data: []byte("{}")}
+		yield(eventstore.RecordedEvent{Stream: eventstore.StreamID{Category: "order", ID: "2"}, Version: 1, RecordedAt: time.Now(), EventData: data}, nil)
+	}, postgres.ImportConfig{})
+	livetest.Check(f, err)
+	f.raises(same, "imported data", "order.lost")
+}
+
+func testViews(f *fixture) {
+	f.Pool = pgtest.New(f)
+	same := f.install(orders, totals)
+	f.open(same.release.Program.Inline...)
+	f.place("order", "1")
+	f.passes(same, "installed", "projection shapes", "consumers of appends", "view rows", "merged keys", "access to read models")
+
+	f.raises(f.release(withView(totalsView("other", sum))), "installed", "other")
+	f.raises(f.release(withCheckout(1, "pay")), "installed", `saga "checkout" is not installed`)
+	f.raises(f.release(orders), "consumers of appends", "inline-projection-unregistered:totals")
+
+	count := projection.On(projection.ByStream, func(n int, _ projection.Event[placed]) int { return n + 1 })
+	reshaped := projection.View[string, int]{Name: "totals", Version: 1, Events: events, Inline: true, Folds: []projection.Fold[string, int]{count}}
+	f.raises(f.release(withView(reshaped)), "projection shapes", "totals")
+
+	var calls atomic.Int64
+	impure := f.release(withView(totalsView("totals", func(total, projection.Event[placed]) total { return total{calls.Add(100)} })))
+	f.raises(impure, "view rows", "view-differs-from-replay:totals")
+	for _, c := range []*Checker{same, impure} {
+		c.CheckReplays(replaycheck.NewChecker(func(replaycheck.Fault) {}), f.Pool)
+	}
+	f.passes(impure, "replays")
+	f.Development = true
+	f.passes(same, "replays")
+	f.raises(impure, "replays", "fold-not-pure:totals")
+
+	f.place("quote", "1")
+	f.raises(same, "merged keys", "key-merges-aggregates:totals")
+
+	f.exec("ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")
+	f.raises(same, "access to read models", "row-security-bypassed:readmodels.totals")
+}
+
+func testSagas(f *fixture) {
+	f.Pool = pgtest.New(f)
+	f.open()
+	f.place("order", "1")
+	f.raises(f.release(withCheckout(1, "pay")), "saga installation", "saga.FromNow")
+
+	same := f.install(withCheckout(1, "pay"), func(r *Release) { r.Program.Sagas[0] = saga.FromNow(r.Program.Sagas[0]) })
+	progress, err := json.Marshal(flow.Progress{Plan: []string{"pay"}})
+	livetest.Check(f, err)
+	f.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by)
+		VALUES ('checkout', '1', 1, 1, 'process', 'running', $1, 'application/msgpack', '\x80', gen_random_uuid())`, progress)
+	f.passes(same, "saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit")
+
+	f.raises(f.release(), "saga registration", "saga-unregistered:checkout")
+	f.passes(f.release(func(r *Release) { r.RunsSagas = false }), "saga registration")
+	f.raises(f.release(withCheckout(2, "pay")), "saga versions", "saga-version-missing:checkout")
+	f.raises(f.release(withCheckout(1, "charge")), "saga steps", "saga-steps-changed:checkout")
+	f.raises(f.release(), "fit of an edit", "daybook reset")
+
+	batch := new(pgx.Batch)
+	sagadrops.Add(batch, "daybook", "checkout", []sagadrops.Kind{{Cause: flow.StartDropped, Type: "order.placed"}})
+	livetest.Check(f, f.Pool.SendBatch(f.Context(), batch).Close())
+	f.raises(same, "saga drops", "saga-start-dropped:checkout")
+	f.passes(f.release(), "saga drops") // the saga of another program
+}
+
+func testDatabase(f *fixture) {
+	f.Pool = pgtest.New(f)
+	c := f.release(tenants)
+	f.passes(c, "history", "restore detection", "privileges", "tenancy to rehearse")
+
+	f.open()
+	f.place("order", "1")
+	f.raises(c, "tenancy to rehearse", "Tenants.Adopt")
+	f.raises(c, "tenancy to migrate", "Tenants.Adopt")
+
+	f.exec("ALTER SEQUENCE daybook.log_position CACHE 10")
+	f.raises(c, "history", "log-unsafe:log_position")
+	f.exec("CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint RETURN 0")
+	f.raises(c, "restore detection", "restore-undetected")
+	f.exec("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook TO PUBLIC")
+	f.raises(c, "privileges", "privilege-excess:PUBLIC")
+}
+
+func testTags(f *fixture) {
+	withKey := func(value func(placed) string) option {
+		return withAggregate("order", placedAs[placed](eventstore.Claims(eventstore.UniqueKey{Name: "ref"}, value)))
+	}
+	byRef := withKey(func(e placed) string { return e.Ref })
+	f.Pool = pgtest.New(f)
+	f.open()
+	f.place("order", "1")
+	f.place("order", "2")
+	f.passes(f.release(byRef), "new tags", "duplicate keys")
+	f.raises(f.release(withKey(func(placed) string { panic("no reference") })), "new tags", "order.placed")
+
+	c := f.install(byRef)
+	tags := c.release.Program.Tags(f.Pool, "daybook")
+	livetest.Check(f, tags.Enforce(f.Context(), "ref"))
+	livetest.Check(f, tags.CatchUp(f.Context(), "ref"))
+	f.passes(c, "declared tags")
+	f.raises(f.release(orders), "declared tags", "tag-undeclared")
+	f.raises(c, "duplicate keys", "unique-key-duplicated:ref")
+}
+
+func testSnapshots(f *fixture) {
+	f.Pool = pgtest.New(f)
+	f.open()
+	build := func(evolve func(int64, placed) int64) (*Checker, *aggregate.Repository[int64, placed]) {
+		policy := snapshot.Every(1)
+		policy.Logger = f.log.Logger()
+		repository := aggregate.NewRepository(f.Store, aggregate.Define("order", evolve, events), aggregate.WithSnapshots(f.Store.Snapshots(), policy))
+		return f.release(orders, func(r *Release) { r.Program.Aggregates[0].Snapshots = repository.Snapshots() }), repository
+	}
+	same, repository := build(addCents)
+	f.handle(repository, "1")
+	livetest.Check(f, repository.Snapshots().Drain(f.Context()))
+	f.passes(same, "snapshots", "stale snapshots")
+
+	changed, _ := build(func(cents int64, e placed) int64 { return cents - e.Cents })
+	f.run(changed, "snapshots") // it stores its finding, and returns none
+	f.wantStored("stale-snapshots:order")
+	f.raised = append(f.raised, "snapshots")
+	f.raises(f.release(orders), "stale snapshots", "stale-snapshots:order") // in another process of this build
+
+	// A load reports its discovery without an audit.
+	f.release(orders, withAggregate("quote", events)).ReportStale(f.Context(), f.Pool, new(pgsql.Latency), "quote")
+	f.wantStored("stale-snapshots:order stale-snapshots:quote")
+	if !strings.Contains(f.log.String(), "code=stale-snapshots subject=quote") {
+		f.Errorf("the finding is not logged: %s", &f.log)
+	}
+}
+
+func testTenants(f *fixture) {
+	testscale.Long(f.T)
+	_, f.Pool = livetest.Server(f) // a role that may read all data would be a finding in the databases of other tests
+	livetest.Check(f, postgres.Migrate(f.Context(), f.Pool, postgres.MigrateConfig{Logger: f.log.Logger()}))
+	f.passes(f.release(), "tenancy to migrate", "tenancy")
+	f.raises(f.release(tenants), "tenancy", "call App.Migrate first")
+	f.passes(f.release(tenants), "tenancy to migrate", "tenancy")
+	f.raises(f.release(), "tenancy", "the store has tenants")
+	f.Development = true
+	f.raises(f.release(), "tenancy to migrate", "daybook reset")
+
+	c := f.install(tenants, orders, totals)
+	f.passes(c, "tables of tenants", "backup roles")
+	f.exec("CREATE ROLE backup LOGIN IN ROLE pg_read_all_data")
+	f.raises(c, "backup roles", "backup-denied:backup")
+	f.exec("ALTER TABLE readmodels.totals_v1 DISABLE ROW LEVEL SECURITY")
+	f.raises(c, "tables of tenants", "tenant-security-missing")
+}
+
+func testErasures(f *fixture) {
+	testscale.Long(f.T)
+	f.Pool = pgtest.New(f, pgtest.WithShortCaches())
+	c := f.release(orders)
+	f.open()
+	f.place("order", "1")
+	f.passes(c, "erasures")
+
+	erasures := erasure.New(f.Pool, "daybook")
+	livetest.Start(f, func(ctx context.Context) error { return erasures.Run(ctx, f.log.Logger()) })
+	_, err := erasures.Forget(f.Context(), erasure.Request{Subject: "ann", Actor: "test", Reason: "test"})
+	livetest.Check(f, err)
+	f.passes(c, "erasures")
+	type customer struct {
+		ID    string `privacy:"subject"`
+		Phone string `privacy:"personal"`
+	}
+	f.install(orders, withAggregate("customer", eventstore.NewCatalog(eventstore.TypeOf[customer]("joined"))))
+	f.raises(c, "erasures", "erasure-outdated")
+}
