@@ -178,3 +178,5 @@ func (m *baseMachine) collectTypes() {
 }
 
 func (*baseMachine) HasDeadline(*flow.Step) bool { return false }
+
+func (*baseMachine) Mismatch(*flow.Instance) error { return nil }

@@ -212,6 +212,10 @@ func (m *scripted) Restore(i *flow.Instance, data []byte, _ string, _ []byte) er
 
 func (m *scripted) HasDeadline(*flow.Step) bool { return false }
 
+func (m *scripted) Mismatch(*flow.Instance) error { return nil }
+
+func (m *scripted) Catalog() *eventstore.Catalog { return nil }
+
 func (m *scripted) Awaits(*flow.Instance) string { return "what the script says" }
 
 // fakeSender is a Sender that stores commands in the table sent. Tests supply the replies.

@@ -140,6 +140,7 @@ func (testReactor) Name() string                                   { return "aga
 func (testReactor) Version() int                                   { return 1 }
 func (testReactor) Validate() error                                { return nil }
 func (testReactor) Diagram() string                                { return "" }
+func (testReactor) Catalog() *eventstore.Catalog                   { return nil }
 func (r testReactor) Parts() (flow.Parts, error)                   { return flow.Parts{Reactor: r}, nil }
 func (testReactor) Types() []string                                { return []string{"script.opened"} }
 func (testReactor) Decode(e eventstore.RecordedEvent) (any, error) { return scriptEvents.Decode(e) }

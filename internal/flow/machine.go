@@ -27,6 +27,8 @@ type Machine interface {
 	Types() []string
 	// Decode returns the payload of an event of one of those types.
 	Decode(e eventstore.RecordedEvent) (any, error)
+	// Catalog returns the catalog with which the machine also reads renamed and split events, or nil.
+	Catalog() *eventstore.Catalog
 	// Starts reports whether the event is a start event, and returns the key of its instance.
 	Starts(e *eventstore.RecordedEvent, payload any) (key string, ok bool, err error)
 	// Keys returns the instance keys that the definition's Key functions map the event to.
@@ -41,6 +43,8 @@ type Machine interface {
 	Encode(i *Instance) (data []byte, contentType string, progress []byte, err error)
 	// Restore sets Data, Steps and Extra from their stored forms.
 	Restore(i *Instance, data []byte, contentType string, progress []byte) error
+	// Mismatch returns an error if the definition has changed, so that it cannot continue the instance.
+	Mismatch(i *Instance) error
 	// Awaits describes what the instance is waiting for, such as "an answer to take-payment (TakePayment to 42)".
 	Awaits(i *Instance) string
 	// Cancellable reports whether an operator may cancel the instance.
@@ -55,6 +59,7 @@ type Reactor interface {
 	Version() int
 	Types() []string
 	Decode(e eventstore.RecordedEvent) (any, error)
+	Catalog() *eventstore.Catalog
 	// Commands returns the commands for an event, or for one part of it. Their IDs come from [ReactorCommandID].
 	Commands(ctx context.Context, prep Preparer, part EventPart) ([]Command, error)
 }

@@ -71,10 +71,11 @@ func TypesOf(versions []Parts) (types []string) {
 	return slices.Compact(types)
 }
 
-// Reader is a [Machine] or a [Reactor]. If it has a method Catalog, it also reads renamed and split events.
+// Reader is a [Machine] or a [Reactor].
 type Reader interface {
 	Types() []string
 	Decode(e eventstore.RecordedEvent) (any, error)
+	Catalog() *eventstore.Catalog
 }
 
 // EventPart is a stored event under its current type name, or one part of an event that an upcaster splits.
@@ -122,8 +123,8 @@ func SchemaVersion(r Reader, name string) int {
 }
 
 func declaration(r Reader, name string) (*eventstore.Catalog, *upcast.Type) {
-	if r, ok := r.(interface{ Catalog() *eventstore.Catalog }); ok {
-		return r.Catalog(), upcast.Of(r.Catalog())[name]
+	if catalog := r.Catalog(); catalog != nil {
+		return catalog, upcast.Of(catalog)[name]
 	}
 	return nil, nil
 }

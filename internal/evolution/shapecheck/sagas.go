@@ -18,16 +18,11 @@ type process interface {
 	ChangedOptional(extra map[string]string) string
 }
 
-// matcher is the machine of a saga.Process or a saga.Flow.
-type matcher interface {
-	Mismatch(*flow.Instance) error
-}
-
 // ChangedSagas reports the definitions that differ from those with which a sample of their unfinished instances began.
 func ChangedSagas(ctx context.Context, db pgsql.DB, schema string, all []flow.Parts) (found []finding.Finding, _ error) {
 	for _, parts := range all {
 		m := parts.Machine
-		if _, hasVersions := m.(matcher); !hasVersions {
+		if m == nil || m.Kind() == "after" { // only the instances of processes and flows have versions
 			continue
 		}
 		former, err := FormerSagaTypes(ctx, db, schema, m.Name())
@@ -40,7 +35,7 @@ func ChangedSagas(ctx context.Context, db pgsql.DB, schema string, all []flow.Pa
 			i := &flow.Instance{State: state, Steps: progress.Steps, Extra: progress.Extra}
 			if p, ok := m.(process); ok {
 				steps = cmp.Or(steps, changedSteps(p, parts.Calls, progress))
-			} else if m.(matcher).Mismatch(i) != nil {
+			} else if m.Mismatch(i) != nil {
 				calls = "await a call or undo that it no longer declares, or a command that is now a call"
 			}
 			events = cmp.Or(events, routes.Change(i))

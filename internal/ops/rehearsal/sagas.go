@@ -180,10 +180,8 @@ func (r *run) whyStranded(ctx context.Context, s *sagaResult, i *storedInstance)
 	} else if err != nil {
 		return "a state cannot be read: " + causeOf(err, personal.IsEnvelope(i.data)), nil
 	}
-	if checker, ok := m.(interface{ Mismatch(*flow.Instance) error }); ok {
-		if err := checker.Mismatch(&i.Instance); err != nil {
-			return causeOf(err, false), nil // it names only the instance and its step
-		}
+	if err := m.Mismatch(&i.Instance); err != nil {
+		return causeOf(err, false), nil // it names only the instance and its step
 	}
 	if change := s.routes.Change(&i.Instance); change != "" {
 		return "they " + change, nil

@@ -169,8 +169,7 @@ func (t *txn) mismatched(inst *instance) bool {
 	if err := t.safely(func() error { return t.restore(inst) }); err != nil {
 		return errors.Is(err, flow.ErrState) && !errors.Is(err, personal.ErrUnavailable)
 	}
-	m, ok := inst.machine.(interface{ Mismatch(*flow.Instance) error })
-	return ok && m.Mismatch(inst.state) != nil
+	return inst.machine.Mismatch(inst.state) != nil
 }
 
 // apply runs the reaction to an input.
