@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/validation"
 )
 
 // CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
@@ -169,15 +170,10 @@ func newRoute(t *registration, addressing routing, handle Handler) *route {
 	return r
 }
 
-type validator interface{ Validate() error }
-
 // validatePayload calls the method Validate of a copy of the payload, if C or *C has one.
 func validatePayload[C any](payload any) error {
 	command := payload.(C)
-	if v, ok := any(&command).(validator); ok {
-		return v.Validate()
-	}
-	return nil
+	return validation.Check(&command)
 }
 
 // codecFor returns the codec for a content type, ignoring case and parameters. It returns false if there is none.

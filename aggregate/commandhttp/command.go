@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/validation"
 )
 
 // Precondition says how a command endpoint treats the headers If-Match and If-None-Match.
@@ -295,7 +296,7 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption,
 	reads *tokenReads) error {
 	// Reject an invalid command now, as a synchronous request would.
-	if err := validate(&c); err != nil {
+	if err := validation.Check(&c); err != nil {
 		return &bus.InvalidCommandError{Err: err}
 	}
 	if len(headers.versions) == 1 {
@@ -342,14 +343,6 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	h.Set("Location", req.api.operationPath(id.String()))
 	h.Set("ETag", revisionETag(op))
 	return WriteJSON(w, http.StatusAccepted, req.api.describeOperation(op))
-}
-
-// validate calls the command's Validate method, if its type or pointer type has one, as [bus.Validate] does.
-func validate[C any](c *C) error {
-	if v, ok := any(c).(interface{ Validate() error }); ok {
-		return v.Validate()
-	}
-	return nil
 }
 
 // writeOperationResult responds as if the command of a finished operation had run synchronously.

@@ -3,7 +3,6 @@ package sagatest
 import (
 	"cmp"
 	"errors"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/validation"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -116,12 +116,8 @@ func (s *Scenario) requireExecutable(method string, c *sentCommand) {
 	if c.dropped {
 		s.fatalf("%s: %s is never executed, because the reaction that sent it also ended its step", method, describePayload(c.Payload))
 	}
-	payload := reflect.New(reflect.TypeOf(c.Payload)) // Validate may have a pointer receiver
-	payload.Elem().Set(reflect.ValueOf(c.Payload))
-	if v, ok := payload.Interface().(interface{ Validate() error }); ok {
-		if err := v.Validate(); err != nil {
-			s.fatalf("%s: %s is never executed, because it is invalid: %v", method, describePayload(c.Payload), err)
-		}
+	if err := validation.CheckCopy(c.Payload); err != nil {
+		s.fatalf("%s: %s is never executed, because it is invalid: %v", method, describePayload(c.Payload), err)
 	}
 }
 
