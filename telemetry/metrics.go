@@ -48,6 +48,7 @@ func addMetrics(parts *attach.Parts, provider metric.MeterProvider, app attach.A
 	in := &instruments{meter: provider.Meter(scope), schema: attribute.String("daybook.schema", store)}
 	work, state := newWorkMetrics(in, app), newCollector(in, app)
 	parts.Observer = work
+	parts.ObserveQueueFailure = work.ObserveQueueFailure
 	parts.Middleware = append(parts.Middleware, conduct.Declare(conduct.Passive, work.measureCommands))
 	parts.Run = func(ctx context.Context, db *pgxpool.Pool) error {
 		work.startCounters()

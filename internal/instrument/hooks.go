@@ -16,13 +16,20 @@ import (
 type Hooks struct {
 	Observer eventstore.Observer
 	Tracer   Tracer
+	// ObserveQueueFailure receives the reports of [Hooks.QueueFailure].
+	ObserveQueueFailure func(commandType string)
 	// Clock is the clock of the App's events.
 	Clock func() time.Time
 }
 
-// Of returns the hooks that an observer or a store carries, or nil.
+// Carrier holds the hooks of an App. It brings them to components whose configuration has only an observer.
+type Carrier interface{ TelemetryHooks() *Hooks }
+
+var _ Carrier = (*tee)(nil)
+
+// Of returns the hooks of a [Carrier], or nil for any other value.
 func Of(carrier any) *Hooks {
-	if c, ok := carrier.(interface{ TelemetryHooks() *Hooks }); ok {
+	if c, ok := carrier.(Carrier); ok {
 		return c.TelemetryHooks()
 	}
 	return nil
@@ -64,11 +71,8 @@ func SettleDeadline() time.Time { return time.Unix(0, 0) }
 
 // QueueFailure reports that an asynchronous command has failed and will not be retried.
 func (h *Hooks) QueueFailure(commandType string) {
-	if h == nil {
-		return
-	}
-	if o, ok := h.Observer.(interface{ ObserveQueueFailure(string) }); ok {
-		o.ObserveQueueFailure(commandType)
+	if h != nil && h.ObserveQueueFailure != nil {
+		h.ObserveQueueFailure(commandType)
 	}
 }
 
