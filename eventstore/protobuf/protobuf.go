@@ -42,6 +42,8 @@ var Codec eventstore.Codec = codec{}
 
 type codec struct{}
 
+var _ upcast.TypeChecker = codec{}
+
 func (codec) ContentType() string { return "application/protobuf" }
 
 // CheckMessageType lets catalogs accept pointers as event types.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
 // maxDepth limits nesting in both encoding and decoding. Every value that can be written can therefore be read, a
@@ -56,17 +58,17 @@ func TakesPointers(c any) bool {
 
 // CheckType returns an error if c cannot store every value of t. It returns nil for a custom codec that cannot be
 // checked.
-func CheckType(c any, t reflect.Type) (err error) {
-	if m, ok := c.(messageCodec); ok {
-		return m.CheckMessageType(t)
+func CheckType(c any, t reflect.Type) error {
+	switch c := c.(type) {
+	case messageCodec:
+		return c.CheckMessageType(t)
+	case upcast.FieldCodec:
+		return c.CheckType(t)
 	}
-	if p, ok := c.(interface {
-		planOf(reflect.Type) (*plan, error)
-	}); ok {
-		_, err = p.planOf(t)
-	}
-	return err
+	return nil
 }
+
+var _, _ upcast.FieldCodec = (*Msgpack)(nil), (*JSON)(nil)
 
 // planOf returns the plan of t, and builds it on first use.
 func (p *planner) planOf(t reflect.Type) (*plan, error) {

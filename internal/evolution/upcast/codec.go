@@ -13,11 +13,16 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
+// TypeChecker is implemented by a [Codec] that knows which types it can store.
+type TypeChecker interface {
+	// CheckType returns an error unless the codec can store every value of t.
+	CheckType(t reflect.Type) error
+}
+
 // FieldCodec is a codec that stores struct fields by name, so it can rename them and report unknown ones.
 type FieldCodec interface {
 	Codec
-	// CheckType returns an error unless the codec can store every value of t.
-	CheckType(t reflect.Type) error
+	TypeChecker
 	// Fields returns the struct type that t is or contains, and its fields by stored name. It looks through pointers,
 	// slices, arrays and map values. owner is nil if there is no such struct or if the struct marshals itself.
 	Fields(t reflect.Type) (owner reflect.Type, fields map[string]Field)
@@ -75,7 +80,7 @@ func Unmarshal(codec Codec, data []byte, v any, renames Renames, report bool) ([
 }
 
 func checkType(codec Codec, t reflect.Type) error {
-	if c, ok := codec.(interface{ CheckType(reflect.Type) error }); ok {
+	if c, ok := codec.(TypeChecker); ok {
 		return c.CheckType(t)
 	}
 	return nil

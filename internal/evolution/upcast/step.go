@@ -70,14 +70,11 @@ type Declaration struct {
 // [Declaration]. It holds a pointer so that the embedding struct stays comparable.
 type Options struct{ *Declaration }
 
-func (o *Options) bind(d *Declaration) { o.Declaration = d }
-
-// Declared runs a list of eventstore.TypeOption values and returns their combined declaration. Config must embed
-// [Options]. Nil options are skipped.
-func Declared[Option ~func(*Config), Config any](opts []Option) Declaration {
-	var config Config
+// Declared runs a list of eventstore.TypeOption values and returns their combined declaration.
+// Nil options are skipped.
+func Declared[Option ~func(*Config), Config ~struct{ Options }](opts []Option) Declaration {
 	var declared Declaration
-	any(&config).(interface{ bind(*Declaration) }).bind(&declared)
+	config := Config{Options{&declared}}
 	for _, opt := range opts {
 		if opt != nil {
 			opt(&config)
