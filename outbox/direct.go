@@ -23,6 +23,12 @@ type Direct struct {
 	reader atomic.Pointer[string] // name of the consumer that called Begin last
 }
 
+var (
+	_ consumer.NamedSource   = (*Direct)(nil)
+	_ consumer.Beginner      = (*Direct)(nil)
+	_ consumer.CatchUpSource = (*Direct)(nil)
+)
+
 // NewDirect returns a Direct for cfg.Topic. It validates cfg and reports all problems together, without accessing the
 // database. It ignores cfg.Buffer, cfg.Silence and cfg.Logger.
 func NewDirect(rows Rows, cfg SubscriptionConfig) (*Direct, error) {

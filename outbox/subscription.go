@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -99,6 +100,13 @@ type Subscription struct {
 	counts    counts
 	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
 }
+
+var (
+	_ consumer.Stream        = (*Subscription)(nil)
+	_ consumer.Beginner      = (*Subscription)(nil)
+	_ consumer.CatchUpSource = (*Subscription)(nil)
+	_ lease.ReportedSource   = (*Subscription)(nil)
+)
 
 type counts struct{ received, duplicates, gapMessages, overruns, refused, silenceTimeouts atomic.Int64 }
 

@@ -169,7 +169,7 @@ func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) 
 }
 
 func rowLocks(plan consumer.Plan) []int64 {
-	if view, ok := plan.(interface{ lockKeys() []int64 }); ok {
+	if view, ok := plan.(*viewPlan); ok {
 		return view.lockKeys()
 	}
 	return nil

@@ -169,7 +169,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 // isCustom reports whether s is neither a store's log nor a subscription, or catches up from such a source. It goes by the
 // type's package, because a wrapper that embeds one of them has all its methods.
 func isCustom(s Source) bool {
-	if topic, ok := s.(interface{ CatchesUpFrom() Source }); ok && topic.CatchesUpFrom() != nil && isCustom(topic.CatchesUpFrom()) {
+	if topic, ok := s.(consumer.CatchUpSource); ok && topic.CatchesUpFrom() != nil && isCustom(topic.CatchesUpFrom()) {
 		return true
 	}
 	t := reflect.TypeOf(s)

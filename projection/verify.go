@@ -26,9 +26,7 @@ const verifyMemory = 64 << 20
 // runCheck runs one requested verification, repair or rebuild with a scope. serve chooses among them.
 func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(viewcheck.Worker, context.Context) error) error {
 	d := s.definitionOf(b)
-	view, ok := d.applier.(interface {
-		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
-	})
+	view, ok := d.applier.(*compiled)
 	// A replica that lacks one of the version's folds may be unable to verify it. Such a replica waits first, so that a
 	// replica with newer code can claim the verification.
 	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) })

@@ -59,6 +59,12 @@ func sourceName(s Source) string {
 	return ""
 }
 
+// CatchUpSource is implemented by a [Source] that can read old events from another one.
+type CatchUpSource interface {
+	// CatchesUpFrom returns that source, or nil.
+	CatchesUpFrom() Source
+}
+
 // ResumableSource is a [NamedSource] that adds its own state to the stored name.
 type ResumableSource interface {
 	NamedSource

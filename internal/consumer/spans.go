@@ -12,6 +12,11 @@ import (
 // Spans gives handlers the spans of their events. A [Plan] embeds it, and the worker fills it before Load.
 type Spans struct{ contexts []context.Context }
 
+// tracedPlan is a [Plan] that embeds [Spans].
+type tracedPlan interface{ setSpans([]context.Context) }
+
+var _ tracedPlan = (*Spans)(nil)
+
 func (s *Spans) setSpans(contexts []context.Context) { s.contexts = contexts }
 
 // EventContext adds the span of the plan's event with the given index to ctx, if the event is traced.

@@ -119,7 +119,7 @@ func (in planInput) newPlan(ctx context.Context, reordered bool) (Plan, error) {
 	if p, ok := plan.(Sole); ok && in.ended != nil {
 		p.OwnsTransaction(in.ended)
 	}
-	if p, ok := plan.(interface{ setSpans([]context.Context) }); ok {
+	if p, ok := plan.(tracedPlan); ok {
 		p.setSpans(in.traced)
 	}
 	return plan, nil

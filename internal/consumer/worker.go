@@ -53,11 +53,12 @@ func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worke
 	if spec.ByTenant {
 		w.source = tenantSource{source}
 	}
+	reported, _ := source.(lease.ReportedSource)
 	w.Worker = lease.NewWorker(lease.Spec{
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
 		SplitsBacklogs: spec.Segments > 1 && spec.SeparatesTenants != nil,
-		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: source,
+		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: reported,
 	}, shared)
 	return w
 }

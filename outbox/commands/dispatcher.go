@@ -164,7 +164,8 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
 	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
-	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), OwnerSuffix: queue.OwnerSuffix, Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
+	reported, _ := d.source.(lease.ReportedSource)
+	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), OwnerSuffix: queue.OwnerSuffix, Run: d.lead, Obstacle: d.obstacle, Source: reported}, cfg.leaseConfig())
 	return d, nil
 }
 

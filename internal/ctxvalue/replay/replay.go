@@ -13,8 +13,11 @@ func Mark(ctx context.Context) context.Context { return context.WithValue(ctx, k
 // Active reports whether ctx derives from [Mark].
 func Active(ctx context.Context) bool { return ctx.Value(key{}) != nil }
 
+// Tx is the transaction that a projection's handler receives.
+type Tx interface{ ReplaysEvents() bool }
+
 // ActiveIn is like [Active], but also recognizes a handler's transaction that is used with an unrelated context.
 func ActiveIn(ctx context.Context, tx any) bool {
-	marked, ok := tx.(interface{ ReplaysEvents() bool })
+	marked, ok := tx.(Tx)
 	return ok && marked.ReplaysEvents() || Active(ctx)
 }

@@ -18,6 +18,8 @@ type sessionTx struct {
 	savepoint bool // tx is a savepoint that is still open
 }
 
+var _ replay.Tx = (*sessionTx)(nil)
+
 func (s *Session) wrap(tx pgx.Tx, savepoint bool) pgx.Tx {
 	return &sessionTx{pgsql.Intercepted{Tx: tx, By: s}, s, savepoint}
 }

@@ -81,9 +81,12 @@ type Spec struct {
 	// Obstacle, if set, returns the error that holds up a running term without ending it, and since when. It returns nil
 	// if there is none, and must not block. The cause of an unmarked error is [report.BrokerUnreachable].
 	Obstacle func() (since time.Time, err error)
-	// Source is the worker's source of messages. If it has a method Report() report.Worker, the process reports it too.
-	Source any
+	// Source, if set, is reported together with the worker.
+	Source ReportedSource
 }
+
+// ReportedSource is a source of messages that has its own entry in the report of its process.
+type ReportedSource interface{ Report() report.Worker }
 
 // Worker competes for the lease of one segment.
 type Worker struct {
@@ -235,7 +238,7 @@ func Run(ctx context.Context, pool *service.Pool, workers ...*Worker) (hung []st
 		}
 		reporter := pool.Reporter(w.spec.Store)
 		defer reporter.Add(w.cfg.Logger, w.report)()
-		if source, ok := w.spec.Source.(interface{ Report() report.Worker }); ok {
+		if source := w.spec.Source; source != nil {
 			defer reporter.Add(w.cfg.Logger, source.Report)()
 		}
 		ended[i] = make(chan struct{})
