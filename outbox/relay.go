@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -120,13 +121,11 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	if p, ok := publisher.(interface {
-		Classify(error) eventstore.FailureKind
-	}); ok && cfg.Classify == nil {
+	if p, ok := publisher.(broker.ClassifyingPublisher); ok && cfg.Classify == nil {
 		cfg.Classify = p.Classify
 	}
 	maxWeight := 1
-	if p, ok := publisher.(interface{ SmallMessageLanes() int }); ok && cfg.Lanes == 0 {
+	if p, ok := publisher.(broker.ConcurrentPublisher); ok && cfg.Lanes == 0 {
 		cfg.Lanes = max(p.SmallMessageLanes(), defaultLanes)
 		maxWeight = cfg.Lanes / defaultLanes
 	}

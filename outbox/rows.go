@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call
@@ -48,7 +49,7 @@ var errFailover = errors.New("outbox: the database failed over: the relay resume
 // timelineStart returns where the log resumed after its latest failover, or zero if rows does not report it. Up to that
 // position only the outbox can be trusted: the broker may still hold messages of lost commits.
 func timelineStart(rows Rows) eventstore.Position {
-	if r, ok := rows.(interface{ TimelineStart() eventstore.Position }); ok {
+	if r, ok := rows.(eventlog.Timeline); ok {
 		return r.TimelineStart()
 	}
 	return eventstore.Position{}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	brokers "github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -191,9 +192,7 @@ func (in *Inbox) setGaps(gaps []Gap) {
 // daybook.Finding. An App calls it at start-up and then hourly. It returns nothing unless the subscriber is an
 // [outbox.Broker] or comes from its Durable method.
 func (in *Inbox) Findings(ctx context.Context) ([]finding.Finding, error) {
-	auditor, ok := in.subscriber.(interface {
-		Audit(ctx context.Context, topic string) ([]finding.Finding, error)
-	})
+	auditor, ok := in.subscriber.(brokers.AuditedSubscriber)
 	if !ok {
 		return nil, nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -53,9 +54,7 @@ func ExpectSubscribeError(t *testing.T, s message.Subscriber, topic, text string
 // is incomplete.
 func Audit(t *testing.T, b outbox.Broker, topic string) string {
 	t.Helper()
-	findings, err := b.Durable("stock").(interface {
-		Audit(context.Context, string) ([]finding.Finding, error)
-	}).Audit(t.Context(), topic)
+	findings, err := b.Durable("stock").(broker.AuditedSubscriber).Audit(t.Context(), topic)
 	check(t, err)
 	var causes []string
 	for _, f := range findings {
