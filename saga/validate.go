@@ -215,7 +215,7 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 			c.addError("", "give one of them another name: a new version may change the state type, but not the kind",
 				"its kind is %q, but the kind of version %d is %q", v.Machine.Kind(), previous.Version(), previous.Machine.Kind())
 		}
-		if sender, ok := sender.(interface{ Knows(reflect.Type) error }); ok {
+		if sender, ok := sender.(flow.CommandChecker); ok {
 			for _, s := range v.Sends {
 				if sender.Knows(s.Payload) != nil {
 					c.addError(s.Step, "register one first with daybook.Command or bus.Handle", "field %s sends %s, which has no handler", s.Field, s.Payload)
@@ -223,7 +223,7 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 			}
 		}
 		for _, call := range v.Calls {
-			if sender, ok := sender.(interface{ HandlesCall(string) bool }); ok && !sender.HandlesCall(call.Type) {
+			if sender, ok := sender.(flow.CallChecker); ok && !sender.HandlesCall(call.Type) {
 				c.addError(call.Step, "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)
 			}
 		}

@@ -47,6 +47,11 @@ type SagaSender struct {
 	firstEpoch atomic.Pointer[uuid.UUID] // read for the first call
 }
 
+var (
+	_ flow.CommandChecker = (*SagaSender)(nil)
+	_ flow.CallChecker    = (*SagaSender)(nil)
+)
+
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
 // before creating the manager. The dispatcher may run in another process. Pass the result of a separate call of
 // store.Outbox() as rows. ForSagas panics if b or rows is nil.
