@@ -113,7 +113,7 @@ func TestHandlerErrorHasNoPayload(t *testing.T) {
 func TestInside(t *testing.T) {
 	t.Parallel()
 	a, b := Ref{"s", "a", 1}, Ref{"s", "a", 2}
-	ctx := markInside(t.Context(), a)
+	ctx := markInside(t.Context(), a, 1)
 	if !Inside(ctx, a) || Inside(ctx, b) || Inside(t.Context(), a) {
 		t.Error("Inside must be true only for the consumer that marked the context")
 	}

@@ -7,30 +7,35 @@ import (
 )
 
 type (
-	// These two values are read by calls that a user's handler makes, so only the context can carry them.
-	insideKey  struct{}
-	attemptKey struct{}
+	// handlingKey carries a handling. Calls that a user's handler makes read it, so only the context can carry it.
+	handlingKey struct{}
 
 	// startKey carries a Start. The signature of Beginner.Begin is public API, and a user's source may wrap it.
 	startKey struct{}
 )
 
+// handling describes a call of a consumer's Applier.
+type handling struct {
+	ref     Ref
+	attempt int
+}
+
 // markInside marks the context of a consumer's Applier.
-func markInside(ctx context.Context, ref Ref) context.Context {
-	return context.WithValue(readtoken.Without(ctx), insideKey{}, ref)
+func markInside(ctx context.Context, ref Ref, attempt int) context.Context {
+	return context.WithValue(readtoken.Without(ctx), handlingKey{}, handling{ref, attempt})
 }
 
 // Inside reports whether ctx belongs to a handler of the given consumer, which must not wait for itself.
 func Inside(ctx context.Context, ref Ref) bool {
-	inside, ok := ctx.Value(insideKey{}).(Ref)
-	return ok && inside == ref
+	inside, ok := ctx.Value(handlingKey{}).(handling)
+	return ok && inside.ref == ref
 }
 
 // Attempt returns the number of the attempt that ctx belongs to, starting at 1. A run that was rolled back because
 // another event of its batch failed does not count.
 func Attempt(ctx context.Context) int {
-	if n, ok := ctx.Value(attemptKey{}).(int); ok {
-		return n
+	if inside, ok := ctx.Value(handlingKey{}).(handling); ok {
+		return inside.attempt
 	}
 	return 1
 }

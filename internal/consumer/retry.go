@@ -66,7 +66,7 @@ func (l *batchLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	if l.w.hangsAt(a.Key.First) && !a.Redriven { // only an operator starts a second handler
 		err = l.timeoutError(&stillRunsError{l.w.cfg.Timeout}, 1)
 	} else {
-		ctx := context.WithValue(l.work, attemptKey{}, a.DeadLetter.Attempts+1)
+		ctx := markInside(l.work, l.w.spec.Ref, a.DeadLetter.Attempts+1)
 		err = l.transact(ctx, []eventstore.RecordedEvent{e}, l.Applied(), a.Success)
 	}
 	if err == nil {

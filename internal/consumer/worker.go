@@ -93,7 +93,7 @@ type term struct {
 }
 
 func (w *Worker) newTerm(lt *lease.Term) *term {
-	t := &term{Term: lt, w: w, work: markInside(lt.Work, w.spec.Ref), filter: w.spec.Filter}
+	t := &term{Term: lt, w: w, work: markInside(lt.Work, w.spec.Ref, 1), filter: w.spec.Filter}
 	// Only views wait for larger batches, because other consumers may start further work. Waiters cannot hurry a partial
 	// worker.
 	t.pace = logtail.NewPace(w.spec.Applier.Relaxed() && !w.spec.partial())
