@@ -92,7 +92,7 @@ type Dispatcher struct {
 	countsEveryCall bool // Config.Attempts was set, so it includes the calls that ask for a pause
 	log             *slog.Logger
 	schema          string
-	dispatch        func(context.Context, bus.Command) (bus.Reply, error)
+	dispatch        dispatchFunc
 	bus             *bus.Bus
 	leaseWorker     *lease.Worker
 	sql             struct{ finish, progress, sagaRows string } // frequent statements, expanded once

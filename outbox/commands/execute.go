@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -74,7 +75,7 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	if e.fromSaga {
 		return d.runSagaCommand(ctx, e, e.budget)
 	}
-	return d.runAttempts(ctx, e, e.budget.timeout)
+	return d.runAttempts(ctx, e, e.budget.timeout, undoStatus{})
 }
 
 // invalidResult returns the result of a command that cannot be decoded.
@@ -84,7 +85,8 @@ func invalidResult(e *entry) result {
 
 // runAttempts dispatches a command until it has a result, with the timeout limit. It returns an error if ctx ends, or if
 // the command must wait or be handed over to newer code.
-func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration) (result, error) {
+func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration, undone undoStatus) (result, error) {
+	ctx = context.WithValue(ctx, handlingKey{}, handling{&e.progress, undone})
 	c := e.command
 	if limit <= 0 {
 		return d.finalize(ctx, c, result{
@@ -181,12 +183,15 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 	return result{}, context.Cause(ctx)
 }
 
+// dispatchFunc passes a command to the bus. The fence is nil if the call only settles the command.
+type dispatchFunc func(context.Context, bus.Command, keydetail.Fence) (bus.Reply, error)
+
 // callBus calls dispatch with a timeout. The number of concurrent calls, including abandoned ones, is bounded. A
 // timeout that was caused by a lock on the store is returned as an outage.
 //
 // e is the command's entry, or nil if the call only settles the command. If the call of an entry is abandoned, its late
 // return is reported.
-func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
+func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeout time.Duration, dispatch dispatchFunc) (bus.Reply, error) {
 	var reply bus.Reply
 	var dispatchErr error
 	var decided atomic.Bool // set by the handler's return or by its abandonment, whichever is first
@@ -199,12 +204,13 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, e *entry, timeo
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+		var fence keydetail.Fence
 		if e != nil {
 			var returned atomic.Bool
 			defer returned.Store(true)
-			ctx = d.fenceWrites(ctx, e, &returned)
+			fence = d.fenceWrites(e, &returned)
 		}
-		reply, dispatchErr = dispatch(ctx, c)
+		reply, dispatchErr = dispatch(ctx, c, fence)
 		if abandoned := decided.Swap(true); abandoned && e != nil {
 			d.reportLate(lateReturnOf(e, reply, dispatchErr, true))
 		}

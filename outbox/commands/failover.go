@@ -157,15 +157,15 @@ func (s *scheduler) readTimeline(ctx context.Context) error {
 	return nil
 }
 
-// fenceWrites returns a context in which appends and enqueues fail after a failover. The fence ends when returned is set,
+// fenceWrites returns a fence that makes appends and enqueues fail after a failover. The fence ends when returned is set,
 // because a handler may pass the values of its context on to other work.
-func (d *Dispatcher) fenceWrites(ctx context.Context, e *entry, returned *atomic.Bool) context.Context {
-	return keydetail.WithFence(ctx, func(ctx context.Context) error {
+func (d *Dispatcher) fenceWrites(e *entry, returned *atomic.Bool) keydetail.Fence {
+	return func(ctx context.Context) error {
 		if returned.Load() {
 			return nil
 		}
 		return d.checkTimeline(ctx, e)
-	})
+	}
 }
 
 // dropOutdated forgets the claimed commands of an earlier timeline that are not running. Their claims expire. Releasing

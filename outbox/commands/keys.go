@@ -17,10 +17,10 @@ import (
 //
 // That middleware sets the same key itself, and also ensures that a command that finished without an effect never has
 // one. If a handler uses the key set here, the middleware is missing, which is logged and reported by Health.
-func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command) (bus.Reply, error) {
+func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence keydetail.Fence) (bus.Reply, error) {
 	request := append(append([]byte(c.Type), 0), c.Data...)
 	ctx = aggregate.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
-	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c)})
+	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c)}, fence)
 	reply, err := d.bus.Dispatch(ctx, c)
 	if aggregate.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
 		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)

@@ -19,8 +19,8 @@ const reportEvery = 50 * time.Millisecond
 //
 // Progress only writes to memory, so it is cheap to call. It does nothing unless a [Dispatcher] is running the command.
 func Progress(ctx context.Context, fraction float64, note string) {
-	p, ok := ctx.Value(progressKey{}).(*progress)
-	if !ok {
+	p := handlingOf(ctx).progress
+	if p == nil {
 		return
 	}
 	if math.IsNaN(fraction) {
@@ -31,9 +31,20 @@ func Progress(ctx context.Context, fraction float64, note string) {
 	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), safetext.Truncate(note, maxNote), true
 }
 
-// progressKey is the context key of a *progress. The pointer must travel in the context, because the bus and its
-// middleware lie between the dispatcher and the user's handler.
-type progressKey struct{}
+// handling is what a dispatcher shares with the handler of a command. It must travel in the context, because the bus and
+// its middleware lie between the dispatcher and the user's handler.
+type handling struct {
+	progress *progress
+	undone   undoStatus // zero unless the command is an undo
+}
+
+type handlingKey struct{}
+
+// handlingOf returns the zero value unless a dispatcher runs a command under ctx.
+func handlingOf(ctx context.Context) handling {
+	h, _ := ctx.Value(handlingKey{}).(handling)
+	return h
+}
 
 // progress holds the values of a handler's latest call of Progress.
 type progress struct {

@@ -275,7 +275,7 @@ func TestSlowCommandDelaysNoOtherResult(t *testing.T) {
 func TestProgressBounds(t *testing.T) {
 	Progress(t.Context(), 1, "no dispatcher")
 	var p progress
-	ctx := context.WithValue(t.Context(), progressKey{}, &p)
+	ctx := context.WithValue(t.Context(), handlingKey{}, handling{progress: &p})
 	Progress(ctx, 7, "a\x00b")
 	if f, note, changed := p.take(); f != 1 || note != "a\uFFFDb" || !changed {
 		t.Errorf("got %v, %q, %v; want 1, a sanitized note and true", f, note, changed)

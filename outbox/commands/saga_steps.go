@@ -31,13 +31,9 @@ const CodeSagaOver = "saga_over"
 // done covers only the store: the original handler may have had external effects although done is false. done is also
 // false if the command's idempotency key has expired and the saga never received its result.
 func WasCarriedOut(ctx context.Context) (done, known bool) {
-	status, _ := ctx.Value(undoStatusKey{}).(undoStatus)
+	status := handlingOf(ctx).undone
 	return status.done, status.known
 }
-
-// undoStatusKey is the context key of an undoStatus. The status must travel in the context, because the bus and its
-// middleware lie between the dispatcher and the user's handler.
-type undoStatusKey struct{}
 
 type undoStatus struct{ done, known bool }
 
@@ -125,6 +121,7 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 	if e.copyResult != nil {
 		return *e.copyResult, nil
 	}
+	var undone undoStatus
 	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
 		if err := d.awaitUndone(ctx, e); err != nil {
 			return result{}, err
@@ -144,9 +141,9 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 				state: bus.OperationFailed, code: CodeExhausted, reason: "cannot cancel the command that this one undoes: " + settleErr.Error(),
 			})
 		}
-		ctx = context.WithValue(ctx, undoStatusKey{}, status)
+		undone = status
 	}
-	res, err := d.runAttempts(ctx, e, budget.timeout)
+	res, err := d.runAttempts(ctx, e, budget.timeout, undone)
 	if err != nil || !res.expiredEarlier {
 		return res, err
 	}
@@ -197,7 +194,6 @@ func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo b
 	}
 	c := original.command
 	c.Metadata = undo.Metadata
-	ctx = context.WithValue(ctx, progressKey{}, &progress{}) // the original command must not report progress for the undo
 	var s settlement
 	if d.hasOwnHandler(c) { // calling it for its stored outcome would repeat its external effects
 		s, err = d.settleWithoutHandler(ctx, c, result{state: bus.OperationExpired})

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -142,7 +143,10 @@ func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, 
 func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result) settlement {
 	ctx, cancel := d.latency.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	reply, err := d.callBus(ctx, c, nil, d.latency.Extend(settleTimeout), d.bus.End)
+	end := func(ctx context.Context, c bus.Command, _ keydetail.Fence) (bus.Reply, error) {
+		return d.bus.End(ctx, c)
+	}
+	reply, err := d.callBus(ctx, c, nil, d.latency.Extend(settleTimeout), end)
 	expired := errors.Is(err, bus.ErrExpired)
 	if expired && reply.Settled {
 		return settlement{result: res, ok: true, stored: true}

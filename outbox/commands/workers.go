@@ -68,7 +68,7 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 
 // runTurn runs a command on its worker. recorded means that the result needs no operation.
 func (s *scheduler) runTurn(ctx context.Context, e *entry) (res result, recorded bool, err error) {
-	res, err = s.execute(context.WithValue(ctx, progressKey{}, &e.progress), e)
+	res, err = s.execute(ctx, e)
 	if err == nil {
 		err = s.makeStorable(ctx, e, &res)
 	}

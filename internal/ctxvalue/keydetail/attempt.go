@@ -160,8 +160,9 @@ type Queued struct {
 }
 
 // WithQueued returns the context in which a dispatcher dispatches a command. The command's handler does not inherit q.
-func WithQueued(ctx context.Context, q Queued) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{queued: q, fence: fenceFrom(ctx)})
+// The handler and its nested commands inherit fence, which may be nil.
+func WithQueued(ctx context.Context, q Queued, fence Fence) context.Context {
+	return context.WithValue(ctx, contextKey{}, command{queued: q, fence: fence})
 }
 
 // QueuedFrom returns the argument of [WithQueued], or the zero value.

@@ -5,11 +5,6 @@ import "context"
 // Fence returns an error if the queued command that is being executed may no longer write.
 type Fence func(context.Context) error
 
-// WithFence returns the context for a dispatcher's attempt. The handler and its nested commands inherit f.
-func WithFence(ctx context.Context, f Fence) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{fence: f})
-}
-
 // CheckFence calls the fence of ctx, if there is one. Call it just before a write.
 func CheckFence(ctx context.Context) error {
 	if fence := fenceFrom(ctx); fence != nil {
