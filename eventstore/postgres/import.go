@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -36,6 +37,8 @@ type ImportConfig struct {
 	// Lifecycle closes streams and starts their periods. It also applies to skipped events. Default nil: the streams
 	// stay open, and have no periods.
 	Lifecycle *ImportLifecycle
+	// Origin describes the store that the events come from. `daybook import` and the moves of tenants set this field.
+	Origin eventlog.Origin
 }
 
 // ImportLifecycle selects the events that change the state of their stream; see [eventstore.Write]. A nil function
@@ -79,7 +82,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 		return result, nil
 	}
 	w := importer.Writer{
-		SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring,
+		SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, Origin: cfg.Origin,
 		KeepEncrypted: cfg.KeepEncrypted, RunEffects: cfg.RunEffects, Lifecycle: (*importer.Lifecycle)(cfg.Lifecycle),
 	}
 	if cfg.Publish {
@@ -147,8 +150,10 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 		return nil, err
 	}
 	defer tx.Rollback(ctx) // does nothing after the commit
-	if err := tenantsql.HoldClaim(ctx, tx); err != nil {
-		return nil, err
+	if claim := w.Origin.Claim; claim != nil {
+		if err := claim.Hold(ctx, tx); err != nil {
+			return nil, err
+		}
 	}
 	w.Now = s.now()
 	written, err := w.Write(ctx, tx, batch)

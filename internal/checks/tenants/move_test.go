@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -84,8 +85,8 @@ SELECT EXISTS (SELECT FROM daybook.segments g, daybook.events e WHERE g.consumer
 	t.Run("an earlier call can no longer copy", func(t *testing.T) {
 		store, err := s.Apps()["s2"].Open(acme)
 		livetest.Check(t, err)
-		earlier := tenantsql.WithClaim(t.Context(), &tenantsql.Claim{Schema: "daybook", Tenant: "acme", Number: 1})
-		_, err = store.Import(earlier, store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
+		earlier := eventlog.Origin{Claim: &tenantsql.Claim{Schema: "daybook", Tenant: "acme", Number: 1}}
+		_, err = store.Import(t.Context(), store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{Origin: earlier})
 		wantIs(t, err, tenantsql.ErrTakenOver)
 	})
 	t.Run("cancel while the target fails", func(t *testing.T) {

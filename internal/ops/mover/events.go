@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // A page is what one transaction stores. It is small, because the target's consumers cannot read past it until it commits.
@@ -60,7 +59,7 @@ func (c *copier) copyEvents(ctx context.Context, end int64) error {
 	if err := c.from.Pool.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	moving := eventlog.WithSource(tenantsql.WithClaim(ctx, &c.to.Claim), &imports)
+	origin := eventlog.Origin{Imports: &imports, Claim: &c.to.Claim}
 	var page []eventstore.RecordedEvent
 	var size int
 	for e, err := range c.from.log().OfTenant(ctx, c.from.Tenant, c.events.after, end) {
@@ -70,14 +69,14 @@ func (c *copier) copyEvents(ctx context.Context, end int64) error {
 		page = append(page, e)
 		size += len(e.Data)
 		if len(page) == pageEvents || size >= pageBytes || c.events.read+int64(len(page)) == c.events.stored {
-			if err := c.copyPage(moving, page); err != nil {
+			if err := c.copyPage(ctx, origin, page); err != nil {
 				return err
 			}
 			page = nil
 			size = 0
 		}
 	}
-	if err := c.copyPage(moving, page); err != nil {
+	if err := c.copyPage(ctx, origin, page); err != nil {
 		return err
 	}
 	c.events.after = max(c.events.after, end)
@@ -93,7 +92,7 @@ func (c *copier) copyEvents(ctx context.Context, end int64) error {
 }
 
 // copyPage stores the next events, or checks them if the target had them at the beginning. No page has both kinds.
-func (c *copier) copyPage(ctx context.Context, page []eventstore.RecordedEvent) error {
+func (c *copier) copyPage(ctx context.Context, origin eventlog.Origin, page []eventstore.RecordedEvent) error {
 	if len(page) == 0 {
 		return nil
 	}
@@ -108,14 +107,14 @@ func (c *copier) copyPage(ctx context.Context, page []eventstore.RecordedEvent) 
 	case isStored && c.events.read == c.events.stored && page[len(page)-1].ID != c.events.lastStored:
 		return outdated("it has events that the source has lost")
 	case !isStored:
-		if err := c.importPage(ctx, page); err != nil {
+		if err := c.importPage(ctx, origin, page); err != nil {
 			return err
 		}
 	}
 	return c.onPage(ctx)
 }
 
-func (c *copier) importPage(ctx context.Context, page []eventstore.RecordedEvent) error {
+func (c *copier) importPage(ctx context.Context, origin eventlog.Origin, page []eventstore.RecordedEvent) error {
 	_, err := c.to.Store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		for _, e := range page {
 			if e.Flags |= eventstore.FlagMoved; c.adopts() {
@@ -125,6 +124,6 @@ func (c *copier) importPage(ctx context.Context, page []eventstore.RecordedEvent
 				return
 			}
 		}
-	}, postgres.ImportConfig{})
+	}, postgres.ImportConfig{Origin: origin})
 	return err
 }

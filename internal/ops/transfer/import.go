@@ -183,7 +183,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 		}
 		after += pageSize
 		seen := make(map[uuid.UUID]bool, len(page))
-		stored, err := im.Store.Import(eventlog.WithSource(ctx, &marks.imports), func(yield func(eventstore.RecordedEvent, error) bool) {
+		stored, err := im.Store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 			for _, e := range page {
 				if e.ID == uuid.Nil {
 					e.ID = derivedID(e)
@@ -193,7 +193,9 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				}
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
-		}, postgres.ImportConfig{KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle()})
+		}, postgres.ImportConfig{
+			KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle(), Origin: eventlog.Origin{Imports: &marks.imports},
+		})
 		im.result.Imported += stored.Imported
 		im.result.Skipped += stored.Skipped
 		if err != nil {

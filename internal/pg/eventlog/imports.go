@@ -58,17 +58,3 @@ SELECT min(p), max(p) FROM (SELECT p, p - row_number() OVER (ORDER BY p) AS run 
 		pgsql.NotNull(positions))
 	return err
 }
-
-type sourceKey struct{}
-
-// WithSource returns a context for an import that knows the imports of its source store. An event then counts as imported only if
-// it did in its source, so that windows get the same rows in both stores.
-func WithSource(ctx context.Context, source *Imports) context.Context {
-	return context.WithValue(ctx, sourceKey{}, source)
-}
-
-// WasAppended reports whether ctx is from [WithSource], and e was appended there. e must have its position in the source.
-func WasAppended(ctx context.Context, e *eventstore.RecordedEvent) bool {
-	source, moves := ctx.Value(sourceKey{}).(*Imports)
-	return moves && !source.Contains(e)
-}

@@ -92,18 +92,3 @@ UPDATE {schema}.tenant_moves SET resumes_as = $2, copied = $3, pause_ends = cloc
 	}
 	return err
 }
-
-type claimKey struct{}
-
-// WithClaim returns a context for [HoldClaim].
-func WithClaim(ctx context.Context, c *Claim) context.Context {
-	return context.WithValue(ctx, claimKey{}, c)
-}
-
-// HoldClaim calls [Claim.Hold] if ctx has a claim.
-func HoldClaim(ctx context.Context, tx pgx.Tx) error {
-	if c, ok := ctx.Value(claimKey{}).(*Claim); ok {
-		return c.Hold(ctx, tx)
-	}
-	return nil
-}

@@ -28,6 +28,7 @@ type Writer struct {
 	Routes     []eventstore.Route
 	Now        *time.Time // the time of outbox rows; nil selects the database's clock
 	Keyring    *keyring.Finder
+	Origin     eventlog.Origin
 	// KeepEncrypted leaves payloads unchanged that are already encrypted for this store.
 	KeepEncrypted bool
 	// RunEffects leaves the flags unchanged. Otherwise every event and message gets [eventstore.FlagMoved].
@@ -41,7 +42,7 @@ type Batch struct {
 	events   []eventstore.RecordedEvent
 	selected []run // selected and mapped point into events
 	mapped   []*message
-	appended []bool // by event; see [eventlog.WasAppended]
+	appended []bool // by event; see [eventlog.Origin.WasAppended]
 	// marked has the tenants of the events that the import has given [eventstore.FlagMoved].
 	marked     []string
 	lifecycles map[eventstore.StreamID]lifecycle
@@ -95,7 +96,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	selected, mapped, err := w.route(ctx, db, chunk)
 	appended := make([]bool, len(chunk))
 	for i := range chunk {
-		appended[i] = eventlog.WasAppended(ctx, &chunk[i])
+		appended[i] = w.Origin.WasAppended(&chunk[i])
 	}
 	batch := Batch{events: chunk, selected: selected, mapped: mapped, appended: appended, lifecycles: lifecycles}
 	if !w.RunEffects { // after routing, because routes skip a tenant's events that arrive with the flag
