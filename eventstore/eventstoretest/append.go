@@ -158,7 +158,7 @@ func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendRes
 	if result.Token.String() != want.String() {
 		t.Errorf("token has marks %v, want %v", result.Token.Marks(), want.Marks())
 	}
-	if e, ok := store.(interface{ Epoch() uuid.UUID }); ok && e.Epoch() != result.Token.Epoch() {
+	if e, ok := store.(epochStore); ok && e.Epoch() != result.Token.Epoch() {
 		t.Errorf("token has epoch %s, want the store's epoch %s", result.Token.Epoch(), e.Epoch())
 	}
 }

@@ -46,7 +46,7 @@ func findViolations(store eventstore.Store) []error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	partitions := eventstore.DefaultPartitions
-	if p, ok := store.(interface{ Partitions() int }); ok {
+	if p, ok := store.(partitionedStore); ok {
 		partitions = p.Partitions()
 	}
 	var violations []error

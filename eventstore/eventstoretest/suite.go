@@ -15,7 +15,16 @@ import (
 )
 
 // Open returns an empty store. If the store needs closing, Open registers that with t.Cleanup.
+//
+// A store with another number of partitions than [eventstore.DefaultPartitions] needs a method Partitions() int. If the
+// store has a method Epoch() uuid.UUID, the suite also checks the epoch of its tokens.
 type Open func(t testing.TB) eventstore.Store
+
+// The optional methods of a store; see [Open].
+type (
+	partitionedStore interface{ Partitions() int }
+	epochStore       interface{ Epoch() uuid.UUID }
+)
 
 // Log reads a store's events in pages and waits for new ones, as consumers do.
 type Log interface {
