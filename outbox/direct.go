@@ -30,7 +30,7 @@ var (
 )
 
 // NewDirect returns a Direct for cfg.Topic. It validates cfg and reports all problems together, without accessing the
-// database. It ignores cfg.Buffer, cfg.Silence and cfg.Logger.
+// database. It ignores cfg.Buffer and cfg.Silence.
 func NewDirect(rows Rows, cfg SubscriptionConfig) (*Direct, error) {
 	sub, err := newSubscription(rows, cfg)
 	if err != nil {

@@ -90,6 +90,7 @@ type Relay struct {
 	segments  []*segment
 	workers   []*lease.Worker // one per segment
 	log       *slog.Logger
+	wrappers  *wrapperLog
 	life      service.Lifecycle
 	shared    *sharedReader // set by Run
 	accepted  acceptTimes
@@ -129,10 +130,11 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 		cfg.Lanes = max(p.SmallMessageLanes(), defaultLanes)
 		maxWeight = cfg.Lanes / defaultLanes
 	}
+	wrappers := newWrapperLog(cfg.Logger)
 	cfg = cfg.withDefaults()
 	r := &Relay{
 		pool: pool, rows: rows, cfg: cfg, publisher: limitedPublisher{publisher, semaphore.NewWeighted(int64(cfg.Lanes)), maxWeight},
-		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
+		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion}, wrappers: wrappers,
 	}
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
 	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
@@ -173,6 +175,7 @@ func (p limitedPublisher) Publish(topic string, messages ...*message.Message) er
 // does not return in time. If the log's history has changed, for example by a restore, the relay stops publishing and
 // releases its segments. [Relay.Health] then gives the remedy.
 func (r *Relay) Run(ctx context.Context) error {
+	r.wrappers.checkRows(r.rows)
 	ctx = tenancy.WholeLog(ctx)
 	return r.life.Run(ctx, "outbox: run: the relay", r.pool, r.register, func(pool *service.Pool) error {
 		r.shared = newSharedReader(ctx, r.rows, r.cfg.BatchSize)

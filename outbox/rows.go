@@ -14,6 +14,9 @@ import (
 // Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call
 // store.Outbox() once for each relay and each subscription.
 //
+// A wrapper must also forward the method TimelineStart, which reports failovers. Otherwise relays and subscriptions log a
+// warning, to slog.Default if they have no logger.
+//
 // Its methods are safe for concurrent use.
 type Rows interface {
 	// ReadPage returns the messages that q selects, and the position up to which the page is complete. A page may be

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
@@ -27,6 +28,9 @@ type subscriber struct {
 }
 
 func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	if s.durable == nil {
+		brokerstatus.ReportTransient(ctx)
+	}
 	ctx, leaveClient := s.client.calls.start(ctx)
 	ctx, leave := s.calls.start(ctx)
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -78,6 +80,7 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
+	warnings := cmp.Or(cfg.Logger, slog.Default())
 	cfg = cfg.withDefaults()
 	if broker, ok := subscriber.(outbox.Broker); ok {
 		name := cfg.Name
@@ -93,6 +96,10 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 	}
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
 	in.state.broker.OnChange = in.state.logBroker
+	in.state.broker.OnTransient = sync.OnceFunc(func() {
+		warnings.Warn("inbox: the broker's wrapper has no method Durable, so messages are lost while no process is subscribed",
+			"inbox", cfg.Name, "remedy", "wrap the result of Broker.Durable instead of the broker")
+	})
 	in.worker = consumer.New(consumer.Spec{
 		Ref: in.ref, Partitions: cfg.Partitions, Applier: applier{in}, Obstacle: in.obstacle,
 		Destination: instrument.Destination{Name: cfg.Topic},

@@ -7,9 +7,11 @@ import (
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/staging"
@@ -82,6 +84,13 @@ func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
 type delayedSource struct {
 	saga.Source
 	wait func(context.Context)
+}
+
+func (w delayedSource) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
+	if b, ok := w.Source.(consumer.Beginner); ok {
+		return b.Begin(ctx, db, ref)
+	}
+	return eventstore.Position{}, nil
 }
 
 func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {

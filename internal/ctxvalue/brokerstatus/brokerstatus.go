@@ -13,6 +13,8 @@ type key struct{}
 type Monitor struct {
 	// Report receives the cause of a failure, or nil when messages can arrive. It must be safe for concurrent use.
 	Report func(error)
+	// OnTransient, if set, receives the calls of [ReportTransient].
+	OnTransient func()
 
 	claimed atomic.Bool
 }
@@ -35,4 +37,12 @@ func Reporter(ctx context.Context) (report func(error), ok bool) {
 	}
 	m.claimed.Store(true)
 	return m.Report, true
+}
+
+// ReportTransient tells the monitor in ctx, if there is one, that the broker keeps no messages for the subscription
+// while it is closed.
+func ReportTransient(ctx context.Context) {
+	if m, ok := ctx.Value(key{}).(*Monitor); ok && m.OnTransient != nil {
+		m.OnTransient()
+	}
 }

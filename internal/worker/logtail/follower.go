@@ -38,6 +38,9 @@ func FollowAt(ctx context.Context, pace *Pace) context.Context {
 	return context.WithValue(ctx, followerKey{}, &follower{pace: pace})
 }
 
+// Follows reports whether ctx derives from [Follow], as it does when a consumer reads its source.
+func Follows(ctx context.Context) bool { return ctx.Value(followerKey{}) != nil }
+
 func (t *Tail) followerOf(ctx context.Context) *follower {
 	if r, ok := ctx.Value(followerKey{}).(*follower); ok && (r.tail.Load() == t || r.tail.CompareAndSwap(nil, t)) {
 		return r

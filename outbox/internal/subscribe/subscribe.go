@@ -40,6 +40,8 @@ type Status struct {
 	// OnChange, if set, is called when a subscription opens, fails or recovers. Its argument is the error from
 	// [Status.Failure]. It must not call the methods of Status.
 	OnChange func(failure error)
+	// OnTransient, if set, is called for each subscription that is known not to be durable.
+	OnTransient func()
 
 	mu    sync.Mutex
 	links []*link // one for each active call of Run
@@ -101,7 +103,7 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 		}
 	}
 	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
-		monitor := &brokerstatus.Monitor{Report: func(err error) { record(true, err) }}
+		monitor := &brokerstatus.Monitor{Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
 		reported := make(chan struct{})
 		slow := time.AfterFunc(slowAfter, func() { record(false, errSlow); close(reported) })
 		messages, err := open(monitor.Attach(ctx), subscriber, topic)

@@ -1,0 +1,44 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	brokers "github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+)
+
+func TestWrapperThatHidesDurableIsReported(t *testing.T) {
+	t.Parallel()
+	client := brokers.Dial("test", nil, func(context.Context) (brokers.Driver, error) { return nil, errors.New("down") })
+	defer client.Close()
+	type wrapper struct{ message.Subscriber }
+	for name, tt := range map[string]struct {
+		subscriber message.Subscriber
+		warnings   int
+	}{
+		"broker":          {client, 0},
+		"wrapped durable": {wrapper{client.Durable("stock")}, 0},
+		"wrapped broker":  {wrapper{client}, 1},
+	} {
+		var log livetest.LogBuffer
+		pool, err := pgxpool.New(t.Context(), "host=127.0.0.1") // never connects
+		livetest.Check(t, err)
+		defer pool.Close()
+		in, err := New(pool, tt.subscriber, Config{Name: "stock", Topic: topic, Logger: log.Logger()}, recordMessage)
+		livetest.Check(t, err)
+		for range 2 {
+			ctx, cancel := context.WithCancel(t.Context())
+			in.state.broker.OnChange = func(error) { cancel() }
+			in.state.broker.Run(ctx, in.subscriber, topic, nil)
+		}
+		if n := strings.Count(log.String(), "no method Durable"); n != tt.warnings {
+			t.Errorf("%s: got %d warnings, want %d:\n%s", name, n, tt.warnings, &log)
+		}
+	}
+}
