@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/internal/runtime"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -26,7 +27,11 @@ type faultySender struct {
 	inner atomic.Pointer[commands.SagaSender] // of the current manager process
 }
 
-var _ saga.Sender = (*faultySender)(nil)
+var (
+	_ saga.Sender           = (*faultySender)(nil)
+	_ runtime.StagingSender = (*faultySender)(nil)
+	_ runtime.StagingSender = (*commands.SagaSender)(nil)
+)
 
 func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
 

@@ -44,6 +44,9 @@ type Sender interface {
 	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
 }
 
+// StagingSender is implemented by a Sender whose commands a saga can execute as local steps.
+type StagingSender interface{ Staging() *staging.Executor }
+
 // CrashPoint names a point at which a fault can be injected. The type is internal, so only package sagatest can implement prober.
 type CrashPoint string
 
@@ -108,7 +111,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 			sg.machines[v.Machine.Version()] = v.Machine
 		}
 	}
-	if s, ok := sender.(interface{ Staging() *staging.Executor }); ok {
+	if s, ok := sender.(StagingSender); ok {
 		sg.executor = s.Staging()
 	}
 	replies, decode, err := sender.Replies(name)
