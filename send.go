@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/validation"
 	"github.com/daybook-go/daybook/internal/worker/report/endings"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -53,7 +54,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		endings.CountUnknown(&a.tally, err)
 		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
 	}
-	if err := validate(payload); err != nil {
+	if err := validation.CheckCopy(payload); err != nil {
 		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
 	attempt := keydetail.AttemptFrom(ctx)
@@ -121,16 +122,6 @@ func (a *App) payloadOf(command any) any {
 		return v.Elem().Interface()
 	}
 	return command
-}
-
-// validate calls the Validate method of payload or of its pointer, as [bus.Validate] does.
-func validate(payload any) error {
-	pointer := reflect.New(reflect.TypeOf(payload))
-	pointer.Elem().Set(reflect.ValueOf(payload))
-	if v, ok := pointer.Interface().(interface{ Validate() error }); ok {
-		return v.Validate()
-	}
-	return nil
 }
 
 // attributeOutage adds the App's shard to an outage. If the caller is a worker of another App, it also keeps that worker
