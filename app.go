@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/preflight"
@@ -129,6 +130,7 @@ func (a *App) Describe() appview.App {
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
 		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
 		Aggregate: a.findAggregate, Settle: a.settle, CheckReplays: a.checkReplays,
+		Shapes: func() ([]shape.Scope, error) { return scopesOf(a.checks.Release().Shapes(), a.wiring.Mistakes) },
 	}
 }
 

@@ -69,12 +69,16 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 }
 
 // Shapes returns the stored types that the App registers, and any registration mistakes. It does not connect.
-// It exists for daybooktest.CheckShapes, which applications call instead.
-func (a *App) Shapes() ([]shape.Scope, error) {
-	scopes, err := a.checks.Release().Shapes().Scopes()
+//
+// Deprecated: Use daybooktest.CheckShapes.
+func (a *App) Shapes() ([]shape.Scope, error) { return a.Describe().Shapes() }
+
+// scopesOf returns the stored types of a program, with an error that includes its registration mistakes.
+func scopesOf(shapes preflight.Shapes, mistakes []error) ([]shape.Scope, error) {
+	scopes, err := shapes.Scopes()
 	all := make([]shape.Scope, len(scopes))
 	for i, s := range scopes {
 		all[i] = s.Scope
 	}
-	return all, errors.Join(err, errors.Join(a.wiring.Mistakes...))
+	return all, errors.Join(err, errors.Join(mistakes...))
 }

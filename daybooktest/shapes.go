@@ -30,7 +30,7 @@ func CheckShapes(t testing.TB, path string, cfg daybook.Config, register func(*d
 	app := daybook.New(pool, cfg)
 	defer app.Close()
 	register(app)
-	scopes, err := app.Shapes()
+	scopes, err := app.Describe().Shapes()
 	if err != nil {
 		t.Fatal(err)
 	}

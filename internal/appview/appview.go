@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/replaycheck"
 )
@@ -25,6 +26,8 @@ type App struct {
 	Latency *pgsql.Latency
 	// Aggregate returns the aggregate type of a category, if one is registered.
 	Aggregate func(category string) (Aggregate, bool)
+	// Shapes returns the stored types that the App registers, and any registration mistakes. It does not connect.
+	Shapes func() ([]shape.Scope, error)
 	// Settle waits until all work that is due by the App's stopped clock is done, and returns the work that is due next.
 	Settle func(context.Context) (Due, error)
 	// CheckReplays makes the App report its decisions to a checker. The returned function replays the latest events
