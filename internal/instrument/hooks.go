@@ -22,15 +22,10 @@ type Hooks struct {
 	Clock func() time.Time
 }
 
-// Carrier holds the hooks of an App. It brings them to components whose configuration has only an observer.
-type Carrier interface{ TelemetryHooks() *Hooks }
-
-var _ Carrier = (*tee)(nil)
-
-// Of returns the hooks of a [Carrier], or nil for any other value.
-func Of(carrier any) *Hooks {
-	if c, ok := carrier.(Carrier); ok {
-		return c.TelemetryHooks()
+// Of returns the hooks of an observer that comes from [Hooks.Beside], or nil.
+func Of(o eventstore.Observer) *Hooks {
+	if t, ok := o.(*tee); ok {
+		return t.hooks
 	}
 	return nil
 }
@@ -99,8 +94,6 @@ type tee struct {
 	hooks        *Hooks
 	own, metrics observer
 }
-
-func (t *tee) TelemetryHooks() *Hooks { return t.hooks }
 
 // both passes an observation to the same method of both observers.
 func both[O any](t *tee, observe func(observer, O), o O) {
