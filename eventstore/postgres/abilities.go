@@ -31,6 +31,10 @@ func (s *Store) Abilities() *ability.Set {
 // the context of a single caller.
 func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
 	set := ability.New(s)
+	// An App replaces this collector with its own. Without an App, the cache and local steps are off by default.
+	set.Speedups = new(ability.Collector)
+	set.Speedups.Omit(ability.Cache, ability.LocalSteps)
+	set.Speedups.Start(s.cfg.Logger)
 	if s.cfg.DisableGroupCommit {
 		set.Unshared = append(set.Unshared, ability.GroupCommitDisabled)
 	}

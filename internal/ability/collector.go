@@ -18,12 +18,13 @@ var overflow = Off{Subject: "others", Reason: Reason{
 	Remedy: "follow the other remedies, and start again to see the rest",
 }}
 
-// Collector gathers the speed-ups that are off in one App, in bounded memory. The zero value is ready, and safe for
+// Collector gathers the speed-ups that are off in one App or store, in bounded memory. The zero value is ready, and safe for
 // concurrent use.
 type Collector struct {
 	mu      sync.Mutex
 	entries []Off
 	counts  map[Speedup]int
+	omitted []Speedup
 	log     *slog.Logger // nil until Start
 	notify  func()       // nil until Notify
 }
@@ -53,7 +54,7 @@ func (c *Collector) Add(off Off) {
 // insert returns the entry that it has added, if any.
 func (c *Collector) insert(off Off) []Off {
 	count := c.counts[off.Speedup]
-	if count > maxEntries || slices.Contains(c.entries, off) {
+	if count > maxEntries || slices.Contains(c.omitted, off.Speedup) || slices.Contains(c.entries, off) {
 		return nil
 	}
 	if count == maxEntries {
@@ -66,6 +67,15 @@ func (c *Collector) insert(off Off) []Off {
 	c.counts[off.Speedup]++
 	c.entries = append(c.entries, off)
 	return []Off{off}
+}
+
+// Omit drops the entries, also later ones, of speed-ups that the program could not use anyway. Call it before
+// [Collector.Start]. It replaces the list of an earlier call.
+func (c *Collector) Omit(speedups ...Speedup) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.omitted = speedups
+	c.entries = slices.DeleteFunc(c.entries, func(off Off) bool { return slices.Contains(speedups, off.Speedup) })
 }
 
 // Start logs the entries so far, with one line for each speed-up and subject. Calling it again does nothing.

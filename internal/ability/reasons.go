@@ -40,6 +40,3 @@ func none(store any) *Set {
 	s.App.Off = withoutApp
 	return s
 }
-
-// Periods lets a load begin at the current period of its stream.
-const Periods Speedup = "periods"
