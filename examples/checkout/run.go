@@ -185,7 +185,7 @@ var runType = aggregate.Define("checkout_run", func(n int, _ Begun) int { return
 
 // recordStart appends a Begun event. Its version is the number of this run, which makes the order IDs unique.
 func (r *checkoutRun) recordStart(ctx context.Context) error {
-	result, err := aggregate.NewRepository(r.store, runType).Handle(ctx, "all", func(int) ([]Begun, error) {
+	result, err := aggregate.NewRepository(r.app.Store(), runType).Handle(ctx, "all", func(int) ([]Begun, error) {
 		return []Begun{{Orders: len(r.orders), Seed: r.seed}}, nil
 	})
 	r.number = int64(result.Version)
