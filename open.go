@@ -135,6 +135,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 			return err
 		}
 		r.stopReplays = a.checks.WatchReplays(ctx, pool, a.pool)
+		a.reportSpeedups(r.store, pooler, pool.Config())
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
 		return err

@@ -7,7 +7,12 @@ import (
 	"path"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/speedups"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
@@ -106,4 +111,16 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		add(Messaging, relay, err)
 	}
 	return all, errors.Join(errs...)
+}
+
+// reportSpeedups logs the speed-ups that are off, and adds them to the report of the process.
+func (a *App) reportSpeedups(store *postgres.Store, pooler bool, conns *pgxpool.Config) {
+	speedups.Setup{
+		Program: &a.wiring, Bus: a.bus, Middleware: a.cfg.givenMiddleware,
+		Unshared: ability.Of(store).Unshared, OwnHooks: len(a.cfg.Store.Hooks) > 0,
+		LocalBudget: a.cfg.Sagas.LocalBudget, RunsSagas: a.cfg.hasRole(Sagas),
+		Pooler: pooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,
+	}.Explain(&a.speedups)
+	a.speedups.Start(a.cfg.Logger)
+	a.tally.IncludeSpeedups(&a.speedups)
 }

@@ -1,0 +1,124 @@
+// Package speedups explains the speed-ups that a program's registrations, settings and connections turn off. It decides
+// nothing: it asks the functions that the store, the bus and the sagas decide by, and words their answers.
+package speedups
+
+import (
+	"fmt"
+	"path"
+	"reflect"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/wiring"
+)
+
+// Setup holds the choices of one process that speed-ups depend on.
+type Setup struct {
+	Program *wiring.Program
+	Bus     *bus.Bus
+	// Middleware is Config.Middleware as the application gave it.
+	Middleware []bus.Middleware
+	// Unshared says why the store shares no commits. OwnHooks is set if the application gave it hooks.
+	Unshared []ability.Reason
+	OwnHooks bool
+	// LocalBudget is that of the saga manager. It matters only if the process RunsSagas.
+	LocalBudget time.Duration
+	RunsSagas   bool
+	// Pooler is the store's TransactionPooler, whether declared or detected. QueryMode is that of its connections.
+	Pooler    bool
+	QueryMode pgx.QueryExecMode
+}
+
+// Explain adds the speed-ups that are off to c. It leaves out those that the program could not use anyway.
+func (s Setup) Explain(c *ability.Collector) {
+	sagas := s.localSagas()
+	if len(sagas) == 0 {
+		c.Omit(ability.LocalSteps)
+	}
+	for _, off := range slices.Concat(s.sharedCommits(), s.localSteps(sagas), s.omittedOutcomes(), s.connections()) {
+		c.Add(off)
+	}
+}
+
+// ofApp returns an entry for each reason, which concerns the whole App.
+func ofApp(speedup ability.Speedup, reasons ...ability.Reason) (all []ability.Off) {
+	for _, reason := range reasons {
+		all = append(all, ability.Off{Speedup: speedup, Reason: reason})
+	}
+	return all
+}
+
+func (s Setup) sharedCommits() []ability.Off { return ofApp(ability.SharedCommits, s.unshared()...) }
+
+// unshared returns the store's reasons, with the inline projections in place of the hook that runs them.
+func (s Setup) unshared() (reasons []ability.Reason) {
+	for _, reason := range s.Unshared {
+		if reason != ability.AppendHooks || s.OwnHooks {
+			reasons = append(reasons, reason)
+		}
+		if reason != ability.AppendHooks {
+			continue
+		}
+		for _, p := range s.Program.Inline {
+			reasons = append(reasons, ability.Reason{
+				Cause:  fmt.Sprintf("projection %q is inline", p.ConsumerRef().Name),
+				Remedy: "unless the projection must reject appends, give it a new Version without Inline, and read it with a consistency token",
+			})
+		}
+	}
+	return reasons
+}
+
+func (s Setup) omittedOutcomes() []ability.Off {
+	if !slices.ContainsFunc(s.Bus.Types(), func(name string) bool { return s.Bus.RouteInfo(name).Pure }) {
+		return nil
+	}
+	return ofApp(ability.OmittedOutcomes, s.blameMiddleware(conduct.Level.SharesKeys, ability.Reason{
+		Cause:  "might send a command twice, so commands without an idempotency key store an outcome too",
+		Remedy: "do the middleware's work with bus.Authorize, bus.Log, bus.Trace or bus.Admit",
+	})...)
+}
+
+// blameMiddleware returns a copy of reason for each middleware that matches. Its cause begins with the middleware's name.
+func (s Setup) blameMiddleware(matches func(conduct.Level) bool, reason ability.Reason) (all []ability.Reason) {
+	for i, m := range s.Middleware {
+		if matches(conduct.Of(m)) {
+			cause := fmt.Sprintf("Config.Middleware[%d] (%s) %s", i, functionName(m), reason.Cause)
+			all = append(all, ability.Reason{Cause: cause, Remedy: reason.Remedy})
+		}
+	}
+	return all
+}
+
+// functionName returns the name of m's function, without the directory of its package.
+func functionName(m bus.Middleware) string {
+	if conduct.Of(m) != conduct.Unknown { // the function is the wrapper that declares the level
+		return "from package bus"
+	}
+	return path.Base(runtime.FuncForPC(reflect.ValueOf(m).Pointer()).Name())
+}
+
+var behindPooler = ability.Reason{
+	Cause: "the connections go through a pooler that is taken to be in transaction mode",
+	Remedy: "unset Config.Store.TransactionPooler and connect directly or, if the pooler is in session mode, " +
+		"set Config.Store.SessionPooler and skip postgres.AdaptToPooler",
+}
+
+func (s Setup) connections() []ability.Off {
+	switch {
+	case s.Pooler:
+		return slices.Concat(ofApp(ability.Notifications, behindPooler), ofApp(ability.PreparedStatements, behindPooler))
+	case s.QueryMode != pgx.QueryExecModeCacheStatement:
+		return ofApp(ability.PreparedStatements, ability.Reason{
+			Cause:  fmt.Sprintf("the pool's query mode is %q", s.QueryMode),
+			Remedy: "leave default_query_exec_mode at pgx's default, and skip postgres.AdaptToPooler",
+		})
+	}
+	return nil
+}
