@@ -62,14 +62,15 @@ func (a *App) setUpStore(*wiring.Program) error {
 	if wiring.IsNil(wrapper) {
 		return errors.New("Config.ObserveStore: the result is nil: return a wrapper of the argument")
 	}
-	a.store = &observedStore{Store: wrapper, observed: store}
+	a.store = &observedStore{Store: wrapper, Complete: store, observed: store}
 	return nil
 }
 
 // observedStore is the wrapper of Config.ObserveStore, with the declaration that it only observes.
 type observedStore struct {
 	Store
-	observed lazyStore
+	ability.Complete // for a further wrapper that forwards these methods
+	observed         lazyStore
 }
 
 func (o *observedStore) ObservedStore() eventstore.StreamReader { return o.observed }

@@ -30,7 +30,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 		return Receipt{}, stage.ErrDeferred
 	}
 	result, err := c.abilities.Via(stagedAppender{c, s}).Append(ctx, writes...)
-	if err != nil {
+	if err != nil { // the saga resolves an unconfirmed commit itself
 		return Receipt{}, stage.ErrDeferred
 	}
 	if option := keyFromContext(ctx); option != nil {

@@ -81,6 +81,7 @@ func TestOnlyADeclaredWrapperKeepsTheAbilities(t *testing.T) {
 		"embeds an observer":           {struct{ *observer }{&observer{Store: store}}, abilities{foundAtOnce: true}},
 		"embeds an observer's value":   {&struct{ observer }{observer{Store: store}}, abilities{foundAtOnce: true}},
 		"observes an undeclared one":   {&observer{Store: struct{ eventstore.Store }{store}}, abilities{foundAtOnce: true}},
+		"embeds two observers":         {struct{ *observer }{&observer{Store: &observer{Store: store}}}, abilities{foundAtOnce: true}},
 		"embeds nothing":               {forwarder{store}, abilities{}},
 		"embeds a store that is nil":   {struct{ *memory.Store }{}, abilities{tags: true}},
 		"observes a store that is nil": {&observer{}, abilities{}},
@@ -92,6 +93,14 @@ func TestOnlyADeclaredWrapperKeepsTheAbilities(t *testing.T) {
 		if got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
 		}
+	}
+}
+
+func TestObserverInheritsNoAbilityThatBypassesIt(t *testing.T) {
+	t.Parallel()
+	set := ability.Of(&observer{Store: struct{ *memory.Store }{memory.New(memory.Config{})}})
+	if set.Keys.IsOn() || set.Locks.IsOn() {
+		t.Errorf("keys are on: %t, locks: %t; want neither", set.Keys.IsOn(), set.Locks.IsOn())
 	}
 }
 

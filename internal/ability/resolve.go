@@ -38,7 +38,11 @@ func resolve(store any, wrappers int) *Set {
 		if !reflect.ValueOf(s.Store).Comparable() { // it identifies the queues of streams
 			s.Store = store
 		}
-		s.Keys = Optional[eventstore.OnceAppender]{Off: noKeys} // the inner store's would hide appends from the wrapper
+		// These abilities of the inner store would hide appends from the wrapper.
+		s.Keys = Optional[eventstore.OnceAppender]{Off: noKeys}
+		if s.detours == nil {
+			s.Locks = none(store).Locks
+		}
 		s.observer, _ = store.(eventstore.Appender)
 	} else {
 		s = none(store)
@@ -63,7 +67,7 @@ func observed(store any) eventstore.StreamReader {
 	}
 	inner := wrapper.ObservedStore()
 	for _, field := range embedded(reflect.ValueOf(store)) {
-		if hasMethods(field, observingType) && !sameType(field, reflect.ValueOf(inner)) {
+		if hasMethods(field, observingType) && !isSame(field, reflect.ValueOf(inner)) {
 			return nil
 		}
 	}
@@ -77,10 +81,17 @@ func hasMethods(field reflect.Value, methods reflect.Type) bool {
 	return field.Type().Implements(methods) || reflect.PointerTo(field.Type()).Implements(methods)
 }
 
-func sameType(a, b reflect.Value) bool {
+// isSame reports whether a and b are, or point to, the same wrapper. Values that cannot be compared go by their type.
+func isSame(a, b reflect.Value) bool {
 	a = indirect(a)
 	b = indirect(b)
-	return a.IsValid() && b.IsValid() && a.Type() == b.Type()
+	switch {
+	case !a.IsValid() || !b.IsValid() || a.Type() != b.Type():
+		return false
+	case a.CanAddr() && b.CanAddr():
+		return a.Addr().Equal(b.Addr())
+	}
+	return !a.Comparable() || a.Equal(b)
 }
 
 // embedded returns the embedded fields of the struct that v holds or points to.

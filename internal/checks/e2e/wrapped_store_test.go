@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -23,14 +25,17 @@ import (
 // witness is a wrapper that notes the events that it sees stored. It declares nothing.
 type witness struct {
 	daybook.Store
-	mu     sync.Mutex
-	stored []string
+	mu          sync.Mutex
+	stored      []string
+	unconfirmed atomic.Int64
 }
 
 func (w *witness) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	result, err := w.Store.Append(ctx, writes...)
 	if err == nil {
 		w.note(writes)
+	} else if errors.Is(err, eventstore.ErrUnconfirmed) {
+		w.unconfirmed.Add(1)
 	}
 	return result, err
 }
@@ -99,6 +104,7 @@ type narrowObserver struct{ narrowWrapper }
 
 func (o *narrowObserver) ObservedStore() eventstore.StreamReader { return o.next }
 
+// The commit of the third rental fails once, which the wrapper must not take for a success or a conflict.
 func TestObservedStoreKeepsLocalSteps(t *testing.T) {
 	t.Parallel()
 	var w witness
@@ -110,6 +116,15 @@ func TestObservedStoreKeepsLocalSteps(t *testing.T) {
 	r.run()
 	wantLines(t, "states", r.states(), "a completed", "b completed")
 	wantLines(t, "dispatched commands", r.dispatched())
+
+	livetest.Exec(t, r.pool, `CREATE SEQUENCE public.commits;
+		CREATE FUNCTION public.fail_once() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			IF nextval('public.commits') = 1 THEN RAISE serialization_failure; END IF; RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER fail_once AFTER INSERT ON daybook.saga_commands
+			INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION public.fail_once()`)
+	r.send("c", Request{"west", "east"})
+	r.settle()
+	livetest.Eventually(t, "the wrapper has seen the failed commit", func() bool { return w.unconfirmed.Load() > 0 })
 	w.wantSeen(t, r.lines(storedEventIDsSQL))
 }
 
@@ -149,6 +164,9 @@ func TestObservedStoreKeepsTheAbilitiesOfAnApp(t *testing.T) {
 	livetest.Check(t, app.Migrate(t.Context()))
 	ctx := apptest.AddTenant(t, app, "acme")
 
+	if tenant, err := app.Store().(ability.TenantChecker).Tenant(ctx); tenant != "acme" {
+		t.Errorf("got tenant %q and %v from the App's store, want acme", tenant, err)
+	}
 	paid := 0
 	livetest.Eventually(t, "commands on one stream have shared a commit", func() bool {
 		var callers sync.WaitGroup

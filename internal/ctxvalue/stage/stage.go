@@ -27,8 +27,9 @@ type Command struct {
 	// Previous is the value that the preceding command for the same target passed to Append, or nil. The events of that
 	// command are not in the store yet.
 	Previous any
-	// Append hands over the events, and waits until they are committed. Its only error is ErrDeferred. next becomes
-	// Previous for the following command.
+	// Append hands over the events, and waits until they are committed. It returns ErrDeferred, or
+	// [eventstore.ErrUnconfirmed] if the transaction failed with the events in it. next becomes Previous
+	// for the following command.
 	Append func(write eventstore.Write, next any) (eventstore.AppendResult, error)
 	// Stored is set before Append returns a success.
 	Stored atomic.Bool

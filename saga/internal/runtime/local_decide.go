@@ -41,7 +41,8 @@ type localStep struct {
 	// the steps that it comes after, unless they have the same stream.
 	round int
 
-	result *eventstore.AppendResult // set if the transaction has committed the events
+	appended bool                     // the transaction has the events, and is about to commit
+	result   *eventstore.AppendResult // set if the transaction has committed the events
 }
 
 // decider runs the deciding phase of one transaction.
@@ -170,8 +171,11 @@ func (d *decider) start(step *localStep) {
 		}
 		step.decided, step.write, step.state = true, write, state
 		report()
-		if <-ended; step.result == nil {
+		if <-ended; !step.appended {
 			return eventstore.AppendResult{}, stage.ErrDeferred
+		}
+		if step.result == nil {
+			return eventstore.AppendResult{}, eventstore.ErrUnconfirmed
 		}
 		staged.Stored.Store(true)
 		return *step.result, nil

@@ -331,6 +331,9 @@ func (a *stepAppend) adopt() {
 	}
 	t.counts[Local] += int64(len(a.steps))
 	t.appended = a
+	for _, s := range a.steps {
+		s.appended = true
+	}
 }
 
 // committed releases the handlers of the steps with their result, and wakes the readers of the log.
