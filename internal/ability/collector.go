@@ -26,7 +26,6 @@ type Collector struct {
 	counts  map[Speedup]int
 	omitted []Speedup
 	log     *slog.Logger // nil until Start
-	notify  func()       // nil until Notify
 }
 
 // Add records a speed-up that is off. It ignores an entry without a reason, and one that it already has. After
@@ -41,13 +40,9 @@ func (c *Collector) Add(off Off) {
 	c.mu.Lock()
 	added := c.insert(off)
 	log := c.log
-	notify := c.notify
 	c.mu.Unlock()
 	if log != nil {
 		logLines(log, added)
-	}
-	if notify != nil && len(added) > 0 {
-		notify()
 	}
 }
 
@@ -88,17 +83,6 @@ func (c *Collector) Start(log *slog.Logger) {
 	}
 	c.mu.Unlock()
 	logLines(log, unlogged)
-}
-
-// Notify makes c call f after each new entry, and at once if it has entries. f replaces the function of an earlier call.
-func (c *Collector) Notify(f func()) {
-	c.mu.Lock()
-	c.notify = f
-	hasEntries := len(c.entries) > 0
-	c.mu.Unlock()
-	if hasEntries {
-		f()
-	}
 }
 
 // List returns the entries, in the order in which they were added.

@@ -37,7 +37,7 @@ const shared = "shared"
 
 // testedWithoutApp lists the packages that App passes values to. The layers keep them from importing the root package, and
 // their tests must not import it either.
-var testedWithoutApp = []string{"internal/ability", "internal/preflight", "internal/wiring"}
+var testedWithoutApp = []string{"internal/ability", "internal/preflight", "internal/speedups", "internal/wiring"}
 
 // neverReach lists the dependencies that a package must not have, directly or indirectly.
 var neverReach = []struct{ pkg, prefix, why string }{

@@ -232,12 +232,10 @@ func TestStatusHasTheSpeedupsOfLiveProcesses(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		role daybook.Role
-		runs bool
 		want []ability.Speedup
 	}{
-		"workers":     {daybook.Workers, true, []ability.Speedup{ability.LocalSteps, ability.SharedCommits}},
-		"API":         {daybook.API, true, []ability.Speedup{ability.SharedCommits}},
-		"without Run": {daybook.API, false, []ability.Speedup{ability.SharedCommits}},
+		"workers": {daybook.Workers, []ability.Speedup{ability.LocalSteps, ability.SharedCommits}},
+		"API":     {daybook.API, []ability.Speedup{ability.SharedCommits}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -247,9 +245,7 @@ func TestStatusHasTheSpeedupsOfLiveProcesses(t *testing.T) {
 			choices.Strict = true
 			choices.Store.DisableGroupCommit = true
 			app, _ := choices.open(t)
-			if tc.runs {
-				livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
-			}
+			livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 			wantOff := func(want []ability.Speedup) {
 				t.Helper()
 				reading, err := new(overview.Monitor).Read(t.Context(), pool, "daybook")

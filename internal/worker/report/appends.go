@@ -30,7 +30,7 @@ type Appends struct {
 	Logger *slog.Logger
 	// ProbeSQL makes the writes that every append makes, and rolls them back.
 	ProbeSQL string
-	// Join returns the reporter to use while work fails or a speed-up is off, unless [Appends.AddTo] has set one.
+	// Join returns the reporter to use while work fails, unless [Appends.AddTo] has set one.
 	Join func(context.Context) (r *Reporter, leave func())
 
 	tally   *Tally
@@ -52,13 +52,13 @@ func (a *Appends) Count(ctx context.Context) {
 	if a.tally, a.inApp = ctx.Value(tallyKey{}).(*Tally); !a.inApp {
 		a.tally = new(Tally)
 	}
-	a.tally.callOnNews(a.startWatch)
+	a.tally.callOnFault(a.startWatch)
 }
 
-// needsReport reports whether a process that has no report should start one: a speed-up is off, or work fails often enough.
-// The timeouts of a store without an App start no background work.
+// needsReport reports whether work fails often enough to start a report in a process that has none. The timeouts of a
+// store without an App start no background work.
 func (a *Appends) needsReport() bool {
-	return len(a.tally.speedupsOff()) > 0 || slices.ContainsFunc(a.tally.Results(), func(r Result) bool {
+	return slices.ContainsFunc(a.tally.Results(), func(r Result) bool {
 		return r.Trouble != nil && r.Trouble.Significant() && (a.inApp || r.Trouble.Failed >= minFaults && r.LastError.Cause != DatabaseUnavailable)
 	})
 }
@@ -119,8 +119,7 @@ func (a *Appends) startWatch() {
 	}
 }
 
-// watch probes until the failure or ctx ends. In a process that has no report, it runs one while work fails or a
-// speed-up is off.
+// watch probes until the failure or ctx ends. In a process that has no report, it runs one while work fails.
 func (a *Appends) watch(ctx context.Context) {
 	for joined, needed := false, true; needed && backoff.Sleep(ctx, probeEvery); {
 		failing := a.Check(ctx).Failing()

@@ -6,12 +6,9 @@ import (
 	"github.com/daybook-go/daybook/internal/ability"
 )
 
-// IncludeSpeedups adds the entries of c, also later ones, to the report that has the results of t. Call it once the store
-// that counts in t is open. If the process has no report, the first entry starts one.
-func (t *Tally) IncludeSpeedups(c *ability.Collector) {
-	t.speedups.Store(c)
-	c.Notify(t.askForReport)
-}
+// IncludeSpeedups adds the entries of c, also later ones, to the report that has the results of t. They start no report:
+// a script would then count as a running process, and make statements of its own.
+func (t *Tally) IncludeSpeedups(c *ability.Collector) { t.speedups.Store(c) }
 
 func (t *Tally) speedupsOff() []ability.Off {
 	if c := t.speedups.Load(); c != nil {

@@ -20,7 +20,7 @@ const maxWork, otherWork = 1000, "(other)"
 type Tally struct {
 	mu       sync.RWMutex
 	counters map[Work]*counter
-	onNews   func()
+	onFault  func()
 	speedups atomic.Pointer[ability.Collector] // nil outside an App
 }
 
@@ -64,15 +64,12 @@ func (c Call) End(e Ending, err error) {
 		fault = c.describe(TimedOut, err)
 	}
 	c.counter.end(c.began, time.Now(), e, fault)
-	if fault != nil {
-		c.tally.askForReport()
+	if fault == nil {
+		return
 	}
-}
-
-func (t *Tally) askForReport() {
-	t.mu.RLock()
-	notify := t.onNews
-	t.mu.RUnlock()
+	c.tally.mu.RLock()
+	notify := c.tally.onFault
+	c.tally.mu.RUnlock()
 	if notify != nil {
 		notify()
 	}
@@ -135,11 +132,11 @@ func (t *Tally) resultsAt(now time.Time) (all []Result) {
 	return all
 }
 
-// callOnNews makes t call notify after each fault, and for each speed-up that is off.
-func (t *Tally) callOnNews(notify func()) {
+// callOnFault makes t call notify after each fault.
+func (t *Tally) callOnFault(notify func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.onNews = notify
+	t.onFault = notify
 }
 
 type tallyKey struct{}
