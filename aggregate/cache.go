@@ -254,7 +254,7 @@ func (r *repository) resume(ctx context.Context, stream eventstore.StreamID, fro
 
 // cacheLoaded caches a loaded state. Call it before a caller or a decision receives the state.
 func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
-	if r.cache == nil || l.version == 0 || l.resumePoint != nil {
+	if r.cache == nil || l.version == 0 || l.resumePoint != nil || r.missesErasures() {
 		return
 	}
 	point, ok := r.newResumePoint(*l)
@@ -286,7 +286,7 @@ func (m *member) copyCommitted() (stateCopy, bool) {
 // command, and the next load folds the command's events.
 func (m *member) cacheCommitted() {
 	r := m.repository
-	if r.cache == nil {
+	if r.cache == nil || r.missesErasures() {
 		return
 	}
 	copied, ok := m.copyCommitted()

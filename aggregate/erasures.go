@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -32,10 +33,24 @@ func (e *erasureTracker) applies() bool { return e.personal || e.untagged.Load()
 
 // noteFolded starts the counting if an event has encrypted values although its type has lost the tags. States from
 // before have the count 0, which is current only in a tenant without erasures.
-func (e *erasureTracker) noteFolded(data []byte) {
-	if !e.applies() && personal.IsEnvelope(data) {
-		e.untagged.Store(true)
+func (r *repository) noteFolded(data []byte) {
+	if r.erasures.applies() || !personal.IsEnvelope(data) {
+		return
 	}
+	if first := !r.erasures.untagged.Swap(true); first && r.missesErasures() && (r.cache != nil || r.snapshots != nil) {
+		r.logger().Warn("aggregate: the cache and snapshots are off", "category", r.typ.category, "error", r.missedErasuresError().Error())
+	}
+}
+
+// missesErasures reports whether states may hold personal values, and the store cannot say when those are erased. The
+// repository then neither keeps a state nor uses a kept one.
+func (r *repository) missesErasures() bool {
+	return r.erasures.untagged.Load() && !r.abilities.Erasures.IsOn()
+}
+
+func (r *repository) missedErasuresError() error {
+	return fmt.Errorf("stored events have personal fields, which a kept state would retain after an erasure, because %T has no method Erasures: %s",
+		r.store, r.abilities.Erasures.Off.Remedy)
 }
 
 // countErasures returns the erasure count of a stream's tenant, or that of a store without tenants. stream is a stored

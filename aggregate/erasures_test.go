@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -123,4 +124,39 @@ func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
 		}
 	}()
 	aggregate.NewRepository(struct{ aggregate.Store }{store}, store.people(), aggregate.WithCache(1<<20))
+}
+
+func TestFormerlyPersonalFieldsAreNotKeptWithoutTheErasureCount(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	store := &erasingStore{Store: memory.New(memory.Config{})}
+	must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
+		return []personNamed{{"1", "Ann"}}, nil
+	}))
+	type untagged struct{ ID, Name string }
+	people := aggregate.Define("person", func(uint64, untagged) uint64 { return store.erasures },
+		eventstore.NewCatalog(eventstore.TypeOf[untagged]("person.named")))
+	var log strings.Builder
+	policy := snapshot.Every(1)
+	policy.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	repo := aggregate.NewRepository(struct{ aggregate.Store }{store}, people, aggregate.WithCache(1<<20), aggregate.WithSnapshots(store.Snapshots(), policy))
+	must[aggregate.Result[uint64]](t)(repo.Handle(ctx, "1", func(uint64) ([]untagged, error) { return []untagged{{ID: "1"}}, nil }))
+	if err := repo.Snapshots().Drain(ctx); err != nil {
+		t.Fatal(err)
+	}
+
+	store.erasures++
+	if got, err := repo.Load(ctx, "1"); got.State != 1 || err != nil {
+		t.Errorf("the state was folded at %d erasures, %v, want 1", got.State, err)
+	}
+	if n, err := store.Snapshots().DeleteCategory(ctx, "person"); n != 0 || err != nil {
+		t.Errorf("%d snapshots, %v, want none", n, err)
+	}
+	const cause = "has no method Erasures"
+	if err := repo.Snapshots().Rebuild(ctx, "1"); err == nil || !strings.Contains(err.Error(), cause) {
+		t.Errorf("Rebuild: got %v, want an error about Erasures", err)
+	}
+	if strings.Count(log.String(), cause) != 1 {
+		t.Errorf("got the log %q, want one warning about Erasures", log.String())
+	}
 }

@@ -162,6 +162,7 @@ func (r *repository) read(ctx context.Context, stream eventstore.StreamID) (stat
 		return state, err
 	}
 	generation, eventsOnly := r.generations.begin(stream)
+	eventsOnly = eventsOnly || r.missesErasures()
 	if r.cache != nil && !eventsOnly {
 		if from, ok := r.cache.get(stream); ok {
 			from.generation = generation // the entry has survived all drops so far
@@ -360,7 +361,7 @@ func (r *repository) foldOne(state *loaded, stream eventstore.StreamID, recorded
 		}
 	}
 	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)
-	r.erasures.noteFolded(recorded.Data)
+	r.noteFolded(recorded.Data)
 	state.checkable = false
 	state.folded++
 	if r.snapshots != nil && state.snapshotAt.IsZero() {

@@ -178,7 +178,7 @@ func (r *repository) fromSnapshot(
 // takeSnapshot encodes and enqueues a snapshot after a command, if one is due. It encodes synchronously, before the
 // caller can modify the state. The command has already committed, so failures are only logged and observed.
 func (r *repository) takeSnapshot(ctx context.Context, stream eventstore.StreamID, base loaded, pending []eventstore.EventData, state func() (stateBox, error)) {
-	if r.snapshots == nil {
+	if r.snapshots == nil || r.missesErasures() {
 		return
 	}
 	s, start := r.snapshots, time.Now()
@@ -283,6 +283,9 @@ func (r *repository) storeSnapshot(job snapshotJob) (ok bool) {
 
 func (r *repository) saveSnapshot(ctx context.Context, job snapshotJob) (err error) {
 	defer recoverAs(&err, "store snapshot")
+	if r.missesErasures() {
+		return r.missedErasuresError()
+	}
 	// The append does not return a position per stream, so read the last event back.
 	var last eventstore.RecordedEvent
 	for last, err = range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {

@@ -70,15 +70,18 @@ func (r *repository) reportUncached(err error) {
 	if !r.cache.requested {
 		return
 	}
-	logger := slog.Default()
-	if r.snapshots != nil {
-		logger = r.snapshots.policy.Logger
-	}
-	logger.Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
+	r.logger().Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
 }
 
 func (r *repository) reportOff(store *ability.Set, speedup ability.Speedup, reason ability.Reason) {
 	if store.Speedups != nil {
 		store.Speedups.Add(ability.Off{Speedup: speedup, Subject: fmt.Sprintf("aggregate %q", r.typ.category), Reason: reason})
 	}
+}
+
+func (r *repository) logger() *slog.Logger {
+	if r.snapshots != nil {
+		return r.snapshots.policy.Logger
+	}
+	return slog.Default()
 }
