@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
@@ -69,6 +70,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 		return Result[stateBox]{}, wrapStoreError("handle "+r.typ.stream(id).String(), err)
 	}
 	readtoken.NoteCurrent(ctx)
+	ctx = copies.Without(ctx)
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)
 	c := command{

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/streamfold"
 )
 
@@ -87,6 +88,7 @@ func (r *repository) dropAllSnapshots(ctx context.Context) error {
 }
 
 func (r *repository) rebuildSnapshot(ctx context.Context, id string) error {
+	ctx = copies.Without(ctx)
 	stream, err := r.stream(ctx, id)
 	if err != nil {
 		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.stream(id), err)

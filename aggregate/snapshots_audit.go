@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -146,6 +147,7 @@ func (r *repository) auditSnapshots(ctx context.Context, ids []string) (stale bo
 	if r.snapshots == nil {
 		return false, nil
 	}
+	ctx = copies.Without(ctx)
 	tenant, err := r.abilities.Tenant(ctx)
 	if err != nil && !errors.Is(err, eventstore.ErrNoTenant) { // without a tenant, ids are the stored ones
 		return false, fmt.Errorf("aggregate: audit the snapshots of %q: %w", r.typ.category, err)

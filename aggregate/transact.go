@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -111,6 +112,8 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 		return Receipt{}, wrapStoreError("transact", err)
 	}
 	readtoken.NoteCurrent(ctx)
+	handler := copies.From(ctx)
+	ctx = copies.Without(ctx)
 	c := command{store: store, abilities: abilities, tenant: tenant, operation: "transact", name: "transact", run: run}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
@@ -128,6 +131,9 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	receipt, err := c.execute(ctx)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
+	if handler != nil && c.work != nil && !c.work.hasEvents() { // the handler may have used it to read
+		handler.NoteUntraced()
+	}
 	return receipt, err
 }
 

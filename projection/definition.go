@@ -179,8 +179,8 @@ func (x *extended) define() (*definition, error) {
 	d := &definition{
 		ref: x.ConsumerRef(), types: s.Types, fingerprint: versions.Handlers, setup: s.Setup, segments: 1, manual: s.ManualSwitch,
 		tables: s.Tables, shape: s.Shape, ordered: true, subject: s.Subject,
-		bind: func(b versions.Build, _ *pgxpool.Pool) consumer.Applier {
-			return s.Bind(b.Storage(), b.Role == versions.Active)
+		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier {
+			return s.Bind(b.Storage(), b.Role == versions.Active, background)
 		},
 	}
 	if s.Bulk != nil {

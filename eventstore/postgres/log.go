@@ -114,7 +114,7 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 	if s.tenantOf(ctx) != "" {
 		return s.ReadTenant(ctx, after, f)
 	}
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
+	return noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := f.Validate(); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return
@@ -146,7 +146,7 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 			}
 			after = page.Through
 		}
-	}
+	})
 }
 
 func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error) {

@@ -31,7 +31,7 @@ func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r ev
 	if fetched.Events != nil {
 		return fetched.Events
 	}
-	return s.readFrom(ctx, s.source(ctx), stream, r, s)
+	return noteEvents(ctx, s.readFrom(ctx, s.source(ctx), stream, r, s))
 }
 
 // ReadStream reads one stream in the transaction, including its uncommitted appends.
@@ -39,7 +39,7 @@ func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r 
 	if err := cmp.Or(t.abortCause(), t.store.checkStream(ctx, stream)); err != nil {
 		return failedRead(err)
 	}
-	return t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t)
+	return noteEvents(ctx, t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t))
 }
 
 func failedRead(err error) iter.Seq2[eventstore.RecordedEvent, error] {

@@ -57,7 +57,8 @@ func (s *Snapshots) Load(
 	if err != nil {
 		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, s.store.appends.RecordLoad(markOutage(err)))
 	}
-	return snap, events, nil
+	noteSnapshot(ctx, snap)
+	return snap, noteEvents(ctx, events), nil
 }
 
 // batch starts a batch that has the store's settings, also behind a pooler.

@@ -41,7 +41,7 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 		return pgsql.SendBetween(ctx, s.pool, "SELECT "+pgsql.IndexScansSQL+", "+pgsql.CustomPlansSQL, b)
 	})
 	log := eventlog.Reader{DB: planned, Schema: s.cfg.Schema}
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
+	return noteEvents(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		tenant, err := s.Tenant(ctx)
 		if err := cmp.Or(err, f.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
@@ -61,11 +61,13 @@ func (s *Store) ReadTenant(ctx context.Context, after eventstore.Position, f eve
 				return
 			}
 		}
-	}
+	})
 }
 
+// confinePage returns the part of a page that ctx may see, and notes it as read.
 func (s *Store) confinePage(ctx context.Context, page eventstore.Page) (_ eventstore.Page, err error) {
 	page.Events, err = confine(ctx, s, page.Events, func(e *eventstore.RecordedEvent) *eventstore.EventData { return &e.EventData })
+	notePage(ctx, page)
 	return page, err
 }
 

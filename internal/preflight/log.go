@@ -41,13 +41,17 @@ func (c *Checker) ReportUncheckedDuplicate(operation string) {
 	c.log.once(found)
 }
 
-// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not accepted.
-func (c *Checker) ReportRemains(status erasure.Status, result string) (err error) {
-	found := status.Findings()
+// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are neither
+// accepted nor a guess.
+func (c *Checker) ReportRemains(status erasure.Status, result string) error {
+	return c.reportRemains(status.Findings(), result)
+}
+
+func (c *Checker) reportRemains(found []Finding, result string) (err error) {
 	finding.Accept(found, c.release.Accept)
 	c.log.once(found)
 	for _, f := range found {
-		if c.release.Strict && !f.Accepted {
+		if c.release.Strict && !f.Accepted && !f.Guess {
 			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
 		}
 	}

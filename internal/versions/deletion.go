@@ -13,8 +13,8 @@ import (
 // projection after it, because OnForget expects a person. A build that cannot be rebuilt does not hold up the deletion,
 // but is marked as unchecked.
 
-// StreamSource is a placeholder in the list of projections that a handler reads. It means that the handler loads
-// aggregates of the category.
+// StreamSource is a placeholder in the list of projections that a handler reads. It means that the handler reads
+// aggregates or events of the category.
 func StreamSource(category string) string { return "(" + category + " streams)" }
 
 // SawDeletedSQL is true if build v, whose row in consumers is c, may have applied an event that deletion e has removed.

@@ -49,8 +49,8 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method s
 	return err
 }
 
-// AggregateSource is a placeholder in the list of projections that a handler reads. It means that the handler loads
-// aggregates that have personal fields.
+// AggregateSource is a placeholder in the list of projections that a handler reads. It means that the handler reads
+// aggregates or events that have personal fields.
 const AggregateSource = "(aggregates)"
 
 // RecordSources records projections that the handlers of a version read, and whether the handlers write outside their
@@ -125,7 +125,8 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
                UNION SELECT r.consumer FROM {schema}.projection_versions r JOIN unclean n ON n.consumer = ANY (r.sources))
              TABLE unclean)) END) u
  WHERE e.subject = ANY ($1::text[]) AND k.had_key
- UNION ALL`+uncheckedByDeletionSQL, subjects)
+ UNION ALL`+uncheckedByDeletionSQL+`
+ UNION ALL`+untracedSQL, subjects)
 }
 
 // hasUntaggedMessagesSQL is true if the outbox has a message without personal fields that can concern the subjects $1.
@@ -330,7 +331,7 @@ func emptyBuild(ctx context.Context, tx pgx.Tx, b Build) error {
 const unmarkSQL = `
 DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
  WHERE m.consumer = $1 AND m.version = $2 AND v.consumer = $1 AND v.version = $2
-   AND NOT ((v.writes_outside OR v.on_erasure = '` + EraseExceptEffects + `')
+   AND NOT ((v.writes_outside OR v.on_erasure = '` + EraseExceptEffects + `' OR ` + untracedWindowSQL + `)
             AND EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = m.subject AND e.completed_at IS NOT NULL))`
 
 // inheritMarks replaces the erasure marks of the active version with those of its shadow, whose rows it has received.

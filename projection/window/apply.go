@@ -34,6 +34,7 @@ type applier[S any] struct {
 	tenantSQL   *statements // replaces statements in a store with tenants
 	tenant      string      // the owner of all items, or empty
 	callsOnFire bool
+	reads       *fireReads
 }
 
 // statements holds the SQL of one build.
@@ -351,7 +352,8 @@ func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	session, ctx, guarded := handlertx.Open(tenancy.AsWorker(ctx, a.tenant), handlertx.NewTap(tx), "")
+	tap := handlertx.NewTap(tx)
+	session, ctx, guarded := handlertx.Open(tenancy.AsWorker(ctx, a.tenant), tap, "")
 	session.Confine(handlertx.Scope{Tenant: a.tenant, Tables: []string{a.rowSQL.Quoted}})
 	if err = a.spec.OnFire(ctx, guarded, row); err == nil {
 		session.Release()
@@ -362,5 +364,8 @@ func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err
 	if err != nil {
 		return fmt.Errorf("window: OnFire: %w", err)
 	}
-	return consumer.CheckOpen(tx)
+	if err := consumer.CheckOpen(tx); err != nil {
+		return err
+	}
+	return a.reads.record(ctx, tap)
 }

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -55,7 +57,11 @@ func New[S any](cfg Config[S]) *View[S] {
 	x := extension.Spec{
 		Name: cfg.Name, Version: cfg.Version, StoreSchema: cfg.StoreSchema, Events: cfg.Events, ManualSwitch: cfg.ManualSwitch,
 		Tables: []string{cfg.Name, cfg.Name + lateSuffix}, Setup: v.setup, Subject: v.subject, Err: errors.Join(configErr, rowsErr, lateErr),
-		Bind: func(schema string, active bool) consumer.Applier { return v.bind(schema, active) },
+		Bind: func(schema string, active bool, background *pgxpool.Pool) consumer.Applier {
+			bound := v.bind(schema, active)
+			bound.reads = newFireReads(registry.Ref(v.ConsumerRef()), background)
+			return bound
+		},
 	}
 	if cfg.OnFire == nil {
 		x.Bulk = func(schema string) consumer.Bulk { return &bulk[S]{plan: plan[S]{applier: v.bind(schema, false)}} }

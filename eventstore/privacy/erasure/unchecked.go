@@ -24,11 +24,15 @@ var uncheckedSQL = `
         UNION ALL
         SELECT e.subject, substring(id FROM ' (.*)'), 1, split_part(id, ' ', 1) FROM {schema}.erasures e, LATERAL (` + versions.CarriedSQL + `) carried) m
   JOIN {schema}.erasures e USING (subject),
-       LATERAL (SELECT CASE WHEN ` + control.IsRemovalSQL + ` THEN 'tenant' WHEN ` + control.IsDeletionSQL + ` THEN 'stream' ELSE '' END AS deletion) k
+       LATERAL (SELECT CASE WHEN ` + control.IsRemovalSQL + ` THEN 'tenant' WHEN ` + control.IsDeletionSQL + ` THEN 'stream' ELSE '' END AS deletion,
+                       ` + versions.IsUntracedSQL + ` AS untraced) k
  WHERE e.completed_at IS NOT NULL`
 
 // uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
-func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string) finding.Finding {
+func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string, untraced bool) finding.Finding {
+	if untraced {
+		return untracedFinding(kind, ref, deletion)
+	}
 	if deletion != "" {
 		return deletionFinding(kind, ref, deletion)
 	}
@@ -49,6 +53,18 @@ func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string) fin
 	default:
 		f.Cause = fmt.Sprintf("consumer %q has copied a personal value to an untagged field of a saga state or command", ref.Name)
 		f.Remedy = "tag the field that its worker's log names; the copies remain until their instances and commands are deleted"
+	}
+	return f
+}
+
+// untracedFinding returns the finding for a projection or window that is not known to have read the erased data.
+func untracedFinding(kind registry.Kind, ref registry.Ref, deletion string) finding.Finding {
+	f := uncheckedFinding(kind, ref, deletion, false)
+	f.Guess = true
+	if kind == registry.Projection {
+		f.Cause = fmt.Sprintf("projection %s may hold data of a deleted %s, because its handlers read in a unit of work, "+
+			"or can run under a role that may not record their reads", ref, deletion)
+		f.Remedy = "delete any such data there, then accept this finding; read with Repository.Load, and give every role the rights of `daybook grants`"
 	}
 	return f
 }
@@ -74,9 +90,10 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	var subject, deletion string
 	var kind registry.Kind
 	var ref registry.Ref
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, m.kind, consumer, "+registry.NumberSQL("version")+", k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
-	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion))
+	var untraced bool
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, m.kind, consumer, "+registry.NumberSQL("version")+", k.deletion, k.untraced"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion, &untraced}, func() error {
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion, untraced))
 		return nil
 	}); err != nil {
 		return err
@@ -163,9 +180,10 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	var deletion string
 	var kind registry.Kind
 	var ref registry.Ref
-	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT m.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
-	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
-		found = append(found, uncheckedFinding(kind, ref, deletion))
+	var untraced bool
+	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT m.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion, bool_and(k.untraced)"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
+	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion, &untraced}, func() error {
+		found = append(found, uncheckedFinding(kind, ref, deletion, untraced))
 		return nil
 	})
 	return found, err

@@ -8,6 +8,8 @@ import "context"
 type Recorder interface {
 	// NoteStream records a read of a stream of the category, and whether that may have personal fields.
 	NoteStream(category string, personal bool)
+	// NoteUntraced records a read that a rebuild would not repeat.
+	NoteUntraced()
 }
 
 type key struct{}
@@ -21,7 +23,8 @@ func From(ctx context.Context) Recorder {
 	return r
 }
 
-// Without returns the context for a command. Its reads do not count, because a rebuild executes no commands.
+// Without returns the context for reads that do not count: those whose result the handler does not see, and those of a
+// command, because a rebuild executes no commands.
 func Without(ctx context.Context) context.Context {
 	if From(ctx) == nil {
 		return ctx

@@ -54,3 +54,12 @@ func (r Right) Held(ctx context.Context, db pgsql.DB, store string) (held bool, 
 	err = db.QueryRow(ctx, pgsql.Expand("SELECT ("+string(r)+") IS TRUE", store)).Scan(&held)
 	return held, err
 }
+
+// LacksRecordSourcesSQL is true if some role can run a projection's handlers without [RecordSources]. inline is the
+// condition that appends run them, and not workers.
+func LacksRecordSourcesSQL(inline string) string {
+	return `EXISTS (SELECT FROM pg_roles r WHERE r.rolcanlogin
+   AND NOT has_table_privilege(r.oid, to_regclass('{schema}.projection_versions'), 'UPDATE')
+   AND CASE WHEN ` + inline + ` THEN has_table_privilege(r.oid, to_regclass('{schema}.events'), 'INSERT')
+            ELSE has_table_privilege(r.oid, to_regclass('{schema}.segments'), 'UPDATE') END)`
+}

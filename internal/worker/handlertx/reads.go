@@ -31,9 +31,12 @@ type Reads struct {
 	Ref    registry.Ref
 	Inline bool
 	Tables bool // the projection declares its tables
+	// Untraced is set for code that a rebuild does not run. Its sources are recorded as [versions.UntracedSource].
+	Untraced bool
 
 	mu                      sync.Mutex
-	known                   map[uint64]bool // hashes of statements and sources
+	known                   map[uint64]bool // hashes of statements
+	knownSources            map[string]bool
 	inspectedAt, recordedAt time.Time
 }
 
@@ -53,6 +56,9 @@ func (s *Session) NoteStream(category string, personal bool) {
 	s.noteSource(versions.StreamSource(category))
 }
 
+// NoteUntraced implements [copies.Recorder].
+func (s *Session) NoteUntraced() { s.noteSource(versions.UntracedSource) }
+
 func (s *Session) noteSource(source string) {
 	if t, ok := s.tx.(*Tap); ok {
 		t.mu.Lock()
@@ -67,26 +73,30 @@ func (s *Session) noteSource(source string) {
 // inline projection, db is the batch's transaction.
 func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	t.mu.Lock()
-	sources := slices.Clone(t.sources)
+	noted := slices.Clone(t.sources)
 	t.mu.Unlock()
-	unknown := r.unknown(slices.AppendSeq(slices.Clone(sources), maps.Keys(t.statements)))
-	if len(unknown) == 0 {
+	unknown := r.unknown(slices.Collect(maps.Keys(t.statements)))
+	if len(unknown) == 0 && r.knowsAll(noted) {
 		return nil
 	}
 	// Do not record aggregate loads for a projection that is inline or has no Tables. Such a projection cannot be
-	// rebuilt, so every erasure would wait for an operator, although most loads copy no personal data.
-	sources = slices.DeleteFunc(sources, func(s string) bool {
+	// rebuilt, so every erasure would wait for an operator, although most loads copy no personal data. An erasure lists
+	// it as unchecked instead.
+	sources := slices.DeleteFunc(slices.Clone(noted), func(s string) bool {
 		return s == r.Ref.Name || s == versions.AggregateSource && (r.Inline || !r.Tables)
 	})
 	locked, writesOutside, err := r.inspect(ctx, t)
 	var recorded bool
 	if sources = append(sources, locked...); err == nil && (len(sources) > 0 || writesOutside) {
+		if r.Untraced {
+			sources = []string{versions.UntracedSource}
+		}
 		recorded, err = versions.RecordSources(ctx, db, r.Ref, sources, writesOutside)
 	}
 	if err != nil { // no event is at fault
 		return fmt.Errorf("%w: record the tables that projection %s reads: %v", eventstore.ErrBusy, r.Ref, err)
 	}
-	r.remember(unknown, recorded)
+	r.remember(unknown, noted, recorded)
 	return nil
 }
 
@@ -106,7 +116,14 @@ func (r *Reads) unknown(texts []string) (hashes []uint64) {
 	return hashes
 }
 
-func (r *Reads) remember(hashes []uint64, recorded bool) {
+// knowsAll reports whether all sources are recorded. maxKnown does not apply, because a source may be read only once.
+func (r *Reads) knowsAll(sources []string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !slices.ContainsFunc(sources, func(source string) bool { return !r.knownSources[source] })
+}
+
+func (r *Reads) remember(hashes []uint64, sources []string, recorded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.inspectedAt = time.Now(); recorded {
@@ -117,6 +134,10 @@ func (r *Reads) remember(hashes []uint64, recorded bool) {
 	}
 	if r.known == nil {
 		r.known = map[uint64]bool{}
+		r.knownSources = map[string]bool{}
+	}
+	for _, source := range sources {
+		r.knownSources[source] = true
 	}
 	for _, h := range hashes[:min(len(hashes), maxKnown-len(r.known))] {
 		r.known[h] = true

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -29,8 +30,9 @@ type Spec struct {
 	Types []string
 	// Shape lists the properties that cannot change within a version.
 	Shape []string
-	// Bind and Bulk apply events to the tables of one build. Bulk may be nil.
-	Bind func(schema string, active bool) consumer.Applier
+	// Bind and Bulk apply events to the tables of one build. Bulk may be nil. background is a pool apart from that of
+	// the batches, or nil.
+	Bind func(schema string, active bool, background *pgxpool.Pool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
 	// Subject describes the projection for the consistency checks of an App. projection.Inspect fills in Ref, Types and
 	// Personal.
