@@ -19,7 +19,7 @@ import (
 // erasure that was interrupted. Calling Forget again repeats an outdated erasure; see [erasure.Erasures.Forget].
 //
 // The status lists any values that remain and any places that could not be checked. Both are also logged as findings.
-// With Config.Strict, they cause an error that matches [ErrFinding], unless Config.Accept lists them.
+// With Config.Strict, they cause an error that matches [ErrFinding], unless Config.Accept lists them or they are a guess.
 func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasure.Status, error) {
 	tenant, err := a.erasingTenant(ctx)
 	if err != nil {
@@ -29,7 +29,7 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
-	return status, a.checks.ReportRemains(status, fmt.Sprintf("subject %q is forgotten", subject))
+	return a.checks.FinishErasure(ctx, status, fmt.Sprintf("subject %q is forgotten", subject))
 }
 
 // erasingTenant returns the tenant of ctx, or "" without [Config.Tenants]. The erasure checks its state.
@@ -64,7 +64,7 @@ func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, acto
 	if err != nil {
 		return status, err
 	}
-	return status, a.checks.ReportRemains(status, fmt.Sprintf("stream %q is deleted", stream))
+	return a.checks.FinishErasure(ctx, status, fmt.Sprintf("stream %q is deleted", stream))
 }
 
 // Erasures returns the API that starts, lists, exports and imports erasures and deletions.

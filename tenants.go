@@ -75,7 +75,7 @@ func (t Tenants) Delete(ctx context.Context, name, actor, reason string) (erasur
 			cfg.Logger.Warn("copies of a deleted tenant may remain", "tenant", name, "place", place)
 		}
 	}
-	return status, t.app.checks.ReportRemains(status, fmt.Sprintf("tenant %q is deleted", name))
+	return t.app.checks.FinishErasure(ctx, status, fmt.Sprintf("tenant %q is deleted", name))
 }
 
 // Adopt copies a store without tenants into a new tenant: its streams, personal data, erasures and idempotency keys.

@@ -45,6 +45,7 @@ var scenarios = map[string]struct {
 	"brokers":       {testBrokers, []string{"broker settings"}},
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures"}},
+	"own snapshots": {testSnapshotStores, []string{"snapshot stores"}},
 }
 
 func TestEveryCheckIsRaisedAndPassed(t *testing.T) {

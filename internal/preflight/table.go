@@ -45,6 +45,7 @@ var table = []check{
 	{name: "backup roles", when: audits, stops: never, list: findingstore.Audit, find: backupFindings},
 	{name: "restore detection", when: audits, stops: never, list: findingstore.Audit, find: restoreFindings},
 	{name: "erasures", when: audits, stops: never, list: findingstore.Audit, find: erasureFindings},
+	{name: "snapshot stores", when: audits, stops: never, list: findingstore.Audit, find: auditSnapshotStores},
 	{name: "merged keys", when: audits, stops: never, list: findingstore.Audit, find: auditKeys},
 	{name: "view rows", when: audits, stops: never, list: findingstore.Audit, find: auditViews},
 	{name: "replays", when: audits, stops: never, list: findingstore.Audit, find: replayFindings},

@@ -1,0 +1,115 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// shelf is a snapshot store outside the database, for one category. It notes which streams have a snapshot.
+type shelf struct {
+	events  eventstore.StreamReader
+	streams sync.Map
+	down    atomic.Bool
+}
+
+func (s *shelf) Load(ctx context.Context, stream eventstore.StreamID, _ string, _ eventstore.Version) (snapshot.Snapshot, storedEvents, error) {
+	return snapshot.Snapshot{}, s.events.ReadStream(ctx, stream, eventstore.Range{}), nil
+}
+
+func (s *shelf) Save(_ context.Context, taken snapshot.Snapshot, _ int) error {
+	s.streams.Store(taken.Stream.ID, true)
+	return nil
+}
+
+func (s *shelf) Delete(_ context.Context, stream eventstore.StreamID) error {
+	if s.down.Load() {
+		return errors.New("the shelf is down")
+	}
+	s.streams.Delete(stream.ID)
+	return nil
+}
+
+func (s *shelf) DeleteCategory(context.Context, string) (int64, error) {
+	s.streams.Clear()
+	return 0, nil
+}
+
+func (s *shelf) want(t *testing.T, when string, want ...string) {
+	t.Helper()
+	var got []string
+	for id := range s.streams.Range {
+		got = append(got, id.(string))
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Errorf("%s: the shelf has %q, want %q", when, got, want)
+	}
+}
+
+func TestErasuresCleanTheApplicationsSnapshotStore(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	fx := newShortPrivacyFixture(t)
+	strict := fx.newStrictApp(true)
+	own := &shelf{events: strict.Store()}
+	app := withCards(strict, aggregate.WithSnapshots(own, snapshot.Every(1)))
+	daybook.Aggregate(strict, visitType, aggregate.WithSnapshots(struct{ snapshot.Store }{strict.Store()}, snapshot.Every(1)))
+	livetest.Check(t, app.Migrate(t.Context())) // without workers, only Findings runs an audit
+	ctx := apptest.AddTenant(t, strict, "acme")
+	enrol := func(people ...string) {
+		for _, person := range people {
+			_, err := app.Send(ctx, person, Enrol{person, emailOf(person)})
+			livetest.Check(t, errors.Join(err, app.cards.Snapshots().Drain(ctx)))
+		}
+	}
+	audit := func(want string) {
+		t.Helper()
+		found, err := app.Findings(t.Context())
+		livetest.Check(t, err)
+		wantFindings(t, slices.DeleteFunc(found, func(f daybook.Finding) bool { return f.Code != "snapshots-not-erased" }), want)
+	}
+	wantComplete := func(status erasure.Status, err error) {
+		t.Helper()
+		if err != nil || len(status.Unchecked) > 0 {
+			t.Errorf("got %q, %v, want nothing unchecked", status.Unchecked, err)
+		}
+	}
+	enrol("ann", "bob", "cat")
+
+	own.down.Store(true)
+	status, err := app.DeleteStream(ctx, cardType.Stream("ann"), "support", "test")
+	if !errors.Is(err, daybook.ErrFinding) || len(status.Unchecked) != 1 {
+		t.Errorf("while the shelf is down: got %q, %v, want it named", status.Unchecked, err)
+	}
+	audit("snapshots-not-erased:card")
+	own.down.Store(false)
+	wantComplete(app.DeleteStream(ctx, cardType.Stream("ann"), "support", "test"))
+	own.want(t, "after DeleteStream", "acme/bob", "acme/cat")
+
+	wantComplete(erasure.New(fx.pool, "").Forget(ctx, erasure.Request{Tenant: "acme", Stream: "card-acme/bob", Actor: "cli", Reason: "test"}))
+	audit("")
+	own.want(t, "after a deletion outside the App", "acme/cat")
+
+	wantComplete(app.Forget(ctx, "cat", "support", "test"))
+	own.want(t, "after Forget")
+	audit("")
+	enrol("dan")
+	audit("")
+	own.want(t, "after an audit without new erasures", "acme/dan")
+
+	livetest.Check(t, app.Tenants().Suspend(ctx, "acme", "support", "test"))
+	wantComplete(app.Tenants().Delete(ctx, "acme", "support", "test"))
+	own.want(t, "after the tenant's deletion")
+}

@@ -1,0 +1,134 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/streamfold"
+)
+
+// An erasure runs in the database, which cannot reach a snapshot store of the application. The App cleans such a store
+// when one of its own calls completes an erasure, and at each audit for all erasures since the previous one.
+
+// FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status.
+// It then reports what remains, as [Checker.ReportRemains] does.
+func (c *Checker) FinishErasure(ctx context.Context, status erasure.Status, result string) (erasure.Status, error) {
+	found := status.Findings()
+	for _, store := range c.release.outsideStores() {
+		store.erase(ctx, status)
+		if store.err != nil {
+			f := c.release.reportUnerased(store)
+			found = append(found, f)
+			status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
+		}
+	}
+	return status, c.reportRemains(found, result)
+}
+
+// auditSnapshotStores applies the erasures that were completed since its last success, in any process. That includes
+// those of [Checker.FinishErasure], during which another process may have been saving a snapshot.
+func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ error) {
+	stores := in.outsideStores()
+	if len(stores) == 0 {
+		return nil, nil
+	}
+	records := in.Shapes().Records(in.Pool)
+	cleanThrough := map[string]time.Time{} // by category
+	row, err := records.Load(ctx, "erased snapshots", &cleanThrough)
+	if err != nil {
+		return nil, err
+	}
+	// Erasures commit in the order of their completion, so a later pass sees all up to this one.
+	erasures := erasure.New(in.Pool, in.Schema)
+	latest, err := latestCompletion(ctx, erasures)
+	stores = slices.DeleteFunc(stores, func(s *outsideStore) bool { return !latest.After(cleanThrough[s.Category]) })
+	if err != nil || len(stores) == 0 {
+		return nil, err
+	}
+	for status, err := range erasures.All(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		for _, store := range stores {
+			if status.CompletedAt.After(cleanThrough[store.Category]) {
+				store.erase(ctx, status)
+			}
+		}
+	}
+	for _, store := range stores {
+		if store.err != nil {
+			found = append(found, in.reportUnerased(store))
+		} else {
+			cleanThrough[store.Category] = latest
+		}
+	}
+	row.Optional = true // without it, the next audit repeats the work
+	_, err = records.Save(ctx, row)
+	return found, err
+}
+
+func latestCompletion(ctx context.Context, erasures *erasure.Erasures) (latest time.Time, _ error) {
+	for status, err := range erasures.All(ctx) {
+		if err != nil {
+			return time.Time{}, err
+		}
+		if status.CompletedAt.After(latest) {
+			latest = status.CompletedAt
+		}
+	}
+	return latest, nil
+}
+
+// outsideStore is one cleaning of an aggregate's snapshots, which may be kept outside the database.
+type outsideStore struct {
+	streamfold.Aggregate
+	emptied bool
+	err     error // the first failure, which ends the cleaning
+}
+
+// outsideStores includes an undeclared wrapper of Daybook's own snapshot store, because that may keep copies too.
+func (rel Release) outsideStores() (stores []*outsideStore) {
+	for _, registered := range rel.Program.Aggregates {
+		a := streamfold.Of(registered.Snapshots)
+		if a.SnapshotStore == nil {
+			continue
+		}
+		abilities := ability.Of(a.SnapshotStore)
+		if _, inDatabase := abilities.Store.(*postgres.Snapshots); !inDatabase && !abilities.App.IsOn() {
+			stores = append(stores, &outsideStore{Aggregate: a})
+		}
+	}
+	return stores
+}
+
+// erase removes the snapshots that may hold data of a completed erasure. The streams of a subject or tenant are no longer
+// known by then, so the whole category goes.
+func (s *outsideStore) erase(ctx context.Context, status erasure.Status) {
+	switch {
+	case s.emptied || s.err != nil:
+	case status.Stream != "":
+		var stream eventstore.StreamID
+		if stream, s.err = eventstore.ParseStreamID(status.Stream); stream.Category == s.Category {
+			s.err = s.SnapshotStore.Delete(ctx, stream)
+		}
+	case status.Subject == "" || status.Events > 0 && (s.Personal || s.FormerlyPersonal):
+		_, s.err = s.SnapshotStore.DeleteCategory(ctx, s.Category)
+		s.emptied = true
+	}
+}
+
+// reportUnerased logs the store's error, which may quote data and so stays out of the finding.
+func (rel Release) reportUnerased(s *outsideStore) Finding {
+	rel.Logger.Warn("daybook: erased snapshots could not be deleted", "category", s.Category, "error", s.err.Error())
+	return Finding{
+		Code: "snapshots-not-erased", Subject: s.Category,
+		Cause:  fmt.Sprintf("the snapshot store %T of aggregate %q failed to delete erased data", s.SnapshotStore, s.Category),
+		Remedy: "correct the error in the application's log; the next audit or a repeated call deletes the snapshots",
+	}
+}

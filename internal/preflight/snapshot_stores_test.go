@@ -1,0 +1,40 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+type undeletable struct{ snapshot.Store }
+
+func (undeletable) Delete(context.Context, eventstore.StreamID) error { return errors.New("read-only") }
+
+func testSnapshotStores(f *fixture) {
+	testscale.Long(f.T)
+	f.Pool = pgtest.New(f, pgtest.WithShortCaches())
+	f.open()
+	keptIn := func(store snapshot.Store) *Checker {
+		repository := aggregate.NewRepository(f.Store, aggregate.Define("order", addCents, events), aggregate.WithSnapshots(store, snapshot.Every(1)))
+		return f.release(func(r *Release) {
+			r.Program.Aggregates = []wiring.Aggregate{{Category: "order", Events: events, Snapshots: repository.Snapshots()}}
+		})
+	}
+	failing := keptIn(undeletable{f.Store.Snapshots()})
+	f.place("order", "1")
+	f.passes(failing, "snapshot stores")
+
+	_, err := erasure.New(f.Pool, "daybook").Forget(f.Context(), erasure.Request{Stream: "order-1", Actor: "test", Reason: "test"})
+	livetest.Check(f, err)
+	f.raises(failing, "snapshot stores", "snapshots-not-erased:order")
+	f.passes(keptIn(struct{ snapshot.Store }{f.Store.Snapshots()}), "snapshot stores")
+	f.passes(failing, "snapshot stores") // the deletion is not repeated
+}
