@@ -102,7 +102,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err
 	})
-	a.checks = preflight.New(preflight.Release{Program: &a.wiring, Bus: a.bus, Settings: a.cfg.checkSettings()})
+	a.checks = preflight.New(preflight.Release{Program: &a.wiring, Bus: a.bus, SnapshotStores: a.abilities.SnapshotStores, Settings: a.cfg.checkSettings()})
 	a.identifyTelemetry()
 	return a
 }

@@ -122,7 +122,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		}
 		return err
 	}
-	r.store.Abilities().Speedups = &a.speedups // for repositories on the result of Open
+	// Repositories on the result of Open report to the App too.
+	r.store.Abilities().Speedups = a.abilities.Speedups
+	r.store.Abilities().SnapshotStores = a.abilities.SnapshotStores
 	if err := a.checks.BeforeStart(ctx, pool); err != nil {
 		return err
 	}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
@@ -44,6 +46,8 @@ func (a *App) setUpStore(*wiring.Program) error {
 	a.store = store
 	a.abilities = ability.New(store)
 	a.abilities.Speedups = &a.speedups
+	a.abilities.SnapshotType = reflect.TypeFor[*postgres.Snapshots]()
+	a.abilities.SnapshotStores = new(ability.SnapshotStores)
 	a.abilities.Cache = ability.On(defaultCacheBytes)
 	a.abilities.Chains = ability.On(store.chains)
 	// The bus needs the store, and the checks need the bus, so neither exists yet.

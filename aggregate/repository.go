@@ -63,7 +63,7 @@ func (f optionFunc) applyRepository(c *repositoryConfig) { f(c) }
 // Snapshots are stored in the background, one at a time. If more than Policy.Queue are waiting, further ones are
 // dropped and become due again later. Call [SnapshotKeeper.Drain] before closing the store.
 //
-// An App applies erasures and deletions to s if the repository is registered with it. Otherwise, if s is a store of your
+// An App applies erasures and deletions to s if the repository is on its store. Without an App, if s is a store of your
 // own, call [SnapshotKeeper.DropAll] after each.
 //
 // A state that would not decode exactly gets no snapshot, and a warning names the field. Examples are a value in a
@@ -124,12 +124,25 @@ func (r *repository) setUp(store Store, typ *definition, opts []Option) {
 	}
 	if config.snapshotStore != nil {
 		var err error
-		if r.snapshots, err = newSnapshots(config.snapshotStore, config.policy, typ, r.storeSnapshot); err != nil {
+		if r.snapshots, err = newSnapshots(config.snapshotStore, r.abilities, config.policy, typ, r.storeSnapshot); err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
 		r.copier = cmp.Or(r.copier, r.snapshots.copier) // a snapshot is taken from a copy that no decision has modified
 	}
-	r.reportSpeedups(config, uncopyable)
+	r.introduce(config, uncopyable)
+}
+
+// introduce tells the store which of its speed-ups the repository cannot use, and where it keeps snapshots.
+func (r *repository) introduce(config repositoryConfig, uncopyable error) {
+	tell := func(store *ability.Set) {
+		r.reportChoices(store, config, uncopyable)
+		r.listSnapshotStore(store)
+	}
+	tell(r.abilities)
+	r.hidden = r.abilities.FindHidden(func(hidden *ability.Set) {
+		r.reportWrapper(hidden, config)
+		tell(hidden)
+	})
 }
 
 // Type returns the type of the repository's aggregates.

@@ -47,7 +47,7 @@ type auditedSnapshots interface {
 	Add(eventstore.StreamID, eventstore.Position) (evicted bool)
 }
 
-func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
+func newSnapshots(store snapshot.Store, events *ability.Set, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
 	policy = policy.WithDefaults()
 	if err := checkState(typ.state, policy.Codec); err != nil {
 		return nil, err
@@ -67,12 +67,16 @@ func newSnapshots(store snapshot.Store, policy snapshot.Policy, typ *definition,
 	}
 	fingerprint := snapshot.Fingerprint(typ.state.goType, format, policy.Revision)
 	audited, _ := lru.New[eventstore.StreamID, eventstore.Position](maxAudited) // the size is valid
+	app := abilities.App
+	if !app.IsOn() { // a changed Evolve makes snapshots stale, wherever they are kept
+		app = events.NearestApp()
+	}
 	return &snapshots{
 		store: store, abilities: abilities, policy: policy, fingerprint: fingerprint, bound: bound,
 		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
 		queue:    newSnapshotQueue(policy.Queue, save),
 		copier:   newEncodingCopier(typ.state, policy.Codec), exact: exactFormat(typ.state, policy.Codec.ContentType()), audited: audited,
-		builds: newBuilds(abilities, typ.userEvolve),
+		builds: newBuilds(app, typ.userEvolve),
 	}, nil
 }
 

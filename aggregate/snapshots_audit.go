@@ -53,12 +53,12 @@ type builds struct {
 }
 
 // newBuilds includes the name of evolve in the build, so that tests can run two releases in one executable.
-func newBuilds(store *ability.Set, evolve any) *builds {
+func newBuilds(app ability.Optional[ability.App], evolve any) *builds {
 	b := &builds{credit: map[string]int{}, stale: map[string]bool{}}
-	if app := store.App.Value; store.App.IsOn() {
+	if app.IsOn() {
 		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
-		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(app.Build()+function)))
-		b.report = app.ReportStale
+		b.own = fmt.Sprintf("%.6x", sha256.Sum256([]byte(app.Value.Build()+function)))
+		b.report = app.Value.ReportStale
 	}
 	return b
 }

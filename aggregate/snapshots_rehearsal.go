@@ -13,14 +13,12 @@ type foldHandle = streamfold.Handle
 
 func (r *repository) describeFold() streamfold.Aggregate {
 	a := streamfold.Aggregate{
-		Category:         r.typ.category,
-		Personal:         r.erasures.personal,
-		FormerlyPersonal: r.erasures.untagged.Load(),
-		NewState:         func() streamfold.State { return &rehearsedState{repository: r} },
+		Category: r.typ.category,
+		Personal: r.erasures.personal,
+		NewState: func() streamfold.State { return &rehearsedState{repository: r} },
 	}
 	if r.snapshots != nil {
 		a.Fingerprint = r.snapshots.fingerprint
-		a.SnapshotStore = r.snapshots.store
 	}
 	return a
 }

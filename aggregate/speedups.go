@@ -9,17 +9,8 @@ import (
 
 const copyableState = "change that field of the state"
 
-// reportSpeedups tells the store which of its speed-ups the repository cannot use. uncopyable is the reason why its states
-// cannot be copied, or nil.
-func (r *repository) reportSpeedups(config repositoryConfig, uncopyable error) {
-	r.reportChoices(r.abilities, config, uncopyable)
-	r.hidden = r.abilities.FindHidden(func(hidden *ability.Set) {
-		r.reportWrapper(hidden, config)
-		r.reportChoices(hidden, config, uncopyable)
-	})
-}
-
-// reportChoices reports what the repository's options and the type of its state turn off.
+// reportChoices reports what the repository's options and the type of its state turn off. uncopyable is the reason why
+// its states cannot be copied, or nil.
 func (r *repository) reportChoices(store *ability.Set, config repositoryConfig, uncopyable error) {
 	var state ability.Reason
 	if uncopyable != nil {
@@ -35,6 +26,12 @@ func (r *repository) reportChoices(store *ability.Set, config repositoryConfig, 
 	}
 	if r.copier == nil {
 		r.reportOff(store, ability.SharedCommits, state)
+	}
+	if r.periods != nil && r.snapshots != nil && !store.Keeps(r.snapshots.abilities) {
+		r.reportOff(store, ability.Periods, ability.Reason{
+			Cause:  fmt.Sprintf("its snapshot store is %T, whose loads know no periods", r.snapshots.store),
+			Remedy: "use the snapshots of the event store, or a wrapper of them that is an eventstore.ObservingStore",
+		})
 	}
 	if !r.useQueues {
 		r.reportOff(store, ability.SharedCommits, ability.Reason{Cause: "it has WithoutLanes", Remedy: "remove that option"})

@@ -1,6 +1,8 @@
 package postgres
 
 import (
+	"reflect"
+
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/ability"
@@ -31,6 +33,7 @@ func (s *Store) Abilities() *ability.Set {
 // the context of a single caller.
 func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
 	set := ability.New(s)
+	set.SnapshotType = reflect.TypeFor[*Snapshots]()
 	// An App replaces this collector with its own. Without an App, the cache and local steps are off by default.
 	set.Speedups = new(ability.Collector)
 	set.Speedups.Omit(ability.Cache, ability.LocalSteps)

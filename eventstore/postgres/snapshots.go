@@ -34,7 +34,7 @@ func (s *Snapshots) Load(
 	if err := cmp.Or(stream.Validate(), s.store.checkStream(ctx, stream)); err != nil {
 		return snapshot.Snapshot{}, nil, err
 	}
-	period := prefetch.IsFromPeriod(ctx, s)
+	period := prefetch.IsFromPeriod(ctx, s) || prefetch.IsFromPeriod(ctx, s.store) // an observing wrapper names the latter
 	if before == 0 {
 		fetched, err := prefetch.Take(ctx, s.store, prefetch.Read{Stream: stream, Fingerprint: fingerprint, Period: period}, (*Store).readMany)
 		if err != nil || fetched.Events != nil {

@@ -5,6 +5,7 @@ package ability
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
@@ -41,6 +42,10 @@ type Set struct {
 	App Optional[App]
 	// Speedups receives the speed-ups that repositories lack. It is nil if the store has no log.
 	Speedups *Collector
+	// SnapshotType is the type of the snapshot store in the same database, or nil.
+	SnapshotType reflect.Type
+	// SnapshotStores receives the other snapshot stores of repositories. It is nil without an App.
+	SnapshotStores *SnapshotStores
 
 	detours  *detours
 	observer eventstore.Appender // nil unless a wrapper observes Store
@@ -73,6 +78,14 @@ type App struct {
 	ReportStale func(ctx context.Context, category string)
 	// ReportUncheckedDuplicate is called when an idempotency key was repeated without a request to compare.
 	ReportUncheckedDuplicate func(operation string)
+}
+
+// isOwn reports whether the store is one of Daybook's, or observes one.
+func (s *Set) isOwn() bool { return s.detours != nil }
+
+// Keeps reports whether snapshots is the snapshot store in the store's database, or observes it.
+func (s *Set) Keeps(snapshots *Set) bool {
+	return snapshots.isOwn() || reflect.TypeOf(snapshots.Store) == s.SnapshotType
 }
 
 // Outermost returns the store as the application has passed it, for an error text.

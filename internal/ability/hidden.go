@@ -8,8 +8,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Search looks for the store that an undeclared wrapper hides, so that this store can log what the wrapper turns off.
-// No result of a command depends on it. A nil Search has ended.
+// Search looks for the store that an undeclared wrapper hides, so that this store can log what the wrapper turns off,
+// and its App can clean the repository's snapshots. A nil Search has ended.
 type Search struct {
 	found func(hidden *Set)
 	ended atomic.Bool
@@ -18,7 +18,7 @@ type Search struct {
 // FindHidden calls found at most once, with the abilities of the [Describer] behind an undeclared wrapper. If the wrapper
 // embeds that store, it does so before it returns. Otherwise only a read can find the store; see [Search.Attach].
 func (s *Set) FindHidden(found func(hidden *Set)) *Search {
-	if s.detours != nil || s.InTransaction {
+	if s.isOwn() || s.InTransaction {
 		return nil
 	}
 	if hidden := findEmbedded(reflect.ValueOf(s.Store), maxWrappers); hidden != nil {
@@ -26,6 +26,14 @@ func (s *Set) FindHidden(found func(hidden *Set)) *Search {
 		return nil
 	}
 	return &Search{found: found}
+}
+
+// NearestApp returns the App of the store, or of one that it embeds. Use it only for checks that hold behind any wrapper.
+func (s *Set) NearestApp() Optional[App] {
+	if hidden := findEmbedded(reflect.ValueOf(s.Store), maxWrappers); hidden != nil {
+		return hidden.App
+	}
+	return s.App
 }
 
 var readerType = reflect.TypeFor[eventstore.StreamReader]()

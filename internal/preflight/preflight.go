@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/evolution/names"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/replaycheck"
@@ -46,6 +47,8 @@ type Settings struct {
 type Release struct {
 	Program *wiring.Program
 	Bus     *bus.Bus
+	// SnapshotStores also has those of repositories that are not registered, and so can grow later.
+	SnapshotStores *ability.SnapshotStores
 	Settings
 }
 

@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/streamfold"
 )
 
 // An erasure runs in the database, which cannot reach a snapshot store of the application. The App cleans such a store
@@ -62,9 +60,10 @@ func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ erro
 		}
 	}
 	for _, store := range stores {
+		failed := func(s *outsideStore) bool { return s.Category == store.Category && s.err != nil }
 		if store.err != nil {
 			found = append(found, in.reportUnerased(store))
-		} else {
+		} else if !slices.ContainsFunc(stores, failed) {
 			cleanThrough[store.Category] = latest
 		}
 	}
@@ -87,22 +86,14 @@ func latestCompletion(ctx context.Context, erasures *erasure.Erasures) (latest t
 
 // outsideStore is one cleaning of an aggregate's snapshots, which may be kept outside the database.
 type outsideStore struct {
-	streamfold.Aggregate
+	ability.SnapshotStore
 	emptied bool
 	err     error // the first failure, which ends the cleaning
 }
 
-// outsideStores includes an undeclared wrapper of Daybook's own snapshot store, because that may keep copies too.
 func (rel Release) outsideStores() (stores []*outsideStore) {
-	for _, registered := range rel.Program.Aggregates {
-		a := streamfold.Of(registered.Snapshots)
-		if a.SnapshotStore == nil {
-			continue
-		}
-		abilities := ability.Of(a.SnapshotStore)
-		if _, inDatabase := abilities.Store.(*postgres.Snapshots); !inDatabase && !abilities.App.IsOn() {
-			stores = append(stores, &outsideStore{Aggregate: a})
-		}
+	for _, s := range rel.SnapshotStores.List() {
+		stores = append(stores, &outsideStore{SnapshotStore: s})
 	}
 	return stores
 }
@@ -115,10 +106,10 @@ func (s *outsideStore) erase(ctx context.Context, status erasure.Status) {
 	case status.Stream != "":
 		var stream eventstore.StreamID
 		if stream, s.err = eventstore.ParseStreamID(status.Stream); stream.Category == s.Category {
-			s.err = s.SnapshotStore.Delete(ctx, stream)
+			s.err = s.Store.Delete(ctx, stream)
 		}
-	case status.Subject == "" || status.Events > 0 && (s.Personal || s.FormerlyPersonal):
-		_, s.err = s.SnapshotStore.DeleteCategory(ctx, s.Category)
+	case status.Subject == "" || status.Events > 0 && s.Personal():
+		_, s.err = s.Store.DeleteCategory(ctx, s.Category)
 		s.emptied = true
 	}
 }
@@ -128,7 +119,7 @@ func (rel Release) reportUnerased(s *outsideStore) Finding {
 	rel.Logger.Warn("daybook: erased snapshots could not be deleted", "category", s.Category, "error", s.err.Error())
 	return Finding{
 		Code: "snapshots-not-erased", Subject: s.Category,
-		Cause:  fmt.Sprintf("the snapshot store %T of aggregate %q failed to delete erased data", s.SnapshotStore, s.Category),
+		Cause:  fmt.Sprintf("the snapshot store %T of aggregate %q failed to delete erased data", s.Store, s.Category),
 		Remedy: "correct the error in the application's log; the next audit or a repeated call deletes the snapshots",
 	}
 }

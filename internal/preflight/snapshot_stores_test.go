@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -23,10 +22,9 @@ func testSnapshotStores(f *fixture) {
 	f.Pool = pgtest.New(f, pgtest.WithShortCaches())
 	f.open()
 	keptIn := func(store snapshot.Store) *Checker {
-		repository := aggregate.NewRepository(f.Store, aggregate.Define("order", addCents, events), aggregate.WithSnapshots(store, snapshot.Every(1)))
-		return f.release(func(r *Release) {
-			r.Program.Aggregates = []wiring.Aggregate{{Category: "order", Events: events, Snapshots: repository.Snapshots()}}
-		})
+		stores := new(ability.SnapshotStores)
+		stores.Add(ability.SnapshotStore{Category: "order", Store: store, Personal: func() bool { return false }})
+		return f.release(func(r *Release) { r.SnapshotStores = stores })
 	}
 	failing := keptIn(undeletable{f.Store.Snapshots()})
 	f.place("order", "1")

@@ -1,5 +1,5 @@
 // Package streamfold lets a rehearsal fold stored events with a repository's code, without its store and its type
-// parameters. It also tells an App where the repository keeps its snapshots.
+// parameters.
 package streamfold
 
 import (
@@ -12,10 +12,6 @@ type Aggregate struct {
 	Category string
 	// Personal is set if some event has personal fields.
 	Personal bool
-	// FormerlyPersonal is set if none has, but a load has met an event that was stored with them.
-	FormerlyPersonal bool
-	// SnapshotStore is nil if the repository takes no snapshots.
-	SnapshotStore snapshot.Store
 	// Fingerprint begins the fingerprint of each snapshot that this code has the format of. It is empty if the
 	// repository takes no snapshots.
 	Fingerprint string

@@ -14,6 +14,7 @@ import (
 type outside struct {
 	mu       sync.Mutex
 	time     time.Time
+	shelf    sync.Map // see shelvedSnapshots
 	repaired map[string]bool
 	effects  map[effect][]string // the details of each occurrence
 }
