@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/preflight"
 )
 
 const (
@@ -111,6 +112,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 	case !wait:
 		return printResult(s, request.Subject, nil, s.printStarted)
 	}
+	status.Unchecked = append(status.Unchecked, preflight.UnerasedSnapshots(ctx, pool, s.schema, status)...)
 	if err = printResult(s, status, nil, s.printForgotten); err == nil && len(status.NotErased) > 0 {
 		return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
 	}

@@ -8,12 +8,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/placement"
+	"github.com/daybook-go/daybook/internal/preflight"
 )
 
 func streamDeleteCommand(s *settings) *cobra.Command {
@@ -50,7 +52,8 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 
 // delete asks for confirmation, and deletes a stream or a tenant.
 func (s *settings) delete(ctx context.Context, request erasure.Request, question string, act actionFlags, w waitFlags) error {
-	return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
+	return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+		e := erasure.New(pool, s.schema)
 		if !act.yes {
 			if err := s.askYesNo(ctx, question, "a deletion cannot be undone", "confirm"); err != nil {
 				return err
@@ -63,6 +66,7 @@ func (s *settings) delete(ctx context.Context, request erasure.Request, question
 		if errors.Is(err, erasure.ErrPending) {
 			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, s.printDeletion))}
 		}
+		status.Unchecked = append(status.Unchecked, preflight.UnerasedSnapshots(ctx, pool, s.schema, status)...)
 		if err == nil && request.DeleteTenant {
 			err = s.withShards(ctx, func(c *placement.Cluster) error {
 				status.Unchecked = append(status.Unchecked, c.FinishDeletion(ctx, request.Tenant, s.shard)...)

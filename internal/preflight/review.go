@@ -12,7 +12,7 @@ import (
 const (
 	// reviewInterval is the longest time between two runs of the checks in a running App.
 	reviewInterval = time.Hour
-	// rebuildPoll is how often an App checks whether a view with a finding has been rebuilt.
+	// rebuildPoll is how often an App checks whether a view with a finding has been rebuilt, and follows erasures.
 	rebuildPoll = 2 * time.Second
 )
 
@@ -34,6 +34,7 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 	in := c.input(target)
 	in.workers = workers
 	views, _ := wiring.InspectAll(in.Program.Projections()) // the definitions were validated at start
+	var lastErasure time.Time
 	for ctx.Err() == nil {
 		if err := c.review(ctx, in, checks); err != nil && ctx.Err() == nil {
 			in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
@@ -42,6 +43,7 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
 		due := time.Now().Add(backoff.Jitter(reviewInterval))
 		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !c.viewAudits.Rebuilt(ctx, in.Pool, views) {
+			lastErasure = c.followErasures(ctx, in, lastErasure)
 		}
 	}
 	return nil

@@ -2,17 +2,27 @@ package preflight
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // An erasure runs in the database, which cannot reach a snapshot store of the application. The App cleans such a store
-// when one of its own calls completes an erasure, and at each audit for all erasures since the previous one.
+// when one of its own calls completes an erasure, and its workers do so for the erasures of all processes.
+
+// cleanedScope names the record that has, for each category with such a store, the last erasure that was applied to it.
+const cleanedScope = "erased snapshots"
 
 // FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status.
 // It then reports what remains, as [Checker.ReportRemains] does.
@@ -38,18 +48,20 @@ func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ erro
 	}
 	records := in.Shapes().Records(in.Pool)
 	cleanThrough := map[string]time.Time{} // by category
-	row, err := records.Load(ctx, "erased snapshots", &cleanThrough)
+	row, err := records.Load(ctx, cleanedScope, &cleanThrough)
 	if err != nil {
 		return nil, err
 	}
 	// Erasures commit in the order of their completion, so a later pass sees all up to this one.
-	erasures := erasure.New(in.Pool, in.Schema)
-	latest, err := latestCompletion(ctx, erasures)
-	stores = slices.DeleteFunc(stores, func(s *outsideStore) bool { return !latest.After(cleanThrough[s.Category]) })
+	latest, err := versions.LatestErasure(ctx, in.Pool, in.Schema)
+	stores = slices.DeleteFunc(stores, func(s *outsideStore) bool {
+		through, known := cleanThrough[s.Category]
+		return known && !latest.After(through)
+	})
 	if err != nil || len(stores) == 0 {
 		return nil, err
 	}
-	for status, err := range erasures.All(ctx) {
+	for status, err := range erasure.New(in.Pool, in.Schema).All(ctx) {
 		if err != nil {
 			return nil, err
 		}
@@ -72,16 +84,45 @@ func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ erro
 	return found, err
 }
 
-func latestCompletion(ctx context.Context, erasures *erasure.Erasures) (latest time.Time, _ error) {
-	for status, err := range erasures.All(ctx) {
-		if err != nil {
-			return time.Time{}, err
-		}
-		if status.CompletedAt.After(latest) {
-			latest = status.CompletedAt
+// followErasures runs the checks of onErasure if an erasure was completed after seen, and returns the latest one. It sends
+// no statement unless the process has workers and the application has snapshot stores.
+func (c *Checker) followErasures(ctx context.Context, in input, seen time.Time) time.Time {
+	if in.workers == nil || len(in.SnapshotStores.List()) == 0 {
+		return seen
+	}
+	latest, err := versions.LatestErasure(ctx, in.Pool, in.Schema)
+	if err != nil || !latest.After(seen) { // the workers report an outage
+		return seen
+	}
+	found, err := runChecks(ctx, in, c.due(onErasure))
+	c.log.once(found)
+	if len(found) > 0 {
+		err = errors.Join(err, addFindings(ctx, in, findingstore.Audit, found))
+	}
+	if err != nil && ctx.Err() == nil {
+		in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
+	}
+	return latest
+}
+
+// UnerasedSnapshots describes the application's snapshot stores to which no worker has applied a completed erasure yet. It
+// is for programs that cannot reach those stores.
+func UnerasedSnapshots(ctx context.Context, pool *pgxpool.Pool, schema string, status erasure.Status) (places []string) {
+	if !status.Complete() || status.Events == 0 {
+		return nil
+	}
+	cleanThrough := map[string]time.Time{}
+	if _, err := (shapecheck.Checker{DB: pool, Schema: schema}).Load(ctx, cleanedScope, &cleanThrough); err != nil {
+		return []string{"the application's own snapshot stores could not be listed: " + err.Error()}
+	}
+	stream, _ := eventstore.ParseStreamID(status.Stream) // empty for a subject or a tenant
+	for _, category := range slices.Sorted(maps.Keys(cleanThrough)) {
+		if status.CompletedAt.After(cleanThrough[category]) && (status.Stream == "" || stream.Category == category) {
+			places = append(places, fmt.Sprintf("the application has its own snapshot store for aggregate %q: "+
+				"its running workers clean that within seconds, or report the finding snapshots-not-erased", category))
 		}
 	}
-	return latest, nil
+	return places
 }
 
 // outsideStore is one cleaning of an aggregate's snapshots, which may be kept outside the database.

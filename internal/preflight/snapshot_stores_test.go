@@ -30,9 +30,17 @@ func testSnapshotStores(f *fixture) {
 	f.place("order", "1")
 	f.passes(failing, "snapshot stores")
 
-	_, err := erasure.New(f.Pool, "daybook").Forget(f.Context(), erasure.Request{Stream: "order-1", Actor: "test", Reason: "test"})
+	status, err := erasure.New(f.Pool, "daybook").Forget(f.Context(), erasure.Request{Stream: "order-1", Actor: "test", Reason: "test"})
 	livetest.Check(f, err)
+	wantUnerased := func(want int) {
+		f.Helper()
+		if got := UnerasedSnapshots(f.Context(), f.Pool, "daybook", status); len(got) != want {
+			f.Errorf("got the places %q, want %d", got, want)
+		}
+	}
+	wantUnerased(1)
 	f.raises(failing, "snapshot stores", "snapshots-not-erased:order")
 	f.passes(keptIn(struct{ snapshot.Store }{f.Store.Snapshots()}), "snapshot stores")
 	f.passes(failing, "snapshot stores") // the deletion is not repeated
+	wantUnerased(0)
 }

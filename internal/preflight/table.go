@@ -45,7 +45,7 @@ var table = []check{
 	{name: "backup roles", when: audits, stops: never, list: findingstore.Audit, find: backupFindings},
 	{name: "restore detection", when: audits, stops: never, list: findingstore.Audit, find: restoreFindings},
 	{name: "erasures", when: audits, stops: never, list: findingstore.Audit, find: erasureFindings},
-	{name: "snapshot stores", when: audits, stops: never, list: findingstore.Audit, find: auditSnapshotStores},
+	{name: "snapshot stores", when: audits | onErasure, stops: never, list: findingstore.Audit, find: auditSnapshotStores},
 	{name: "merged keys", when: audits, stops: never, list: findingstore.Audit, find: auditKeys},
 	{name: "view rows", when: audits, stops: never, list: findingstore.Audit, find: auditViews},
 	{name: "replays", when: audits, stops: never, list: findingstore.Audit, find: replayFindings},
@@ -91,6 +91,7 @@ const (
 	onAudit                            // after the start and every hour, in a process with workers
 	onRequest                          // App.Findings
 	onStaleLoad                        // a load or an audit has discarded stale snapshots
+	onErasure                          // workers have seen a new erasure; findings are added to their list
 
 	startUp = onMigrate | onStart | onRehearsal | onReview | onRequest
 	audits  = onAudit | onRequest

@@ -2,6 +2,9 @@ package versions
 
 import (
 	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -31,4 +34,11 @@ func CountErasures(ctx context.Context, db pgsql.DB, store string, personal bool
 SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, store),
 		personal).Scan(&count, &pending)
 	return count, pending, err
+}
+
+// LatestErasure returns when an erasure or deletion was last completed, or the zero time.
+func LatestErasure(ctx context.Context, db pgsql.DB, store string) (time.Time, error) {
+	var latest pgtype.Timestamptz
+	err := db.QueryRow(ctx, pgsql.Expand(`SELECT max(completed_at) FROM {schema}.erasures`, store)).Scan(&latest)
+	return latest.Time, err
 }

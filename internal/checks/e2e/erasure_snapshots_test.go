@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -112,4 +113,26 @@ func TestErasuresCleanTheApplicationsSnapshotStore(t *testing.T) {
 	livetest.Check(t, app.Tenants().Suspend(ctx, "acme", "support", "test"))
 	wantComplete(app.Tenants().Delete(ctx, "acme", "support", "test"))
 	own.want(t, "after the tenant's deletion")
+}
+
+func TestWorkersApplyAnOperatorsDeletionToSnapshotStores(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.New(t, pgtest.WithShortCaches())
+	app := apptest.New(t, pool, func(*daybook.App) {})
+	working := &shelf{events: app.Store()}
+	failing := &shelf{events: app.Store()}
+	failing.down.Store(true)
+	tills := daybook.Aggregate(app, plainTill, aggregate.WithSnapshots(working, snapshot.Every(1)))
+	aggregate.NewRepository(app.Store(), plainTill, aggregate.WithSnapshots(failing, snapshot.Every(1)))
+	apptest.Start(t, app)
+	livetest.Until(t, pool, "the first audit has passed", "SELECT EXISTS (SELECT FROM daybook.shapes WHERE scope = 'erased snapshots')")
+	mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
+	livetest.Check(t, tills.Snapshots().Drain(t.Context()))
+	working.want(t, "before the deletion", "a")
+
+	_, err := erasure.New(pool, "").Forget(t.Context(), erasure.Request{Stream: "till-a", Actor: "cli", Reason: "test"})
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the failure is stored", "SELECT EXISTS (SELECT FROM daybook.findings WHERE list::text LIKE '%snapshots-not-erased%')")
+	working.want(t, "after the deletion")
 }
