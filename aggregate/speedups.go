@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ability"
 )
 
-const copyableState = "change that field of the state"
+const copyableState = `export that field or change its type, and tag it "-" only if it stays empty`
 
 // reportChoices reports what the repository's options and the type of its state turn off. uncopyable is the reason why
 // its states cannot be copied, or nil.
@@ -60,10 +60,11 @@ func (r *repository) reportWrapper(hidden *ability.Set, config repositoryConfig)
 func (r *repository) reportUncached(err error) {
 	// The error can quote the state, so it stays out of the process's stored report.
 	reason := ability.Reason{
-		Cause:  "some of its states cannot be copied exactly, as with a time that is not in UTC",
-		Remedy: "keep times in UTC, or pass aggregate.WithCache to have the field logged",
+		Cause:  `some of its states cannot be copied exactly, as with a time that is not in UTC or a value in a field tagged "-"`,
+		Remedy: "change that field, which the log names if the aggregate has the option WithCache",
 	}
 	r.reportOff(r.abilities, ability.Cache, reason)
+	r.reportOff(r.abilities, ability.SharedCommits, reason)
 	if !r.cache.requested {
 		return
 	}

@@ -287,7 +287,7 @@ func TestRepositoriesReportTheSpeedupsThatTheyLack(t *testing.T) {
 	}
 	wantLines(t, "the store of Open", speedupsOf(&log, "opened", "daybook.Aggregate"), "cache")
 	wantLines(t, "a wrapper that embeds nothing", speedupsOf(&log, "*e2e_test.narrowWrapper"), "shared commits")
-	wantLines(t, "a value that cannot be copied", speedupsOf(&log, "zoned", "UTC"), "cache")
+	wantLines(t, "a value that cannot be copied", speedupsOf(&log, "zoned", "UTC"), "cache", "shared commits")
 }
 
 func TestObserveStoreMustReturnAStore(t *testing.T) {
