@@ -99,8 +99,8 @@ func (c *Checker) followErasures(ctx context.Context, in input, seen time.Time) 
 	if len(found) > 0 {
 		err = errors.Join(err, addFindings(ctx, in, findingstore.Audit, found))
 	}
-	if err != nil && ctx.Err() == nil {
-		in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
+	if err != nil { // the next poll tries again, and the hourly audit logs a lasting error
+		return seen
 	}
 	return latest
 }

@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
@@ -10,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -39,6 +41,18 @@ func testSnapshotStores(f *fixture) {
 		}
 	}
 	wantUnerased(1)
+
+	in := failing.input(Target{Pool: f.Pool})
+	in.workers = new(service.Pool)
+	livetest.Exec(f, f.Pool, "ALTER TABLE daybook.shapes RENAME TO unreachable")
+	if seen := failing.followErasures(f.Context(), in, time.Time{}); !seen.IsZero() {
+		f.Error("an erasure counts as seen, although a database error kept it from being applied")
+	}
+	livetest.Exec(f, f.Pool, "ALTER TABLE daybook.unreachable RENAME TO shapes")
+	if seen := failing.followErasures(f.Context(), in, time.Time{}); !seen.Equal(status.CompletedAt) {
+		f.Errorf("the next poll has seen %v, want %v", seen, status.CompletedAt)
+	}
+
 	f.raises(failing, "snapshot stores", "snapshots-not-erased:order")
 	f.passes(keptIn(struct{ snapshot.Store }{f.Store.Snapshots()}), "snapshot stores")
 	f.passes(failing, "snapshot stores") // the deletion is not repeated
