@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -90,16 +89,4 @@ func (r *repository) fingerprint(erasures uint64) string {
 		return r.snapshots.fingerprint
 	}
 	return r.snapshots.fingerprint + "+e" + strconv.FormatUint(erasures, 10)
-}
-
-// listSnapshotStore lets the store's App apply erasures to snapshots outside the database. That includes those of an
-// undeclared wrapper, which may keep copies.
-func (r *repository) listSnapshotStore(store *ability.Set) {
-	if r.snapshots == nil || store.Keeps(r.snapshots.abilities) {
-		return
-	}
-	if !store.SnapshotStores.Add(ability.SnapshotStore{Category: r.typ.category, Store: r.snapshots.store, Personal: r.erasures.applies}) {
-		r.logger().Warn("aggregate: erasures will miss a snapshot store, because the category has too many",
-			"category", r.typ.category, "remedy", "create the repository once, or pass the same pointer to WithSnapshots")
-	}
 }

@@ -67,6 +67,35 @@ func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
 	}
 }
 
+// overtakenSnapshots completes an erasure during each Save, which then stores its snapshot and returns err.
+type overtakenSnapshots struct {
+	snapshot.Store
+	events *erasingStore
+	err    error
+}
+
+func (s overtakenSnapshots) Save(ctx context.Context, taken snapshot.Snapshot, keep int) error {
+	s.events.erasures++
+	return errors.Join(s.Store.Save(ctx, taken, keep), s.err)
+}
+
+func TestSnapshotThatAnErasureOvertakesIsDeleted(t *testing.T) {
+	t.Parallel()
+	for _, saveErr := range []error{nil, context.DeadlineExceeded} {
+		ctx := t.Context()
+		store := &erasingStore{Store: memory.New(memory.Config{})}
+		repo := aggregate.NewRepository(store, store.people(),
+			aggregate.WithSnapshots(overtakenSnapshots{store.Snapshots(), store, saveErr}, snapshot.Every(1)))
+		_, err := repo.Handle(ctx, "1", func(uint64) ([]personNamed, error) { return []personNamed{{"1", "Ann"}}, nil })
+		if err := errors.Join(err, repo.Snapshots().Drain(ctx)); err != nil || store.erasures != 1 {
+			t.Fatalf("got %d saves and %v, want one", store.erasures, err)
+		}
+		if n, err := store.Snapshots().DeleteCategory(ctx, "person"); n != 0 || err != nil {
+			t.Errorf("after a Save that returns %v: %d snapshots, %v, want none", saveErr, n, err)
+		}
+	}
+}
+
 // A value that was stored encrypted stays erasable after its tag was removed.
 func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
 	t.Parallel()

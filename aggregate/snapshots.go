@@ -1,12 +1,12 @@
 package aggregate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -38,6 +38,9 @@ type snapshots struct {
 	exact       bool         // see exactFormat
 	audited     auditedSnapshots
 	builds      *builds
+
+	// outsideOf is the event store whose erasures cannot reach store, or nil. Behind a wrapper, the first load may set it.
+	outsideOf atomic.Pointer[ability.Set]
 }
 
 // auditedSnapshots has the positions of the unverified snapshots that matched a replay. It is an interface for the same
@@ -291,14 +294,9 @@ func (r *repository) saveSnapshot(ctx context.Context, job snapshotJob) (err err
 		return r.missedErasuresError()
 	}
 	// The append does not return a position per stream, so read the last event back.
-	var last eventstore.RecordedEvent
-	for last, err = range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {
-		if err != nil {
-			return err
-		}
-	}
-	if last.Version != job.version || last.ID != job.lastID {
-		return errEventMissing
+	last, err := r.readLastEvent(ctx, job)
+	if err != nil {
+		return err
 	}
 	s := r.snapshots
 	if job.unusable {
@@ -307,13 +305,26 @@ func (r *repository) saveSnapshot(ctx context.Context, job snapshotJob) (err err
 			return fmt.Errorf("delete unusable snapshots: %w", err)
 		}
 	}
-	if erasures, err := r.countErasures(ctx, job.stream); err != nil || erasures != job.erasures {
-		return cmp.Or(err, errors.New("a data subject was forgotten after the state was loaded"))
+	if err := r.checkNotForgotten(ctx, job); err != nil {
+		return err
 	}
-	return s.store.Save(ctx, snapshot.Snapshot{
+	err = s.store.Save(ctx, snapshot.Snapshot{
 		Stream: job.stream, Fingerprint: r.fingerprint(job.erasures), Version: job.version, Position: last.Position,
 		ContentType: s.contentType() + s.builds.parameter(), Data: job.data, TakenAt: job.takenAt.UTC(),
 	}, s.policy.Keep)
+	return errors.Join(err, r.withdrawIfErased(ctx, job)) // a Save that fails may have stored the snapshot too
+}
+
+func (r *repository) readLastEvent(ctx context.Context, job snapshotJob) (last eventstore.RecordedEvent, err error) {
+	for last, err = range r.store.ReadStream(r.hidden.Attach(ctx), job.stream, eventstore.Range{From: job.version, To: job.version}) {
+		if err != nil {
+			return last, err
+		}
+	}
+	if last.Version != job.version || last.ID != job.lastID {
+		return last, errEventMissing
+	}
+	return last, nil
 }
 
 // isCanceled reports whether the caller canceled ctx, which is not a snapshot failure. An exceeded deadline does count

@@ -24,6 +24,7 @@ type shelf struct {
 	events  eventstore.StreamReader
 	streams sync.Map
 	down    atomic.Bool
+	onSave  func() // runs before a snapshot is kept, unless it is nil
 }
 
 func (s *shelf) Load(ctx context.Context, stream eventstore.StreamID, _ string, _ eventstore.Version) (snapshot.Snapshot, storedEvents, error) {
@@ -31,6 +32,9 @@ func (s *shelf) Load(ctx context.Context, stream eventstore.StreamID, _ string, 
 }
 
 func (s *shelf) Save(_ context.Context, taken snapshot.Snapshot, _ int) error {
+	if s.onSave != nil {
+		s.onSave()
+	}
 	s.streams.Store(taken.Stream.ID, true)
 	return nil
 }
@@ -135,4 +139,33 @@ func TestWorkersApplyAnOperatorsDeletionToSnapshotStores(t *testing.T) {
 	livetest.Check(t, err)
 	livetest.Until(t, pool, "the failure is stored", "SELECT EXISTS (SELECT FROM daybook.findings WHERE list::text LIKE '%snapshots-not-erased%')")
 	working.want(t, "after the deletion")
+}
+
+func TestSnapshotInFlightDoesNotOutliveAnErasure(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	fx := newShortPrivacyFixture(t)
+	ctx := fx.longContext()
+	strict := fx.newStrictApp(false)
+	own := &shelf{events: strict.Store()}
+	app := withCards(strict, aggregate.WithSnapshots(own, snapshot.Every(1)))
+	tills := daybook.Aggregate(strict, plainTill, aggregate.WithSnapshots(own, snapshot.Every(1)))
+	livetest.Check(t, app.Migrate(ctx)) // without workers, nothing cleans the shelf later
+	eraseDuringSave := func(erase func() (erasure.Status, error)) {
+		own.onSave = func() {
+			if status, err := erase(); err != nil || status.Events != 1 {
+				t.Errorf("the erasure has found %d events, %v, want 1", status.Events, err)
+			}
+		}
+	}
+
+	eraseDuringSave(func() (erasure.Status, error) { return app.Forget(ctx, "ann", "support", "test") })
+	_, err := app.Send(ctx, "ann", Enrol{"ann", emailOf("ann")})
+	livetest.Check(t, errors.Join(err, app.cards.Snapshots().Drain(ctx)))
+	own.want(t, "after Forget")
+
+	eraseDuringSave(func() (erasure.Status, error) { return app.DeleteStream(ctx, plainTill.Stream("a"), "support", "test") })
+	mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
+	livetest.Check(t, tills.Snapshots().Drain(ctx))
+	own.want(t, "after DeleteStream")
 }
