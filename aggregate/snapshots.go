@@ -18,9 +18,6 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// saveTimeout limits storing one snapshot in the background. It allows for several round trips to a slow database.
-const saveTimeout = 15 * time.Second
-
 var (
 	errNewerSnapshot = errors.New("the snapshot is newer than the stream")
 	errEventMissing  = errors.New("the snapshot's last event is not in the stream")
@@ -270,7 +267,7 @@ func (r *repository) refreshSnapshotInfo(stream eventstore.StreamID, state *stat
 // storeSnapshot runs one job of the queue, and reports whether the snapshot was stored.
 func (r *repository) storeSnapshot(job snapshotJob) (ok bool) {
 	observation := eventstore.SnapshotObservation{Category: job.stream.Category, Bytes: len(job.data)}
-	ctx, cancel := context.WithTimeout(job.ctx, saveTimeout)
+	ctx, cancel := context.WithTimeout(job.ctx, ability.SaveTimeout)
 	defer cancel()
 	defer func() { _ = recover() }() // a panicking logger or observer must not end the process
 	if observation.Err = r.saveSnapshot(ctx, job); job.mayRollBack && errors.Is(observation.Err, errEventMissing) {

@@ -43,7 +43,7 @@ func (r *repository) withdrawIfErased(ctx context.Context, job snapshotJob) erro
 	if doubt == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ability.SaveTimeout)
 	defer cancel()
 	if err := r.snapshots.store.Delete(ctx, job.stream); err != nil {
 		return fmt.Errorf("%w, and the snapshot could not be deleted again: %w", doubt, err)
@@ -52,7 +52,7 @@ func (r *repository) withdrawIfErased(ctx context.Context, job snapshotJob) erro
 }
 
 func (r *repository) checkNotErased(ctx context.Context, job snapshotJob) error {
-	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ability.SaveTimeout)
 	defer cancel()
 	if r.snapshots.outsideOf.Load() != nil { // the database itself refuses the snapshot of a deleted stream
 		if _, err := r.readLastEvent(ctx, job); err != nil {

@@ -4,9 +4,13 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/daybook-go/daybook/snapshot"
 )
+
+// SaveTimeout limits storing one snapshot in the background. It allows for several round trips to a slow database.
+const SaveTimeout = 15 * time.Second
 
 // maxSnapshotStores limits the snapshot stores of one category, because a program may make one for each request.
 const maxSnapshotStores = 16

@@ -34,7 +34,7 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 	in := c.input(target)
 	in.workers = workers
 	views, _ := wiring.InspectAll(in.Program.Projections()) // the definitions were validated at start
-	var lastErasure time.Time
+	var erasures erasureFollower
 	for ctx.Err() == nil {
 		if err := c.review(ctx, in, checks); err != nil && ctx.Err() == nil {
 			in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
@@ -43,7 +43,7 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
 		due := time.Now().Add(backoff.Jitter(reviewInterval))
 		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !c.viewAudits.Rebuilt(ctx, in.Pool, views) {
-			lastErasure = c.followErasures(ctx, in, lastErasure)
+			c.followErasures(ctx, in, &erasures, time.Now())
 		}
 	}
 	return nil

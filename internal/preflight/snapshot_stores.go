@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,24 +23,26 @@ import (
 // cleanedScope names the record that has, for each category with such a store, the last erasure that was applied to it.
 const cleanedScope = "erased snapshots"
 
+// settleTime is the age at which an erasure is applied for the last time. Until then, a Save that began before it may
+// still arrive, from a process that dies before it can delete that snapshot again. It is also the wait after a failure.
+const settleTime = 2 * ability.SaveTimeout
+
 // FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status.
 // It then reports what remains, as [Checker.ReportRemains] does.
 func (c *Checker) FinishErasure(ctx context.Context, status erasure.Status, result string) (erasure.Status, error) {
-	found := status.Findings()
-	for _, store := range c.release.outsideStores() {
+	stores := c.release.outsideStores()
+	for _, store := range stores {
 		store.erase(ctx, status)
-		if store.err != nil {
-			f := c.release.reportUnerased(store)
-			found = append(found, f)
-			status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
-		}
 	}
-	return status, c.reportRemains(found, result)
+	unerased := c.release.reportUnerased(stores)
+	for _, f := range unerased {
+		status.Unchecked = append(status.Unchecked, f.Cause+": "+f.Remedy)
+	}
+	return status, c.reportRemains(append(status.Findings(), unerased...), result)
 }
 
-// auditSnapshotStores applies the erasures that were completed since its last success, in any process. That includes
-// those of [Checker.FinishErasure], during which another process may have been saving a snapshot.
-func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ error) {
+// auditSnapshotStores applies the erasures that had not settled at its last success, in any process.
+func auditSnapshotStores(ctx context.Context, in input) ([]Finding, error) {
 	stores := in.outsideStores()
 	if len(stores) == 0 {
 		return nil, nil
@@ -52,11 +53,11 @@ func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ erro
 	if err != nil {
 		return nil, err
 	}
-	// Erasures commit in the order of their completion, so a later pass sees all up to this one.
-	latest, err := versions.LatestErasure(ctx, in.Pool, in.Schema)
+	// Erasures commit in the order of their completion, so a later pass sees all up to these.
+	completed, err := versions.ReadCompletions(ctx, in.Pool, in.Schema, settleTime)
 	stores = slices.DeleteFunc(stores, func(s *outsideStore) bool {
 		through, known := cleanThrough[s.Category]
-		return known && !latest.After(through)
+		return known && !completed.Latest.After(through)
 	})
 	if err != nil || len(stores) == 0 {
 		return nil, err
@@ -73,36 +74,51 @@ func auditSnapshotStores(ctx context.Context, in input) (found []Finding, _ erro
 	}
 	for _, store := range stores {
 		failed := func(s *outsideStore) bool { return s.Category == store.Category && s.err != nil }
-		if store.err != nil {
-			found = append(found, in.reportUnerased(store))
-		} else if !slices.ContainsFunc(stores, failed) {
-			cleanThrough[store.Category] = latest
+		if !slices.ContainsFunc(stores, failed) {
+			cleanThrough[store.Category] = completed.Settled
 		}
 	}
 	row.Optional = true // without it, the next audit repeats the work
 	_, err = records.Save(ctx, row)
-	return found, err
+	return in.reportUnerased(stores), err
 }
 
-// followErasures runs the checks of onErasure if an erasure was completed after seen, and returns the latest one. It sends
-// no statement unless the process has workers and the application has snapshot stores.
-func (c *Checker) followErasures(ctx context.Context, in input, seen time.Time) time.Time {
+// erasureFollower is what a process remembers between two polls for erasures.
+type erasureFollower struct {
+	seen    versions.Completions
+	retryAt time.Time // zero unless a snapshot store has failed
+}
+
+// followErasures runs the checks of onErasure if an erasure has been completed or has settled, or if a retry is due. It
+// sends no statement unless the process has workers and the application has snapshot stores.
+func (c *Checker) followErasures(ctx context.Context, in input, follower *erasureFollower, now time.Time) {
 	if in.workers == nil || len(in.SnapshotStores.List()) == 0 {
-		return seen
+		return
 	}
-	latest, err := versions.LatestErasure(ctx, in.Pool, in.Schema)
-	if err != nil || !latest.After(seen) { // the workers report an outage
-		return seen
+	completed, err := versions.ReadCompletions(ctx, in.Pool, in.Schema, settleTime)
+	retry := !follower.retryAt.IsZero() && now.After(follower.retryAt)
+	if err != nil || completed == follower.seen && !retry { // the workers report an outage
+		return
 	}
 	found, err := runChecks(ctx, in, c.due(onErasure))
 	c.log.once(found)
+	if err != nil || replaceUnerased(ctx, in, found) != nil { // the next poll tries again, and the hourly audit logs a lasting error
+		return
+	}
+	*follower = erasureFollower{seen: completed}
 	if len(found) > 0 {
-		err = errors.Join(err, addFindings(ctx, in, findingstore.Audit, found))
+		follower.retryAt = now.Add(settleTime)
 	}
-	if err != nil { // the next poll tries again, and the hourly audit logs a lasting error
-		return seen
+}
+
+// replaceUnerased stores found in place of the earlier findings about snapshot stores.
+func replaceUnerased(ctx context.Context, in input, found []Finding) error {
+	stored, err := in.findingStore(in.Pool).Current(ctx, findingstore.Audit)
+	others := slices.DeleteFunc(slices.Clone(stored), func(f Finding) bool { return f.Code == findingstore.SnapshotsNotErased })
+	if err != nil || len(found) == 0 && len(others) == len(stored) {
+		return err
 	}
-	return latest
+	return storeFindings(ctx, in, findingstore.Audit, slices.Concat(found, others))
 }
 
 // UnerasedSnapshots describes the application's snapshot stores to which no worker has applied a completed erasure yet. It
@@ -155,12 +171,22 @@ func (s *outsideStore) erase(ctx context.Context, status erasure.Status) {
 	}
 }
 
-// reportUnerased logs the store's error, which may quote data and so stays out of the finding.
-func (rel Release) reportUnerased(s *outsideStore) Finding {
-	rel.Logger.Warn("daybook: erased snapshots could not be deleted", "category", s.Category, "error", s.err.Error())
-	return Finding{
-		Code: "snapshots-not-erased", Subject: s.Category,
-		Cause:  fmt.Sprintf("the snapshot store %T of aggregate %q failed to delete erased data", s.Store, s.Category),
-		Remedy: "correct the error in the application's log; the next audit or a repeated call deletes the snapshots",
+// reportUnerased returns a finding for each category with a store that has failed. It logs the errors, which may quote data
+// and so stay out of the findings.
+func (rel Release) reportUnerased(stores []*outsideStore) (found []Finding) {
+	for _, s := range stores {
+		if s.err == nil {
+			continue
+		}
+		rel.Logger.Warn("daybook: erased snapshots could not be deleted", "category", s.Category, "error", s.err.Error())
+		if slices.ContainsFunc(found, func(f Finding) bool { return f.Subject == s.Category }) {
+			continue
+		}
+		found = append(found, Finding{
+			Code: findingstore.SnapshotsNotErased, Subject: s.Category,
+			Cause:  fmt.Sprintf("the snapshot store %T of aggregate %q failed to delete erased data", s.Store, s.Category),
+			Remedy: "correct the error in the application's log; running workers or a repeated call then delete the snapshots",
+		})
 	}
+	return found
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -15,46 +16,69 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-type undeletable struct{ snapshot.Store }
+// countingSnapshots counts the calls of Delete, which return err.
+type countingSnapshots struct {
+	snapshot.Store
+	deletes int
+	err     error
+}
 
-func (undeletable) Delete(context.Context, eventstore.StreamID) error { return errors.New("read-only") }
+func (s *countingSnapshots) Delete(context.Context, eventstore.StreamID) error {
+	s.deletes++
+	return s.err
+}
 
 func testSnapshotStores(f *fixture) {
 	testscale.Long(f.T)
 	f.Pool = pgtest.New(f, pgtest.WithShortCaches())
 	f.open()
-	keptIn := func(store snapshot.Store) *Checker {
-		stores := new(ability.SnapshotStores)
+	own := &countingSnapshots{err: errors.New("read-only")}
+	stores := new(ability.SnapshotStores)
+	for _, store := range []snapshot.Store{own, struct{ snapshot.Store }{own}} { // both give one finding
 		stores.Add(ability.SnapshotStore{Category: "order", Store: store, Personal: func() bool { return false }})
-		return f.release(func(r *Release) { r.SnapshotStores = stores })
 	}
-	failing := keptIn(undeletable{f.Store.Snapshots()})
+	c := f.release(func(r *Release) { r.SnapshotStores = stores })
 	f.place("order", "1")
-	f.passes(failing, "snapshot stores")
+	f.passes(c, "snapshot stores")
 
 	status, err := erasure.New(f.Pool, "daybook").Forget(f.Context(), erasure.Request{Stream: "order-1", Actor: "test", Reason: "test"})
 	livetest.Check(f, err)
-	wantUnerased := func(want int) {
+	// The deletion settles only when the test says so.
+	completeAt := func(offset time.Duration) {
+		status.CompletedAt = time.Now().Add(offset).Truncate(time.Second)
+		livetest.Exec(f, f.Pool, "UPDATE daybook.erasures SET completed_at = $1", status.CompletedAt)
+	}
+	completeAt(time.Hour)
+	f.raises(c, "snapshot stores", "snapshots-not-erased:order")
+
+	in := c.input(Target{Pool: f.Pool})
+	in.workers = new(service.Pool)
+	var follower erasureFollower
+	now := time.Now()
+	type state struct{ cleaned, reported, listed bool }
+	poll := func(when string, want state) {
 		f.Helper()
-		if got := UnerasedSnapshots(f.Context(), f.Pool, "daybook", status); len(got) != want {
-			f.Errorf("got the places %q, want %d", got, want)
+		own.deletes = 0
+		c.followErasures(f.Context(), in, &follower, now)
+		stored, err := in.findingStore(f.Pool).Current(f.Context(), findingstore.Audit)
+		livetest.Check(f, err)
+		if got := (state{own.deletes > 0, len(stored) > 0, len(UnerasedSnapshots(f.Context(), f.Pool, "daybook", status)) > 0}); got != want {
+			f.Errorf("%s: got %+v, want %+v", when, got, want)
 		}
 	}
-	wantUnerased(1)
-
-	in := failing.input(Target{Pool: f.Pool})
-	in.workers = new(service.Pool)
 	livetest.Exec(f, f.Pool, "ALTER TABLE daybook.shapes RENAME TO unreachable")
-	if seen := failing.followErasures(f.Context(), in, time.Time{}); !seen.IsZero() {
-		f.Error("an erasure counts as seen, although a database error kept it from being applied")
-	}
+	poll("during a database error", state{listed: true})
 	livetest.Exec(f, f.Pool, "ALTER TABLE daybook.unreachable RENAME TO shapes")
-	if seen := failing.followErasures(f.Context(), in, time.Time{}); !seen.Equal(status.CompletedAt) {
-		f.Errorf("the next poll has seen %v, want %v", seen, status.CompletedAt)
-	}
+	poll("while the store fails", state{cleaned: true, reported: true, listed: true})
+	own.err = nil
+	poll("before the retry", state{reported: true, listed: true})
+	now = now.Add(2 * settleTime)
+	poll("at the retry", state{cleaned: true, listed: true})
+	now = now.Add(2 * settleTime)
+	poll("after the retry", state{listed: true})
+	completeAt(-time.Hour)
+	poll("once the deletion has settled", state{cleaned: true})
 
-	f.raises(failing, "snapshot stores", "snapshots-not-erased:order")
-	f.passes(keptIn(struct{ snapshot.Store }{f.Store.Snapshots()}), "snapshot stores")
-	f.passes(failing, "snapshot stores") // the deletion is not repeated
-	wantUnerased(0)
+	own.err = errors.New("read-only")
+	f.passes(c, "snapshot stores") // the deletion is not repeated
 }

@@ -91,7 +91,7 @@ const (
 	onAudit                            // after the start and every hour, in a process with workers
 	onRequest                          // App.Findings
 	onStaleLoad                        // a load or an audit has discarded stale snapshots
-	onErasure                          // workers have seen a new erasure; findings are added to their list
+	onErasure                          // workers have seen an erasure; only the findings about snapshot stores are replaced
 
 	startUp = onMigrate | onStart | onRehearsal | onReview | onRequest
 	audits  = onAudit | onRequest

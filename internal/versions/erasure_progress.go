@@ -36,9 +36,17 @@ SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $
 	return count, pending, err
 }
 
-// LatestErasure returns when an erasure or deletion was last completed, or the zero time.
-func LatestErasure(ctx context.Context, db pgsql.DB, store string) (time.Time, error) {
-	var latest pgtype.Timestamptz
-	err := db.QueryRow(ctx, pgsql.Expand(`SELECT max(completed_at) FROM {schema}.erasures`, store)).Scan(&latest)
-	return latest.Time, err
+// Completions has the times at which erasures or deletions were completed, in UTC. A time is zero if there is none.
+type Completions struct {
+	Latest  time.Time
+	Settled time.Time // the latest of those that have the requested age
+}
+
+// ReadCompletions returns the latest completions. A test can shorten age; see [pgsql.TestCacheSetting].
+func ReadCompletions(ctx context.Context, db pgsql.DB, store string, age time.Duration) (Completions, error) {
+	var latest, settled pgtype.Timestamptz
+	err := db.QueryRow(ctx, pgsql.Expand(`
+SELECT max(completed_at), max(completed_at) FILTER (WHERE completed_at < now() - make_interval(secs => `+pgsql.CacheTimeSQL(age)+` / 1e9))
+  FROM {schema}.erasures`, store)).Scan(&latest, &settled)
+	return Completions{Latest: latest.Time.UTC(), Settled: settled.Time.UTC()}, err
 }

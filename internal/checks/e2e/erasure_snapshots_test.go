@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -109,6 +110,7 @@ func TestErasuresCleanTheApplicationsSnapshotStore(t *testing.T) {
 
 	wantComplete(app.Forget(ctx, "cat", "support", "test"))
 	own.want(t, "after Forget")
+	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET completed_at = completed_at - interval '1 hour'") // they have settled
 	audit("")
 	enrol("dan")
 	audit("")
@@ -139,6 +141,11 @@ func TestWorkersApplyAnOperatorsDeletionToSnapshotStores(t *testing.T) {
 	livetest.Check(t, err)
 	livetest.Until(t, pool, "the failure is stored", "SELECT EXISTS (SELECT FROM daybook.findings WHERE list::text LIKE '%snapshots-not-erased%')")
 	working.want(t, "after the deletion")
+	reading, err := overview.Read(t.Context(), pool, "")
+	livetest.Check(t, err)
+	if !slices.ContainsFunc(reading.Problems, func(p overview.Problem) bool { return p.Kind == overview.Findings && p.Severity == overview.Warning }) {
+		t.Errorf("got the problems %+v, want a warning about the finding", reading.Problems)
+	}
 }
 
 func TestSnapshotInFlightDoesNotOutliveAnErasure(t *testing.T) {

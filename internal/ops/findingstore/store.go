@@ -31,6 +31,9 @@ const (
 	Broker Kind = "broker"
 )
 
+// SnapshotsNotErased is the code of the finding that a snapshot store of the application still holds erased data.
+const SnapshotsNotErased = "snapshots-not-erased"
+
 // Store holds the findings of one release of a program.
 type Store struct {
 	DB     *pgxpool.Pool

@@ -166,10 +166,12 @@ func (r *reader) readFindings(ctx context.Context) error {
 	return err
 }
 
-// isHarmful reports whether readers get wrong results now or can change the store, or work was lost. Other findings are risks.
+// isHarmful reports whether readers get wrong results now or can change the store, work was lost, or a cleaning has failed.
+// Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
 	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
-		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == flow.CodeAnswerEarly
+		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == flow.CodeAnswerEarly ||
+		f.Code == findingstore.SnapshotsNotErased
 }
 
 func (r *Reading) checkFindings() {
