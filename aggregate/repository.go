@@ -63,8 +63,8 @@ func (f optionFunc) applyRepository(c *repositoryConfig) { f(c) }
 // Snapshots are stored in the background, one at a time. If more than Policy.Queue are waiting, further ones are
 // dropped and become due again later. Call [SnapshotKeeper.Drain] before closing the store.
 //
-// An App applies erasures and deletions to s if the repository is on its store. Without an App, if s is a store of your
-// own, call [SnapshotKeeper.DropAll] after each.
+// An App applies erasures and deletions to s if the repository is on its store. Otherwise they list a store of your own as
+// unchecked: call [SnapshotKeeper.DropAll] after each.
 //
 // A state that would not decode exactly gets no snapshot, and a warning names the field. Examples are a value in a
 // field tagged "-", a time that is not in UTC, and two references to one map.

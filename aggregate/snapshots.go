@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	errNewerSnapshot = errors.New("the snapshot is newer than the stream")
+	errNewerSnapshot = errors.New("the snapshot is newer than the stream, or the snapshot store's Load has left out the event at its version")
 	errEventMissing  = errors.New("the snapshot's last event is not in the stream")
 )
 
@@ -38,6 +38,8 @@ type snapshots struct {
 
 	// outsideOf is the event store whose erasures cannot reach store, or nil. Behind a wrapper, the first load may set it.
 	outsideOf atomic.Pointer[ability.Set]
+	// markedPersonal is nil until outsideOf has recorded store, and then says whether it did so for personal values.
+	markedPersonal atomic.Pointer[bool]
 }
 
 // auditedSnapshots has the positions of the unverified snapshots that matched a replay. It is an interface for the same
@@ -301,6 +303,9 @@ func (r *repository) saveSnapshot(ctx context.Context, job snapshotJob) (err err
 		if err := s.store.Delete(ctx, job.stream); err != nil {
 			return fmt.Errorf("delete unusable snapshots: %w", err)
 		}
+	}
+	if err := r.markUncleaned(ctx); err != nil {
+		return err
 	}
 	if err := r.checkNotForgotten(ctx, job); err != nil {
 		return err

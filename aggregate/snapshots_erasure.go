@@ -28,6 +28,23 @@ func (r *repository) listSnapshotStore(store *ability.Set) {
 	}
 }
 
+// markUncleaned makes erasures name a snapshot store that no App cleans. Call it before a Save.
+func (r *repository) markUncleaned(ctx context.Context) error {
+	store := r.snapshots.outsideOf.Load()
+	if store == nil || store.SnapshotStores != nil {
+		return nil
+	}
+	personal := r.erasures.applies()
+	if marked := r.snapshots.markedPersonal.Load(); marked != nil && *marked == personal {
+		return nil
+	}
+	if err := store.MarkSnapshots(ctx, r.typ.category, personal); err != nil {
+		return err
+	}
+	r.snapshots.markedPersonal.Store(&personal)
+	return nil
+}
+
 func (r *repository) checkNotForgotten(ctx context.Context, job snapshotJob) error {
 	if erasures, err := r.countErasures(ctx, job.stream); err != nil || erasures != job.erasures {
 		return cmp.Or(err, errForgotten)

@@ -46,6 +46,9 @@ type Set struct {
 	SnapshotType reflect.Type
 	// SnapshotStores receives the other snapshot stores of repositories. It is nil without an App.
 	SnapshotStores *SnapshotStores
+	// MarkSnapshots records that a category has snapshots which no App cleans, so that erasures name them. Only a
+	// PostgreSQL store has it.
+	MarkSnapshots func(ctx context.Context, category string, personal bool) error
 
 	detours  *detours
 	observer eventstore.Appender // nil unless a wrapper observes Store
@@ -80,12 +83,12 @@ type App struct {
 	ReportUncheckedDuplicate func(operation string)
 }
 
-// isOwn reports whether the store is one of Daybook's, or observes one.
-func (s *Set) isOwn() bool { return s.detours != nil }
+// IsOwn reports whether the store is one of Daybook's, or observes one.
+func (s *Set) IsOwn() bool { return s.detours != nil }
 
 // Keeps reports whether snapshots is the snapshot store in the store's database, or observes it.
 func (s *Set) Keeps(snapshots *Set) bool {
-	return snapshots.isOwn() || reflect.TypeOf(snapshots.Store) == s.SnapshotType
+	return snapshots.IsOwn() || reflect.TypeOf(snapshots.Store) == s.SnapshotType
 }
 
 // Outermost returns the store as the application has passed it, for an error text.

@@ -56,7 +56,7 @@ func (s *Set) Plain(store eventstore.Appender) Appender { return Appender{set: s
 
 // Via returns an Appender that calls target in place of the store. A wrapper that observes the store sees these calls.
 func (s *Set) Via(target eventstore.Appender) Appender {
-	return Appender{set: s, direct: target, detour: s.observer != nil && s.isOwn()}
+	return Appender{set: s, direct: target, detour: s.observer != nil && s.IsOwn()}
 }
 
 // Append implements [eventstore.Appender].

@@ -17,7 +17,7 @@ var (
 // Wrapped is the reason why a wrapper lacks an ability of the store behind it.
 func Wrapped(wrapper any) Reason {
 	return Reason{
-		Cause:  fmt.Sprintf("the store is wrapped in %T, which may change what is read and written", wrapper),
+		Cause:  fmt.Sprintf("a repository of it has the store wrapped in %T, which may change what is read and written", wrapper),
 		Remedy: declareWrapper + ", or use Config.ObserveStore of the App",
 	}
 }

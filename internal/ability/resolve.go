@@ -40,7 +40,7 @@ func resolve(store any, wrappers int) *Set {
 		}
 		// These abilities of the inner store would hide appends from the wrapper.
 		s.Keys = Optional[eventstore.OnceAppender]{Off: noKeys}
-		if !s.isOwn() {
+		if !s.IsOwn() {
 			s.Locks = none(store).Locks
 		}
 		s.observer, _ = store.(eventstore.Appender)

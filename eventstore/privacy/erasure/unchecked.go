@@ -63,8 +63,8 @@ func untracedFinding(kind registry.Kind, ref registry.Ref, deletion string) find
 	f.Guess = true
 	if kind == registry.Projection {
 		f.Cause = fmt.Sprintf("projection %s may hold data of a deleted %s, because its handlers read in a unit of work, "+
-			"or can run under a role that may not record their reads", ref, deletion)
-		f.Remedy = "delete any such data there, then accept this finding; read with Repository.Load, and give every role the rights of `daybook grants`"
+			"load through a wrapper that may keep events, or can run under a role that may not record their reads", ref, deletion)
+		f.Remedy = "delete any such data there, then accept this finding; read with Repository.Load on App.Store(), and give every role the rights of `daybook grants`"
 	}
 	return f
 }
@@ -96,6 +96,9 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion, untraced))
 		return nil
 	}); err != nil {
+		return err
+	}
+	if err := e.addUncleanedSnapshots(ctx, subjects, bySubject); err != nil {
 		return err
 	}
 	var c outsideCopy
@@ -161,6 +164,11 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
+	snapshots, err := e.snapshotFindings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = append(found, snapshots...)
 	var c outsideCopy
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT o.name, o.consumer IS NULL FROM outside o

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -175,4 +176,42 @@ func TestSnapshotInFlightDoesNotOutliveAnErasure(t *testing.T) {
 	mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
 	livetest.Check(t, tills.Snapshots().Drain(ctx))
 	own.want(t, "after DeleteStream")
+}
+
+func TestErasuresNameTheSnapshotStoresThatNoAppCleans(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	fx := newShortPrivacyFixture(t)
+	ctx := fx.longContext()
+	app := withCards(fx.newStrictApp(false))
+	livetest.Check(t, app.Migrate(ctx))
+	for _, person := range []string{"ann", "bob"} {
+		_, err := app.Send(ctx, person, Enrol{person, emailOf(person)})
+		livetest.Check(t, err)
+	}
+	wantListed := func(want string) func(erasure.Status, error) {
+		return func(status erasure.Status, err error) {
+			t.Helper()
+			livetest.Check(t, err) // a guess causes no error, even with Strict
+			wantFindings(t, status.Findings(), want)
+		}
+	}
+	wantListed("")(app.Forget(ctx, "ann", "support", "test"))
+
+	second := livetest.Store(t, fx.pool, postgres.Config{})
+	own := aggregate.WithSnapshots(&shelf{events: second}, snapshot.Every(1))
+	livetest.Check(t, aggregate.NewRepository(second, cardType, own).Snapshots().Rebuild(ctx, "bob"))
+	tills := aggregate.NewRepository(struct{ aggregate.Store }{second}, plainTill, own)
+	mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
+	livetest.Check(t, tills.Snapshots().Drain(ctx))
+	visits := aggregate.NewRepository(second, visitType, aggregate.WithSnapshots(second.Snapshots(), snapshot.Every(1)))
+	livetest.Check(t, errors.Join(recordVisit(ctx, second, "bob"), visits.Snapshots().Rebuild(ctx, "bob")))
+
+	wantListed("")(app.Forget(ctx, "ann", "support", "test")) // it was complete before the first snapshot
+	wantListed("erasure-unchecked:snapshots/card")(app.Forget(ctx, "bob", "support", "test"))
+	wantListed("deletion-unchecked:snapshots/till")(erasure.New(fx.pool, "").Forget(ctx, erasure.Request{Stream: "till-a", Actor: "cli", Reason: "test"}))
+	wantListed("")(app.DeleteStream(ctx, visitType.Stream("bob"), "support", "test"))
+	found, err := app.Erasures().Findings(ctx)
+	livetest.Check(t, err)
+	wantFindings(t, found, "deletion-unchecked:snapshots/till erasure-unchecked:snapshots/card")
 }

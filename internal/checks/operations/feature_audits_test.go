@@ -14,6 +14,7 @@ var acceptedFindings = []string{
 	"tag-omitted:note:account.carried", "tenants-share-table:statements", "tenant-reads-unconfined",
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",
+	"deletion-unchecked:snapshots/account", "erasure-unchecked:snapshots/account",
 }
 
 // audits has a verification of a view, and reads what Daybook's own checks say about the tenant's store.

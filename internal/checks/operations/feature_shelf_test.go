@@ -5,9 +5,13 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -38,8 +42,19 @@ func (s shelf) DeleteCategory(context.Context, string) (int64, error) {
 
 var shelvedIDs = []string{"ann", "doomed"}
 
+var settledSQL = `
+SELECT NOT EXISTS (SELECT FROM daybook.erasures WHERE completed_at >= now() - make_interval(secs => ` + pgsql.CacheTimeSQL(time.Minute) + ` / 1e9))`
+
+func (t *tenant) shelveWithoutApp() {
+	store, err := postgres.New(t.Context(), t.shop().pool, postgres.Config{})
+	t.must(err)
+	defer store.Close()
+	own := shelf{events: store, kept: new(sync.Map)}
+	t.must(aggregate.NewRepository(store, accountType, aggregate.WithSnapshots(own, snapshot.Every(1))).Snapshots().Rebuild(t.ctx(), "ann"))
+}
+
 // shelvedSnapshots has snapshots in a store of the application, from a repository that is not registered. They may hold
-// an address only while a load returns it.
+// an address only while a load returns it. A second shelf belongs to a program without an App, so erasures only name it.
 var shelvedSnapshots = feature{
 	name: "shelf",
 	register: func(s *shop) {
@@ -48,8 +63,10 @@ var shelvedSnapshots = feature{
 	},
 	fill: func(t *tenant) {
 		if t == t.tenants[0] { // the audit records the erasures so far, and so leaves the next snapshots alone
+			livetest.Until(t, t.shop().pool, "the erasures have settled", settledSQL)
 			_, err := t.shop().Findings(t.Context())
 			t.must(err)
+			t.shelveWithoutApp()
 		}
 		for _, id := range shelvedIDs {
 			t.must(t.shop().shelved.Snapshots().Rebuild(t.ctx(), id))
