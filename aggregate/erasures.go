@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -89,4 +90,22 @@ func (r *repository) fingerprint(erasures uint64) string {
 		return r.snapshots.fingerprint
 	}
 	return r.snapshots.fingerprint + "+e" + strconv.FormatUint(erasures, 10)
+}
+
+// traceForHandler returns the context for a load, and a function that tells the projection of ctx, if any, of its result.
+//
+// A state that an undeclared wrapper delivers without a visible read of the store may come from the wrapper's memory. The
+// rebuild after a deletion could then copy it again.
+func (r *repository) traceForHandler(ctx context.Context) (_ context.Context, noteLoad func(eventstore.Version)) {
+	handler := copies.From(ctx)
+	if handler == nil {
+		return ctx, func(eventstore.Version) {}
+	}
+	probe := &copies.Probe{Recorder: handler}
+	return copies.With(ctx, probe), func(version eventstore.Version) {
+		handler.NoteStream(r.typ.category, r.erasures.applies())
+		if version > 0 && !r.abilities.IsOwn() && !probe.Reached() {
+			handler.NoteUntraced()
+		}
+	}
 }

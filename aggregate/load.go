@@ -13,7 +13,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
@@ -82,6 +81,7 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", r.typ.stream(id), err)
 	}
+	ctx, noteLoad := r.traceForHandler(ctx)
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {
 		switch {
 		case config.asOf != nil:
@@ -93,9 +93,7 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 		}
 		return r.read(ctx, stream)
 	})
-	if handler := copies.From(ctx); handler != nil {
-		handler.NoteStream(stream.Category, r.erasures.applies())
-	}
+	noteLoad(state.version)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
 	}

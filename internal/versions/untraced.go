@@ -6,11 +6,12 @@ import (
 )
 
 // A build is untraced if it may hold copies whose source is unknown, or which a rebuild would not make again. An erasure
-// names such a build, but neither rebuilds it nor waits for it, because the copies may not exist. The SQL in this file
-// uses the aliases of buildsWithDefinitionSQL, and e for the erasure.
+// names such a build, but that is no reason to rebuild it or wait for it, because the copies may not exist. The SQL in
+// this file uses the aliases of buildsWithDefinitionSQL, and e for the erasure.
 
 // UntracedSource is a placeholder in the list of projections that a handler reads. It means that stored data was read by
-// code that a rebuild does not run: a unit of work, or the OnFire callback of a window.
+// code that a rebuild does not run: a unit of work, or the OnFire callback of a window. It also stands for a load that
+// a wrapper may have answered from its memory.
 const UntracedSource = "(untraced data)"
 
 const (
@@ -26,7 +27,8 @@ var unrecordedSQL = inventory.LacksRecordSourcesSQL("c.kind = 'inline'")
 var onlyUntracedSQL = `CASE WHEN v.fields <> '{}'
   THEN ` + readsUntracedSQL + ` AND NOT (v.consumer = ANY (e.projections) AND (d.on_erasure = '` + EraseExceptEffects + `'
          OR ` + control.IsDeletionSQL + ` AND NOT (` + purgedSQL + ` OR ` + rebuildableSQL + `)))
-  ELSE ` + control.IsDeletionSQL + ` AND v.consumer <> ALL (e.projections || e.readers) END`
+  ELSE ` + control.IsDeletionSQL + ` AND (v.consumer <> ALL (e.projections || e.readers)
+         OR ` + readsUntracedSQL + ` AND ` + rebuildableSQL + ` AND d.on_erasure <> '` + EraseExceptEffects + `') END`
 
 // untracedSQL is the part of [MarkUnchecked] for untraced builds.
 var untracedSQL = `

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -38,6 +39,34 @@ func (s detachedStore) Append(_ context.Context, writes ...eventstore.Write) (ev
 
 func (s detachedStore) ReadStream(_ context.Context, stream eventstore.StreamID, r eventstore.Range) storedEvents {
 	return s.inner.ReadStream(context.Background(), stream, r)
+}
+
+// rememberingStore answers a read of a stream that it has read before from its memory.
+type rememberingStore struct {
+	daybook.Store
+	streams *sync.Map // eventstore.StreamID to []eventstore.RecordedEvent
+}
+
+func (s rememberingStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) storedEvents {
+	return func(yield func(eventstore.RecordedEvent, error) bool) {
+		kept, known := s.streams.Load(stream)
+		events, _ := kept.([]eventstore.RecordedEvent)
+		if !known {
+			for e, err := range s.Store.ReadStream(ctx, stream, r) {
+				if err != nil {
+					yield(e, err)
+					return
+				}
+				events = append(events, e)
+			}
+			s.streams.Store(stream, events)
+		}
+		for _, e := range events {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}
 }
 
 type onlookingStore struct{ daybook.Store }
@@ -173,7 +202,7 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 
 	status, err := app.DeleteStream(ctx, cardType.Stream("of-ann"), "support", "test")
 	livetest.Check(t, err)
-	wantFindings(t, status.Findings(), "")
+	wantFindings(t, status.Findings(), "deletion-unchecked:detached") // a guess: its reads look like those from a memory
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 
 	wantFindings(t, fx.forget(app, "bob").Findings(), "")
@@ -254,6 +283,8 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 			},
 		})
 	}
+	memory := rememberingStore{app.Store(), new(sync.Map)}
+	app.Project(copyingLog("remembering", true, loadThrough(func(pgx.Tx) aggregate.Store { return memory })))
 	livetest.Exec(t, fx.pool, "CREATE TABLE fired (email text)")
 	app.Project(inline, copyingLog("undeclared", false, load), transacting, sender, hourly("firing", load),
 		hourly("counting", func(context.Context, pgx.Tx, string) (string, error) { return "", nil }))
@@ -273,8 +304,9 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 	livetest.Check(t, app.WaitIdle(ctx))
 
 	status, err := app.DeleteStream(ctx, cardType.Stream("of-ann"), "support", "test")
-	fx.wantEmailIn(fx.dumpTables(), "ann", "fired.email inline.email transacting.email undeclared.email")
-	wantFindings(t, status.Findings(), "deletion-unchecked:firing deletion-unchecked:inline deletion-unchecked:transacting deletion-unchecked:undeclared")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "fired.email inline.email remembering.email transacting.email undeclared.email")
+	wantFindings(t, status.Findings(),
+		"deletion-unchecked:firing deletion-unchecked:inline deletion-unchecked:remembering deletion-unchecked:transacting deletion-unchecked:undeclared")
 	if !errors.Is(err, daybook.ErrFinding) || strings.Count(err.Error(), "deletion-unchecked:") != 2 {
 		t.Errorf("got %v, want ErrFinding only for the two projections that were seen to load a card", err)
 	}

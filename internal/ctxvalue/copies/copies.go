@@ -2,13 +2,16 @@
 // values that they copy. The link is the handler's context, so it does not depend on the store that is read.
 package copies
 
-import "context"
+import (
+	"context"
+	"sync/atomic"
+)
 
 // Recorder receives the reads of a projection's handlers. It must be safe for concurrent use.
 type Recorder interface {
 	// NoteStream records a read of a stream of the category, and whether that may have personal fields.
 	NoteStream(category string, personal bool)
-	// NoteUntraced records a read that a rebuild would not repeat.
+	// NoteUntraced records a read that a rebuild would not repeat, or that a wrapper may answer from its own memory.
 	NoteUntraced()
 }
 
@@ -31,3 +34,18 @@ func Without(ctx context.Context) context.Context {
 	}
 	return With(ctx, nil)
 }
+
+// Probe is a Recorder that shows whether a read through a wrapper has reached a store.
+type Probe struct {
+	Recorder
+	reached atomic.Bool
+}
+
+// NoteStream implements [Recorder].
+func (p *Probe) NoteStream(category string, personal bool) {
+	p.reached.Store(true)
+	p.Recorder.NoteStream(category, personal)
+}
+
+// Reached reports whether a store has noted a read.
+func (p *Probe) Reached() bool { return p.reached.Load() }
