@@ -34,18 +34,30 @@ func printProblems(out io.Writer, r overview.Reading) {
 	}
 }
 
-// printSpeedups prints the speed-ups that are off, like problems that need no attention.
+// printSpeedups prints the speed-ups that are off, like problems that need no attention. Subjects that lack one for the
+// same cause share an entry.
 func printSpeedups(out io.Writer, all []overview.SpeedupOff) {
+	type entry struct{ speedup, where, cause, remedy string }
+	var entries []entry
+	subjects := map[entry][]string{}
 	for _, off := range all {
-		name := string(off.Speedup)
-		if off.Subject != "" {
-			name += " of " + off.Subject
-		}
-		where := formatQuantity(int64(off.Processes), "process", "processes")
+		e := entry{string(off.Speedup), formatQuantity(int64(off.Processes), "process", "processes"), off.Cause, off.Remedy}
 		if len(off.Shards) > 0 {
-			where += " on " + strings.Join(off.Shards, ", ")
+			e.where += " on " + strings.Join(off.Shards, ", ")
 		}
-		printf(out, "INFO: A speed-up is off in %s: %s.\n  Cause: %s\n  Remedy: %s\n", where, name, off.Cause, off.Remedy)
+		if !slices.Contains(entries, e) {
+			entries = append(entries, e)
+		}
+		if off.Subject != "" {
+			subjects[e] = append(subjects[e], off.Subject)
+		}
+	}
+	for _, e := range entries {
+		name := e.speedup
+		if len(subjects[e]) > 0 {
+			name += " of " + strings.Join(subjects[e], ", ")
+		}
+		printf(out, "INFO: A speed-up is off in %s: %s.\n  Cause: %s\n  Remedy: %s\n", e.where, name, e.cause, e.remedy)
 	}
 }
 

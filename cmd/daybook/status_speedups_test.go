@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -32,6 +34,20 @@ func TestStatusShowsSpeedupsAsInformation(t *testing.T) {
 	livetest.Check(t, json.Unmarshal([]byte(wantRun(t, status+" -o json", 0)), &after))
 	if off := after.SpeedupsOff; len(off) != 1 || off[0].Subject != controlText || off[0].Processes != 2 || len(after.Problems) > 0 {
 		t.Errorf("got %+v and the problems %+v, want one entry of two processes and no problem", off, after.Problems)
+	}
+}
+
+func TestStatusJoinsTheSubjectsOfOneCause(t *testing.T) {
+	t.Parallel()
+	uncached := func(subject, cause string) overview.SpeedupOff {
+		return overview.SpeedupOff{Processes: 1, Off: ability.Off{Speedup: ability.Cache, Subject: subject, Reason: ability.Reason{Cause: cause, Remedy: "r"}}}
+	}
+	var out strings.Builder
+	printSpeedups(&out, []overview.SpeedupOff{uncached("a", "x"), uncached("b", "y"), uncached("c", "x")})
+	const want = "INFO: A speed-up is off in 1 process: cache of a, c.\n  Cause: x\n  Remedy: r\n" +
+		"INFO: A speed-up is off in 1 process: cache of b.\n  Cause: y\n  Remedy: r\n"
+	if out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
 
