@@ -96,6 +96,44 @@ func TestSnapshotThatAnErasureOvertakesIsDeleted(t *testing.T) {
 	}
 }
 
+// blindingSnapshots makes the erasure count unreadable during each Save. Its Delete fails with deleteErr, if that is set.
+type blindingSnapshots struct {
+	snapshot.Store
+	events    *erasingStore
+	deleteErr error
+}
+
+func (s *blindingSnapshots) Save(ctx context.Context, taken snapshot.Snapshot, keep int) error {
+	s.events.err = errors.New("key store is down")
+	return s.Store.Save(ctx, taken, keep)
+}
+
+func (s *blindingSnapshots) Delete(ctx context.Context, stream eventstore.StreamID) error {
+	if s.events.err != nil && s.deleteErr != nil {
+		return s.deleteErr
+	}
+	return s.Store.Delete(ctx, stream)
+}
+
+func TestSnapshotThatCannotBeCheckedIsDeletedOrNamed(t *testing.T) {
+	t.Parallel()
+	for deleteErr, want := range map[error]int64{nil: 0, errors.New("read-only"): 1} {
+		ctx := t.Context()
+		store := &erasingStore{Store: memory.New(memory.Config{})}
+		must[aggregate.Result[uint64]](t)(aggregate.NewRepository(store, store.people()).Handle(ctx, "1", func(uint64) ([]personNamed, error) {
+			return []personNamed{{"1", "Ann"}}, nil
+		}))
+		blinding := &blindingSnapshots{store.Snapshots(), store, deleteErr}
+		err := aggregate.NewRepository(store, store.people(), aggregate.WithSnapshots(blinding, snapshot.Every(1))).Snapshots().Rebuild(ctx, "1")
+		if err == nil || !errors.Is(err, store.err) || strings.Contains(err.Error(), "Snapshots().Drop") != (deleteErr != nil) {
+			t.Errorf("if Delete returns %v: got %v, want the failed check, and a remedy only for a snapshot that remains", deleteErr, err)
+		}
+		if n, err := store.Snapshots().DeleteCategory(ctx, "person"); n != want || err != nil {
+			t.Errorf("if Delete returns %v: %d snapshots, %v, want %d", deleteErr, n, err, want)
+		}
+	}
+}
+
 // A value that was stored encrypted stays erasable after its tag was removed.
 func TestAnErasureInvalidatesCachesOfFormerlyPersonalFields(t *testing.T) {
 	t.Parallel()

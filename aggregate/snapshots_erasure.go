@@ -63,7 +63,7 @@ func (r *repository) withdrawIfErased(ctx context.Context, job snapshotJob) erro
 	ctx, cancel := context.WithTimeout(ctx, ability.SaveTimeout)
 	defer cancel()
 	if err := r.snapshots.store.Delete(ctx, job.stream); err != nil {
-		return fmt.Errorf("%w, and the snapshot could not be deleted again: %w", doubt, err)
+		return fmt.Errorf("%w; the snapshot may hold erased data, so remove it with Snapshots().Drop: %w", doubt, err)
 	}
 	return doubt
 }

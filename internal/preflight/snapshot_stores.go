@@ -20,7 +20,7 @@ import (
 // An erasure runs in the database, which cannot reach a snapshot store of the application. The App cleans such a store
 // when one of its own calls completes an erasure, and its workers do so for the erasures of all processes.
 
-// cleanedScope names the record that has, for each category with such a store, the last erasure that was applied to it.
+// cleanedScope names the record that has, for each category with such a store, the last settled erasure that was applied.
 const cleanedScope = "erased snapshots"
 
 // settleTime is the age at which an erasure is applied for the last time. Until then, a Save that began before it may
