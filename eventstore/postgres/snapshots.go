@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -115,16 +118,35 @@ func scanSnapshot(row pgx.Row, snap *snapshot.Snapshot) error {
 }
 
 // Save stores a snapshot unless one of the same or a later version exists, and deletes all but the newest keep
-// snapshots. It takes one round trip.
+// snapshots. It takes one round trip. It stores no personal values that were loaded before an erasure of their tenant.
 func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
 	stream, b := snap.Stream.String(), s.batch()
-	b.Queue(s.store.sql.snapshotSave, stream, snap.Fingerprint, int64(snap.Version),
-		snap.Position.Ordinal(), snap.ContentType, pgsql.NotNull(snap.Data), snap.TakenAt)
+	args := []any{stream, snap.Fingerprint, int64(snap.Version), snap.Position.Ordinal(), snap.ContentType, pgsql.NotNull(snap.Data), snap.TakenAt}
+	if number, subjects, personal := s.erasuresSeenBy(ctx, snap); personal {
+		b.Queue(s.store.sql.snapshotSavePersonal, append(args, int64(number), subjects)...)
+	} else {
+		b.Queue(s.store.sql.snapshotSave, args...)
+	}
 	b.Queue(s.store.sql.snapshotTrim, stream, snap.Fingerprint, max(keep, 1)-1)
 	if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
 		return fmt.Errorf("postgres: save snapshot of %q: %w", snap.Stream, markOutage(err))
 	}
 	return nil
+}
+
+// erasuresSeenBy returns the number up to which no erasure outdates a snapshot of personal values, and the prefix of the
+// subjects whose erasures can.
+func (s *Snapshots) erasuresSeenBy(ctx context.Context, snap snapshot.Snapshot) (number uint64, subjects string, personal bool) {
+	_, suffix, _ := strings.Cut(snap.Fingerprint, "+e")
+	number, err := strconv.ParseUint(suffix, 10, 63)
+	if err != nil || !s.store.hasTenants {
+		return number, "", err == nil
+	}
+	tenant, _, _ := tenancy.Split(snap.Stream.ID)
+	if known, err := s.store.ErasuresByTenant(ctx); err == nil && known.Of(tenant) <= number {
+		number = max(number, known.Total) // the statement then skips the erasures of other tenants
+	}
+	return number, tenant + "/", true
 }
 
 // Delete removes the snapshots of a stream, including those saved by earlier releases.

@@ -1,16 +1,26 @@
 package postgres
 
+import "github.com/daybook-go/daybook/internal/privacy/keyring"
+
+// snapshotSavePersonalSQL also refuses a snapshot that an erasure has overtaken. An erasure that begins later waits for
+// this transaction, and then deletes the snapshot.
+var snapshotSavePersonalSQL = snapshotInsertSQL + `
+   AND NOT ` + keyring.ErasedAfterSQL("$8", "$9") + `
+ON CONFLICT DO NOTHING`
+
 // The statements with Old in their names concern the table of earlier releases.
 const (
 	snapshotLoadSQL = `
 SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snapshots
  WHERE stream_id = $1 AND fingerprint = $2 AND version < $3 ORDER BY version DESC LIMIT 1`
 
-	snapshotSaveSQL = `
+	snapshotInsertSQL = `
 INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
 SELECT $1, $2, $3, $4, $5, $6, $7
  WHERE NOT EXISTS (SELECT FROM {schema}.stream_snapshots s WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version >= $3)
-   AND NOT {schema}.is_deleted($1)
+   AND NOT {schema}.is_deleted($1)`
+
+	snapshotSaveSQL = snapshotInsertSQL + `
 ON CONFLICT DO NOTHING`
 
 	snapshotTrimSQL = `

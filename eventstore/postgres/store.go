@@ -262,7 +262,7 @@ type statements struct {
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify                                          string
 	requireHistory, requireMessages                                                   string
-	snapshotLoad, snapshotSave, snapshotTrim                                          string
+	snapshotLoad, snapshotSave, snapshotSavePersonal, snapshotTrim                    string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
 	outboxSettings, news, beforeNews, afterNews, readBack                             string
@@ -284,7 +284,7 @@ func newStatements(schema string) statements {
 		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(eventlog.RequireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
-		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
+		snapshotSave: x(snapshotSaveSQL), snapshotSavePersonal: x(snapshotSavePersonalSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
 		outbox: x(outboxAllSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),

@@ -20,6 +20,11 @@ import (
 // Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.
 const Lease = 2 * time.Second
 
+// ErasedAfterSQL is true if a subject that starts with prefix has an erasure above number. Both are SQL expressions.
+func ErasedAfterSQL(number, prefix string) string {
+	return `EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.erasure > ` + number + ` AND starts_with(k.subject, ` + prefix + `))`
+}
+
 // LeaseSQL is [Lease] in nanoseconds, or less in a test; see [pgsql.TestCacheSetting].
 var LeaseSQL = pgsql.CacheTimeSQL(Lease)
 
