@@ -14,9 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
-	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
@@ -251,69 +249,3 @@ func (s *Store) now() *time.Time {
 	}
 	return new(s.cfg.Clock().UTC().Truncate(time.Microsecond))
 }
-
-// statements holds the store's SQL, expanded for its schema.
-type statements struct {
-	appends                                                                           appendsql.Statements
-	streams                                                                           streamread.Statements
-	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
-	appended, searchIDs, streamHead, lifecycle                                        string
-	safeHead, page, pageFiltered, lastDrawn                                           string
-	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
-	blocker, ensureRanges, rangesTop, notify                                          string
-	requireHistory, requireMessages                                                   string
-	snapshotLoad, snapshotSave, snapshotSavePersonal, snapshotTrim                    string
-	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
-	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
-	outboxSettings, news, beforeNews, afterNews, readBack                             string
-	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
-	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
-
-	imports importer.Statements
-	tags    *tagsql.Tags // set when the secret has been read
-}
-
-func newStatements(schema string) statements {
-	x := func(sql string) string { return expand(sql, schema) }
-	return statements{
-		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
-		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
-		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
-		safeHead: x(eventlog.SafeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(eventlog.LastDrawnSQL),
-		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
-		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
-		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(eventlog.RequireMessagesSQL),
-		snapshotLoad: x(snapshotLoadSQL),
-		snapshotSave: x(snapshotSaveSQL), snapshotSavePersonal: x(snapshotSavePersonalSQL), snapshotTrim: x(snapshotTrimSQL),
-		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
-		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
-		outbox: x(outboxAllSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
-		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
-		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL), readBack: x(readBackSQL),
-		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
-		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
-		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
-		imports: importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
-	}
-}
-
-const (
-	// applySettingsSQL applies the settings of setSession to one transaction. restoreSettingsSQL restores the planner
-	// settings before the application's code runs in that transaction.
-	applySettingsSQL = `
-SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),
-       ` + pgsql.NoSeqScanSQL + `,
-       set_config('daybook.jit', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), true),
-       ` + pgsql.NoJITSQL + `, ` + pgsql.ShowWarningsSQL + `,
-       set_config('synchronous_commit',
-                  CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, true)`
-
-	// saveSettingsSQL records the original planner settings, for a transaction that runs applySettingsSQL more than
-	// once.
-	saveSettingsSQL = `
-SELECT set_config('daybook.seqscan_outside', current_setting('enable_seqscan'), true), set_config('daybook.jit_outside', current_setting('jit'), true)`
-
-	restoreSettingsSQL = `
-SELECT set_config('enable_seqscan', coalesce(nullif(current_setting('daybook.seqscan', true), ''), 'on'), true),
-       set_config('jit', coalesce(nullif(current_setting('daybook.jit', true), ''), 'on'), true)`
-)
