@@ -99,7 +99,9 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 		}
 		counting := []bus.Middleware{conduct.Declare(conduct.Inert, endings.Counter{Tally: &a.tally, Pool: pool}.Count)}
 		a.bus = bus.New(busConfig, slices.Concat(counting, a.cfg.Middleware, builtIn)...)
-		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
+		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{
+			Schema: commands.Schema(cfg.Schema), Wake: a.wake, PoolHookIgnoresCaller: cfg.Store.PoolHookIgnoresCaller,
+		})
 		return err
 	})
 	a.checks = preflight.New(preflight.Release{Program: &a.wiring, Bus: a.bus, SnapshotStores: a.abilities.SnapshotStores, Settings: a.cfg.checkSettings()})

@@ -116,7 +116,7 @@ type Config struct {
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
 	//
 	// Middleware other than [bus.Authorize], [bus.Log] and [bus.Validate] turns the local steps of sagas off, unless
-	// Sagas.LocalBudget is set.
+	// it is declared with [bus.Observing] or Sagas.LocalBudget is set.
 	Middleware []bus.Middleware
 	// Idempotency holds options for [bus.Idempotent].
 	Idempotency []bus.IdempotentOption

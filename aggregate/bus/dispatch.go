@@ -43,6 +43,8 @@ type dispatchState struct {
 	// settled is set if the key already has an outcome. The handler then runs despite the deadline, to return that
 	// outcome.
 	settled bool
+	// succeeded is set once middleware of Observing has seen the command succeed.
+	succeeded bool
 	// ending is set by Bus.End, which never calls the handler.
 	ending bool
 	// queued is set if a dispatcher retries the command.

@@ -48,7 +48,7 @@ func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
 	if len(s.cfg.Hooks) > 0 {
 		set.Unshared = append(set.Unshared, ability.AppendHooks)
 	}
-	if pgsql.PrepareHook(pool.Config()) != nil {
+	if s.cfg.hookNeedsCaller(pool) {
 		set.Unshared = append(set.Unshared, ability.PoolHook)
 	}
 	if len(set.Unshared) > 0 {

@@ -71,7 +71,7 @@ func (s *Store) readFrom(ctx context.Context, src streamread.Source, stream even
 // newSharing returns nil if loads cannot share round trips. A hook of the application's pool expects the context of a
 // single caller.
 func (s *Store) newSharing(pool *pgxpool.Pool) *streamread.Sharing {
-	if s.cfg.DisableGroupCommit || pgsql.PrepareHook(pool.Config()) != nil {
+	if s.cfg.DisableGroupCommit || s.cfg.hookNeedsCaller(pool) {
 		return nil
 	}
 	return streamread.NewSharing(int(s.cfg.MaxConns))

@@ -81,11 +81,20 @@ type Config struct {
 	// DisableGroupCommit gives every append its own transaction. By default, when more than four small appends run at
 	// once, or commands wait for the same stream, they share transactions, and each caller still gets its own result. A
 	// pgx tracer does not see the callers' contexts in a shared transaction. Group commit is also off with Hooks, and if
-	// the pool passed to [New] has PrepareConn or BeforeAcquire.
+	// the pool passed to [New] has PrepareConn or BeforeAcquire; see PoolHookIgnoresCaller.
 	//
 	// Loads of aggregates that wait for a connection share a round trip, also without their callers' contexts. This
 	// setting, PrepareConn and BeforeAcquire turn that off too.
 	DisableGroupCommit bool
+	// PoolHookIgnoresCaller declares that the PrepareConn or BeforeAcquire hook of the pool does the same for every
+	// caller, as a health check does. Appends and loads then share connections, for which the hook runs without a
+	// caller's context. Never set it if the hook takes a role or a setting from its context. Default false.
+	PoolHookIgnoresCaller bool
+}
+
+// hookNeedsCaller reports whether pool has a hook that may depend on the context of a single caller.
+func (c *Config) hookNeedsCaller(pool *pgxpool.Pool) bool {
+	return !c.PoolHookIgnoresCaller && pgsql.PrepareHook(pool.Config()) != nil
 }
 
 func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {

@@ -10,7 +10,7 @@ var (
 	AppendHooks         = Reason{"the store has Hooks, which expect a transaction for each append", "move their work to a projection"}
 	PoolHook            = Reason{
 		"the pool has a PrepareConn or BeforeAcquire hook, which may depend on the caller",
-		"use AfterConnect instead, or pass a pool without the hook",
+		"if the hook does the same for every caller, set PoolHookIgnoresCaller in Config.Store",
 	}
 )
 

@@ -84,6 +84,6 @@ func (s Setup) withoutBudget() []ability.Reason {
 	}
 	return s.blameMiddleware(conduct.Level.ActsOnLocalSteps, ability.Reason{
 		Cause:  "could act on a command that is never sent",
-		Remedy: "set Config.Sagas.LocalBudget to 10 ms if the middleware may see such a command, or one command twice",
+		Remedy: declareMiddleware + ", or set Config.Sagas.LocalBudget to 10 ms if it may see such a command, or one command twice",
 	})
 }

@@ -75,13 +75,15 @@ func (s Setup) unshared() (reasons []ability.Reason) {
 	return reasons
 }
 
+const declareMiddleware = "wrap the middleware in bus.Observing if it only observes"
+
 func (s Setup) omittedOutcomes() []ability.Off {
 	if !slices.ContainsFunc(s.Bus.Types(), func(name string) bool { return s.Bus.RouteInfo(name).Pure }) {
 		return nil
 	}
 	return ofApp(ability.OmittedOutcomes, s.blameMiddleware(conduct.Level.SharesKeys, ability.Reason{
 		Cause:  "might send a command twice, so commands without an idempotency key store an outcome too",
-		Remedy: "do the middleware's work with bus.Authorize, bus.Log, bus.Trace or bus.Admit",
+		Remedy: declareMiddleware + ", or do its work with bus.Authorize or bus.Admit",
 	})...)
 }
 

@@ -35,6 +35,9 @@ type QueueConfig struct {
 	// Wake is called after each commit that stores commands, so that a dispatcher starts them at once. Pass the store's
 	// Wake method. Without it, the dispatcher finds them within a second.
 	Wake func()
+	// PoolHookIgnoresCaller lets concurrent calls share a commit although the pool has a PrepareConn or BeforeAcquire
+	// hook. It makes the same promise as the field of postgres.Config. Default false.
+	PoolHookIgnoresCaller bool
 }
 
 // Queue stores commands for a [Dispatcher] and reports their status. It implements [bus.Operations], is safe for
@@ -60,7 +63,7 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 		return nil, errors.New("commands: new queue: pool is nil: pass the pool of the store's database")
 	}
 	q := &Queue{pool: pool, schema: cmp.Or(string(cfg.Schema), pgsql.DefaultSchema)}
-	q.writer = keyed.NewWriter(pool, q.schema, cfg.Wake)
+	q.writer = keyed.NewWriter(pool, q.schema, cfg.Wake, cfg.PoolHookIgnoresCaller)
 	expand := func(sql string) string { return pgsql.Expand(sql, q.schema) }
 	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(keyed.AddSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
 	return q, nil

@@ -63,9 +63,9 @@ type entry struct {
 }
 
 // NewWriter returns a Writer that calls wake, unless it is nil, after each commit of new commands.
-func NewWriter(pool *pgxpool.Pool, schema string, wake func()) *Writer {
+func NewWriter(pool *pgxpool.Pool, schema string, wake func(), hookIgnoresCaller bool) *Writer {
 	w := &Writer{pool: pool, schema: schema, sql: pgsql.Expand(writeSQL, schema), wake: wake}
-	if pgsql.PrepareHook(pool.Config()) == nil { // a hook expects the context of a single caller
+	if hookIgnoresCaller || pgsql.PrepareHook(pool.Config()) == nil { // another hook expects the context of a single caller
 		w.group = &groupcommit.Queue[*entry]{Threshold: groupThreshold, Workers: groupWorkers, Commit: w.commitGroup}
 	}
 	return w
