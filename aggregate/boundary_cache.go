@@ -3,7 +3,6 @@ package aggregate
 import (
 	"errors"
 	"hash/maphash"
-	"log/slog"
 	"reflect"
 	"strconv"
 	"sync"
@@ -87,7 +86,7 @@ func (b *boundary) readStored(w *Work, store ability.TagReader, q tagging.Query)
 	state, condition, err := b.readAll(w, store, q)
 	if err == nil && condition.Seen.Count >= cacheAfterEvents {
 		if copier, err := b.cache.copier(); err != nil {
-			b.warnUncached(err)
+			b.reportUncached(w.abilities, uncopyableType(err), err)
 		} else {
 			r.put(emptyPoint(copier))
 		}
@@ -98,10 +97,6 @@ func (b *boundary) readStored(w *Work, store ability.TagReader, q tagging.Query)
 // emptyPoint returns an entry that makes the next read cache its state.
 func emptyPoint(copier *stateCopier) resumePoint {
 	return resumePoint{state: stateCopy{copier: copier}, stateInfo: stateInfo{replayed: cacheAfterEvents}}
-}
-
-func (b *boundary) warnUncached(err error) {
-	b.cache.warned.Do(func() { slog.Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error()) })
 }
 
 // cachedRead is one read of a tag value that may have an entry in the cache.
@@ -150,7 +145,7 @@ func (r *cachedRead) resume(from resumePoint) (state stateBox, _ tagging.Conditi
 	switch {
 	case err != nil:
 	case read.copyErr != nil:
-		b.warnUncached(read.copyErr)
+		b.reportUncached(r.work.abilities, uncopyableValue(read.copyErr), read.copyErr)
 		b.cache.remove(r.key)
 	case !counted && b.cache.personal.Load(): // an erasure during this read would go unnoticed
 	case next.version > from.version || next.replayed >= cacheAfterEvents:

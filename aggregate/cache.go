@@ -25,32 +25,31 @@ import (
 // returned state, as without a cache.
 //
 // A state that contains maps, slices or pointers is copied into the cache and out of it, so that callers cannot modify
-// the cached state. A command therefore takes time in proportion to the size of the state. [NewRepository] panics and
-// names the field if the codec cannot encode the state's type. A value that would not decode exactly, such as a time
-// that is not in UTC, is not cached. The first such value is logged to the snapshot policy's logger, or to
-// [slog.Default].
+// the cached state. A command therefore takes time in proportion to the size of the state. Fields may be unexported.
+//
+// A state with pointers, interfaces or functions is cached only if it could be stored as a snapshot. [NewRepository]
+// panics and names the field if the type rules that out. The first value that cannot be cached is logged as a warning.
 func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = &maxBytes })
 }
 
 // setUpCache creates the cache. uncopyable is the reason why states cannot be copied, or nil. Only a cache that the
-// caller has asked for fails or warns.
+// caller has asked for fails.
 func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
-	size := 0
+	size := r.abilities.Cache.Value
 	if maxBytes != nil {
 		size = *maxBytes
-	} else if uncopyable == nil {
-		size = r.abilities.Cache.Value
 	}
-	if size <= 0 {
-		return nil
-	}
-	if uncopyable != nil {
+	switch {
+	case size <= 0:
+	case uncopyable == nil:
+		r.cache = newCache(size)
+		r.copier.maxFrozen = size / 4
+	case maxBytes != nil:
 		return uncopyable
+	default:
+		r.warnOfType = sync.OnceFunc(func() { r.warnUncached(uncopyable) })
 	}
-	r.cache = newCache(size)
-	r.copier.maxFrozen = size / 4
-	r.cache.requested = maxBytes != nil
 	return nil
 }
 
@@ -75,9 +74,8 @@ func (p resumePoint) size(stream eventstore.StreamID) int {
 
 // cache is a repository's LRU cache of states, bounded by bytes. It is safe for concurrent use.
 type cache struct {
-	maxBytes  int
-	requested bool      // by WithCache
-	warned    sync.Once // only the first state that cannot be cached is logged
+	maxBytes int
+	warned   sync.Once // only the first state that cannot be cached is logged
 
 	mu sync.Mutex
 	// lru is an interface, because every package that names a Repository would compile the methods of the concrete type.
@@ -254,6 +252,9 @@ func (r *repository) resume(ctx context.Context, stream eventstore.StreamID, fro
 
 // cacheLoaded caches a loaded state. Call it before a caller or a decision receives the state.
 func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
+	if r.warnOfType != nil {
+		r.warnOfType()
+	}
 	if r.cache == nil || l.version == 0 || l.resumePoint != nil || r.missesErasures() {
 		return
 	}

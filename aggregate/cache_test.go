@@ -393,7 +393,7 @@ func TestWithCachePanicsOnLossyState(t *testing.T) {
 	t.Parallel()
 	type lossy struct {
 		Stock map[string]int
-		index map[string]int
+		index map[string]*int
 	}
 	typ := aggregate.Define("count", func(s lossy, _ event) lossy { s.index = nil; return s }, countedCatalog)
 	text := panicOf(func() { aggregate.NewRepository(newStub(), typ, aggregate.WithCache(1)) })

@@ -221,6 +221,6 @@ var stateKinds = []stateKind{
 	kindOf("map", inSnapshots, nextMap, spoilMap),
 	kindOf("slice", inSnapshots, nextSlice, spoilSlice),
 	kindOf("interface", notKept, nextInterface, func(state any) { spoilPointer(state.(*plainClock)) }),
-	kindOf("unexported", notKept, func(c hiddenNestedClock) hiddenNestedClock { return hiddenNestedClock{c.nested.next()} },
+	kindOf("unexported", inCache, func(c hiddenNestedClock) hiddenNestedClock { return hiddenNestedClock{c.nested.next()} },
 		func(c hiddenNestedClock) { c.nested.spoil() }),
 }

@@ -33,6 +33,7 @@ type repository struct {
 	periods     *periods     // nil without StartsOverAt
 	copier      *stateCopier // nil if states of this type cannot be copied; retries then reload them
 	cache       *cache       // nil without a cache
+	warnOfType  func()       // nil unless the type of the state rules out the default cache
 	misses      missRate
 	generations cacheGenerations
 	erasures    *erasureTracker
@@ -77,8 +78,8 @@ func WithSnapshots(s snapshot.Store, policy snapshot.Policy) Option {
 
 // NewRepository returns a repository for aggregates of type typ in store. With an App, use daybook.Aggregate instead.
 //
-// It panics if store or typ is nil, or if store is not comparable with ==. With snapshots or a cache, it also panics if
-// the codec cannot encode every field of the state. The message names the field and the remedy.
+// It panics if store or typ is nil, or if store is not comparable with ==. It also panics if the type of the state rules
+// out [WithSnapshots] or [WithCache]. The message names the field and the remedy.
 func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repository[S, E] {
 	if typ == nil {
 		panic("aggregate: new repository: typ is nil: pass the value that aggregate.Define returned")

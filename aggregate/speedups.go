@@ -5,16 +5,28 @@ import (
 	"log/slog"
 
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-const copyableState = `export that field or change its type, and tag it "-" only if it stays empty`
+func uncopyableType(err error) ability.Reason {
+	return ability.Reason{Cause: "its state cannot be copied: " + err.Error(), Remedy: "change the type of that field"}
+}
+
+func uncopyableValue(err error) ability.Reason {
+	const cause = "some of its states cannot be copied exactly"
+	if roundtrip.IsLoss(err) {
+		return ability.Reason{Cause: cause + ": " + err.Error(), Remedy: "change that field"}
+	}
+	// The error of a marshal method can quote the state, so it stays out of the process's stored report.
+	return ability.Reason{Cause: cause, Remedy: `see the warning "state cannot be cached" in the log`}
+}
 
 // reportChoices reports what the repository's options and the type of its state turn off. uncopyable is the reason why
 // its states cannot be copied, or nil.
 func (r *repository) reportChoices(store *ability.Set, config repositoryConfig, uncopyable error) {
 	var state ability.Reason
 	if uncopyable != nil {
-		state = ability.Reason{Cause: "its state cannot be copied: " + uncopyable.Error(), Remedy: copyableState}
+		state = uncopyableType(uncopyable)
 	}
 	switch {
 	case r.cache != nil:
@@ -58,16 +70,13 @@ func (r *repository) reportWrapper(hidden *ability.Set, config repositoryConfig)
 
 // reportUncached reports a value of the state that cannot be copied, although its type can.
 func (r *repository) reportUncached(err error) {
-	// The error can quote the state, so it stays out of the process's stored report.
-	reason := ability.Reason{
-		Cause:  `some of its states cannot be copied exactly, as with a time that is not in UTC or a value in a field tagged "-"`,
-		Remedy: "change that field, which the log names if the aggregate has the option WithCache",
-	}
+	reason := uncopyableValue(err)
 	r.reportOff(r.abilities, ability.Cache, reason)
 	r.reportOff(r.abilities, ability.SharedCommits, reason)
-	if !r.cache.requested {
-		return
-	}
+	r.warnUncached(err)
+}
+
+func (r *repository) warnUncached(err error) {
 	r.logger().Warn("aggregate: state cannot be cached", "category", r.typ.category, "error", err.Error())
 }
 
@@ -82,4 +91,13 @@ func (r *repository) logger() *slog.Logger {
 		return r.snapshots.policy.Logger
 	}
 	return slog.Default()
+}
+
+// reportUncached reports a state that the boundary cannot cache. A boundary can serve several stores, so it tells the
+// store each time.
+func (b *boundary) reportUncached(store *ability.Set, reason ability.Reason, err error) {
+	if store.Speedups != nil {
+		store.Speedups.Add(ability.Off{Speedup: ability.Cache, Subject: fmt.Sprintf("boundary %q", b.tag), Reason: reason})
+	}
+	b.cache.warned.Do(func() { slog.Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error()) })
 }

@@ -14,15 +14,16 @@ import (
 // stateCopier makes private copies of aggregate state. Neither a caller nor an Evolve that modifies maps in place can
 // change a copy. It is safe for concurrent use.
 //
-// A plain state, which has no maps, slices or pointers, is copied by assignment. Other states are frozen if
-// that gives the same result as the codec. The rest are encoded, and the copy is verified to decode exactly.
+// A plain state, which has no maps, slices or pointers, is copied by assignment. One with maps or slices is frozen. A
+// state with pointers is copied only if the codec would copy it exactly. It is frozen if its value shows that, and is
+// otherwise encoded and verified.
 type stateCopier struct {
 	state      stateType
 	plain      bool
 	hasStrings bool               // the state is plain and contains strings, so its size depends on the value
 	freezer    *roundtrip.Freezer // nil if states must be encoded
 	maxFrozen  int                // the size above which a state is encoded, which usually takes less memory
-	codec      eventstore.Codec
+	codec      eventstore.Codec   // nil if states cannot be encoded
 	verifier   roundtrip.Verifier
 }
 
@@ -35,11 +36,19 @@ func newStateCopier(state stateType) (*stateCopier, error) {
 	if hasStrings, plain := inspectType(state.goType); plain {
 		return &stateCopier{state: state, plain: true, hasStrings: hasStrings}, nil
 	}
-	if err := checkState(state, eventstore.Msgpack); err != nil {
-		return nil, err
+	freezer, unfreezable := roundtrip.NewFreezer(state.goType)
+	if checkState(state, eventstore.Msgpack) != nil {
+		if unfreezable != nil {
+			return nil, fmt.Errorf("state %s: %w", state.goType, unfreezable)
+		}
+		return &stateCopier{state: state, freezer: freezer}, nil
 	}
 	c := newEncodingCopier(state, eventstore.Msgpack)
-	c.freezer, c.maxFrozen = roundtrip.NewFreezer(state.goType, c.verifier), math.MaxInt
+	c.maxFrozen = math.MaxInt
+	c.freezer = freezer
+	if unfreezable != nil {
+		c.freezer = roundtrip.NewPointerFreezer(state.goType, c.verifier)
+	}
 	return c, nil
 }
 
@@ -53,13 +62,27 @@ type stateCopy struct {
 }
 
 // copy returns a copy of state. It fails if the copy would not be exact.
-func (c *stateCopier) copy(state stateBox) (copied stateCopy, err error) {
+func (c *stateCopier) copy(state stateBox) (stateCopy, error) {
 	if c.plain {
 		return stateCopy{copier: c, plain: c.state.clone(state)}, nil
 	}
-	if frozen := c.freezer.Freeze(c.state.pointerTo(&state)); frozen != nil && frozen.Size() <= c.maxFrozen {
-		return stateCopy{copier: c, frozen: frozen}, nil
+	if c.freezer == nil {
+		return c.encode(state)
 	}
+	frozen, err := c.freezer.Freeze(c.state.pointerTo(&state))
+	switch {
+	case c.codec == nil:
+	case err != nil:
+		return c.encode(state)
+	case frozen.Size() > c.maxFrozen:
+		if encoded, err := c.encode(state); err == nil {
+			return encoded, nil
+		}
+	}
+	return stateCopy{copier: c, frozen: frozen}, err
+}
+
+func (c *stateCopier) encode(state stateBox) (copied stateCopy, err error) {
 	defer recoverAs(&err, "encode the state")
 	state = c.state.clone(state) // a marshal method may modify its receiver
 	data, err := c.codec.Marshal(state.pointer)

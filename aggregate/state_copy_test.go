@@ -41,24 +41,26 @@ type (
 type skippedFieldState struct {
 	Stock map[string]int
 	Index map[string]int `msgpack:"-"`
+	Owner *string        // only a state with pointers depends on the codec
 }
 
 type omitEmptyState struct {
 	Stock map[string]int `msgpack:",omitempty"`
+	Owner *string
 }
 
 type aliasedState struct{ Items, Others []*struct{ N int } }
 
 type unexportedFieldState struct {
 	Stock map[string]int
-	index map[string]int
+	index map[string]*int
 }
 
 func (v unexportedFieldState) Len() int { return len(v.index) }
 
 type interfaceState struct{ Value any }
 
-type panickingState struct{ Names []string }
+type panickingState struct{ Names []*string }
 
 func (panickingState) MarshalText() ([]byte, error) { panic("not today") }
 func (*panickingState) UnmarshalText([]byte) error  { return nil }
@@ -117,7 +119,7 @@ func TestCopierRejectsLossyStates(t *testing.T) {
 		parts []string
 	}{
 		"tag":        {copyError(skippedFieldState{Index: map[string]int{"a": 1}}), []string{"Index"}},
-		"omitempty":  {copyError([]omitEmptyState{{map[string]int{}}}), []string{"Stock"}},
+		"omitempty":  {copyError([]omitEmptyState{{Stock: map[string]int{}}}), []string{"Stock"}},
 		"two places": {copyError(aliasedState{[]*struct{ N int }{shared}, []*struct{ N int }{shared}}), []string{"shares memory"}},
 		"recursive":  {copyError(*node), []string{"deep"}},
 		"loop":       {copyError(cyclicState{inner.Steps}), []string{"deep"}},

@@ -39,6 +39,12 @@ func (l *loss) Error() string {
 	return "field " + strings.TrimPrefix(l.path, ".") + ": " + l.reason
 }
 
+// IsLoss reports whether err itself is an error of this package that names a field. Its text has no part of the value.
+func IsLoss(err error) bool {
+	_, ok := err.(*loss)
+	return ok
+}
+
 func (l *loss) prependPath(step string) *loss {
 	if l != nil {
 		l.path = step + l.path

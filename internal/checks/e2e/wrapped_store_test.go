@@ -259,7 +259,7 @@ func TestRepositoriesReportTheSpeedupsThatTheyLack(t *testing.T) {
 		return aggregate.Define(category, till.evolve, tillEvents)
 	}
 	type pointing struct{ last *tillEvent }
-	type zoned struct{ Times []time.Time }
+	type zoned struct{ Times []*time.Time }
 
 	aggregate.NewRepository(&witness{Store: app.Store()}, tillType)
 	named := aggregate.NewRepository(&narrowWrapper{next: app.Store()}, define("named"), aggregate.WithCache(1<<20))
@@ -268,7 +268,7 @@ func TestRepositoriesReportTheSpeedupsThatTheyLack(t *testing.T) {
 	daybook.Aggregate(app, define("unretried"), aggregate.WithRetry(aggregate.Retry{Retries: -1}))
 	daybook.Aggregate(app, aggregate.Define("pointing", func(_ pointing, e tillEvent) pointing { return pointing{&e} }, tillEvents))
 	zones := daybook.Aggregate(app, aggregate.Define("zoned", func(zoned, tillEvent) zoned {
-		return zoned{[]time.Time{time.Unix(0, 0).In(time.FixedZone("east", 3600))}}
+		return zoned{[]*time.Time{new(time.Unix(0, 0).In(time.FixedZone("east", 3600)))}}
 	}, tillEvents))
 	livetest.Check(t, app.Migrate(t.Context()))
 	store, err := app.Open(t.Context())
@@ -287,7 +287,7 @@ func TestRepositoriesReportTheSpeedupsThatTheyLack(t *testing.T) {
 	}
 	wantLines(t, "the store of Open", speedupsOf(&log, "opened", "daybook.Aggregate"), "cache")
 	wantLines(t, "a wrapper that embeds nothing", speedupsOf(&log, "*e2e_test.narrowWrapper"), "shared commits")
-	wantLines(t, "a value that cannot be copied", speedupsOf(&log, "zoned", "UTC"), "cache", "shared commits")
+	wantLines(t, "a value that cannot be copied", speedupsOf(&log, "zoned", "Times", "UTC"), "cache", "shared commits")
 }
 
 func TestObserveStoreMustReturnAStore(t *testing.T) {
