@@ -111,7 +111,11 @@ type cachedRead struct {
 }
 
 func (r *cachedRead) put(point resumePoint) {
-	r.boundary.cache.put(r.key, point, func() bool { return true })
+	b := r.boundary
+	if !b.cache.put(r.key, point, func() bool { return true }) {
+		reason := oversized(b.cache.cache, "keep less in the state")
+		b.reportUncached(r.work.abilities, reason, oversizedError(point.size(r.key), reason))
+	}
 }
 
 // resume folds the events after a cached state. If those were many the last time, it caches the state at the safe head.

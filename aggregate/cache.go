@@ -2,14 +2,9 @@ package aggregate
 
 import (
 	"context"
-	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 	"unsafe"
-
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -17,7 +12,8 @@ import (
 
 // WithCache keeps states in memory between calls. maxBytes limits their estimated size, including overhead, and the
 // least recently used states are evicted first. Zero or less disables the cache. The default is 16 MiB on the store of
-// an App, if states of the type can be copied, and otherwise no cache.
+// an App, if states of the type can be copied, and otherwise no cache. A state above maxBytes is kept only while
+// commands on its aggregate are running, and the first one is logged as a warning.
 //
 // A load reads the stream from the last event of the cached state, and uses that state only if the event is still there.
 // On a busy PostgreSQL store, a command may skip that read, and its append checks the event instead. No result
@@ -70,126 +66,6 @@ func (p resumePoint) size(stream eventstore.StreamID) int {
 		n += int(unsafe.Sizeof(name)) + len(name)
 	}
 	return n
-}
-
-// cache is a repository's LRU cache of states, bounded by bytes. It is safe for concurrent use.
-type cache struct {
-	maxBytes int
-	warned   sync.Once // only the first state that cannot be cached is logged
-
-	mu sync.Mutex
-	// lru is an interface, because every package that names a Repository would compile the methods of the concrete type.
-	lru   simplelru.LRUCache[eventstore.StreamID, cacheEntry]
-	bytes int
-}
-
-type cacheEntry struct {
-	state *resumePoint
-	bytes int
-}
-
-func newCache(maxBytes int) *cache {
-	c := &cache{maxBytes: maxBytes}
-	// put enforces the limit in bytes, so the number of entries is unlimited. NewLRU cannot fail for this size.
-	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, evicted cacheEntry) { c.bytes -= evicted.bytes })
-	return c
-}
-
-// get finds nothing in a nil cache.
-func (c *cache) get(stream eventstore.StreamID) (resumePoint, bool) {
-	if c == nil {
-		return resumePoint{}, false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if found, ok := c.lru.Get(stream); ok {
-		return *found.state, true
-	}
-	return resumePoint{}, false
-}
-
-// put caches a state, unless a newer version is cached or valid returns false. valid runs under the lock, so the cache
-// cannot be cleared between the check and the insert.
-func (c *cache) put(stream eventstore.StreamID, point resumePoint, valid func() bool) {
-	size := point.size(stream)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !valid() {
-		return
-	}
-	if existing, ok := c.lru.Peek(stream); ok {
-		if existing.state.version > point.version {
-			return
-		}
-		point.checkable = point.checkable || existing.state.checkable && existing.state.lastID == point.lastID
-		if existing.state.snapshot > point.snapshot { // a snapshot was stored after point was loaded
-			point.snapshot, point.snapshotAt, point.replayed, point.unusable = existing.state.snapshot, existing.state.snapshotAt, existing.state.replayed, false
-		}
-		c.lru.Remove(stream)
-	}
-	if size > c.maxBytes {
-		return
-	}
-	// Clone the ID, so that the cache does not retain a larger string that the ID was sliced from.
-	stream.ID = strings.Clone(stream.ID)
-	c.lru.Add(stream, cacheEntry{state: &point, bytes: size})
-	for c.bytes += size; c.bytes > c.maxBytes; {
-		c.lru.RemoveOldest()
-	}
-}
-
-func (c *cache) remove(stream eventstore.StreamID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.lru.Remove(stream)
-}
-
-func (c *cache) removeIf(stale func(eventstore.StreamID, stateInfo) bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, stream := range c.lru.Keys() {
-		if found, _ := c.lru.Peek(stream); stale(stream, found.state.stateInfo) {
-			c.lru.Remove(stream)
-		}
-	}
-}
-
-// distrust keeps commands from deciding on the stream's cached state without a read. It does nothing for a nil cache.
-func (c *cache) distrust(stream eventstore.StreamID) {
-	if c == nil {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if found, ok := c.lru.Peek(stream); ok && found.state.checkable {
-		updated := *found.state
-		updated.checkable = false
-		c.lru.Add(stream, cacheEntry{state: &updated, bytes: found.bytes})
-	}
-}
-
-func (c *cache) clear() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.lru.Purge()
-}
-
-// snapshotTaken records a newly stored snapshot in the cached entry of its stream.
-func (c *cache) snapshotTaken(stream eventstore.StreamID, version eventstore.Version, at time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	found, ok := c.lru.Peek(stream)
-	if !ok || found.state.snapshot >= version {
-		return
-	}
-	updated := *found.state
-	updated.snapshot, updated.snapshotAt, updated.replayed, updated.unusable = version, at, 0, false
-	if updated.version <= version {
-		updated.types = nil
-	}
-	size := updated.size(stream)
-	c.bytes += size - found.bytes
-	c.lru.Add(stream, cacheEntry{state: &updated, bytes: size})
 }
 
 // newResumePoint copies a loaded state for a later call of loadFrom. Call it before a decision receives the state,
@@ -264,7 +140,7 @@ func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
 		return
 	}
 	l.resumePoint = &point
-	r.cache.put(stream, point, func() bool { return r.generations.isCurrent(l.generation) })
+	r.keep(stream, point, func() bool { return r.generations.isCurrent(l.generation) })
 }
 
 // copyCommitted returns a copy of the state after the member's events, if that is worth its cost. A state with maps,
@@ -309,7 +185,14 @@ func (m *member) cacheCommitted() {
 			after.snapshotAt = f.Now // the stream's first event has just been recorded
 		}
 	}
-	r.cache.put(stream, resumePoint{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
+	r.keep(stream, resumePoint{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
+}
+
+// keep is [cache.put] that reports the first state above the cache's size.
+func (r *repository) keep(stream eventstore.StreamID, point resumePoint, valid func() bool) {
+	if !r.cache.put(stream, point, valid) {
+		r.cache.warnedOfSize.Do(func() { r.reportOversized(point.size(stream)) })
+	}
 }
 
 func (r *repository) evict(stream eventstore.StreamID) {

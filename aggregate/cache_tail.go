@@ -56,9 +56,28 @@ func (r *repository) recordTail(
 		if !fits {
 			return nil
 		}
-		copied.tail = &next
+		if len(next.events) > 0 {
+			copied.tail = &next
+		}
 		return &copied
 	}
+}
+
+// pendingAsTail returns a copy of the state after the member's events, or nil if that state must be copied anew.
+func (m *member) pendingAsTail() *stateCopy {
+	if m.base.version == 0 || m.resumePoint.state.size() < minTailStateBytes {
+		return nil
+	}
+	events, extended := m.repository.recordTail(&m.resumePoint, func(yield func(eventstore.RecordedEvent, error) bool) {
+		for i, e := range m.pending {
+			if !yield(eventstore.RecordedEvent{EventData: e, Version: m.base.version + eventstore.Version(i) + 1}, nil) {
+				return
+			}
+		}
+	})
+	for range events {
+	}
+	return extended()
 }
 
 func (r *repository) foldTail(state stateBox, events []eventstore.RecordedEvent) (stateBox, error) {

@@ -27,6 +27,7 @@ type command struct {
 	name      string // omits the ID; used in metrics
 	run       func(*Work) error
 	config    handleConfig
+	uses      *cacheUses
 	start     time.Time
 	key       *commandKey // nil without an idempotency key
 	previous  *member     // the member of an earlier staged command; see executeStaged
@@ -41,6 +42,7 @@ type command struct {
 	queues        []queueKey                          // the per-stream queues that the next attempt must enter
 	heldQueues    []queueKey                          // the queues that the command has entered
 	releaseQueues func()
+	locked        bool // the latest attempt locks its streams
 	lookedUp      bool // the latest attempt began by looking up the key
 
 	sharing

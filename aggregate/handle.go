@@ -85,6 +85,9 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	if r.useQueues {
 		c.queues = []queueKey{{r.abilities.Store, stream}}
 	}
+	c.uses = new(cacheUses)
+	defer c.uses.end()
+	c.uses.add(r.cache, stream) // the wait in the queue counts too
 	var m *member
 	c.run = func(w *Work) error {
 		ref := r.in(w, id)

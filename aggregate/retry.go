@@ -184,6 +184,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	var refusal error
 	c.sent = false
 	locker := c.locker(last || c.contested && c.rejections >= maxRejections)
+	c.locked = locker != nil
 	switch {
 	case locker == nil && c.merge(ctx):
 		c.merged++
@@ -245,6 +246,8 @@ func (c *command) decide(ctx context.Context) error {
 		return ahead.err
 	}
 	w := &Work{ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
+	w.uses = c.uses
+	w.locked = c.locked
 	w.observer = c.config.observer
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)

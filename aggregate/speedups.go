@@ -21,6 +21,14 @@ func uncopyableValue(err error) ability.Reason {
 	return ability.Reason{Cause: cause, Remedy: `see the warning "state cannot be cached" in the log`}
 }
 
+func oversized(c *cache, remedy string) ability.Reason {
+	return ability.Reason{Cause: fmt.Sprintf("one of its states is larger than its cache of %d bytes", c.maxBytes), Remedy: remedy}
+}
+
+func oversizedError(size int, reason ability.Reason) error {
+	return fmt.Errorf("%s, and takes %d: %s", reason.Cause, size, reason.Remedy)
+}
+
 // reportChoices reports what the repository's options and the type of its state turn off. uncopyable is the reason why
 // its states cannot be copied, or nil.
 func (r *repository) reportChoices(store *ability.Set, config repositoryConfig, uncopyable error) {
@@ -74,6 +82,13 @@ func (r *repository) reportUncached(err error) {
 	r.reportOff(r.abilities, ability.Cache, reason)
 	r.reportOff(r.abilities, ability.SharedCommits, reason)
 	r.warnUncached(err)
+}
+
+// reportOversized reports a state of size bytes that exceeds the cache.
+func (r *repository) reportOversized(size int) {
+	reason := oversized(r.cache, "pass a larger size to aggregate.WithCache, or keep less in the state")
+	r.reportOff(r.abilities, ability.Cache, reason)
+	r.warnUncached(oversizedError(size, reason))
 }
 
 func (r *repository) warnUncached(err error) {

@@ -71,5 +71,6 @@ func (m *member) stagedState() (loaded, error) {
 	for _, e := range m.pending {
 		next.lastID, next.types = e.ID, withType(next.types, e.Type)
 	}
+	next.extended = m.pendingAsTail()
 	return next, err
 }

@@ -128,6 +128,8 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 			return cmp.Or(w.checkVersion(keydetail.TargetFrom(ctx), *want), err)
 		}
 	}
+	c.uses = new(cacheUses)
+	defer c.uses.end()
 	receipt, err := c.execute(ctx)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)

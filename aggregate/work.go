@@ -29,6 +29,8 @@ type Work struct {
 	resumePoints map[eventstore.StreamID]resumePoint
 	previous     *member             // a member whose staged events precede this unit of work, or nil
 	memory       *memory             // nil if every state must be read
+	uses         *cacheUses          // nil if the unit of work repeats an earlier command
+	locked       bool                // the command holds the locks of its streams
 	grouped      bool                // a group commit has stored the events
 	conditions   []tagging.Condition // one for each read of a [Boundary]
 	firstUsed    string              // the first ID or tag value that the function asked for
@@ -142,6 +144,7 @@ func (r *repository) preloadByID(w *Work, ids []string) error {
 			continue
 		}
 		if state, ok := r.recall(w, stream); ok {
+			w.uses.add(r.cache, stream)
 			w.preloaded[preloadKey{r, stream}] = new(state)
 			continue
 		}

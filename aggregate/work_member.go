@@ -55,13 +55,14 @@ func (r *repository) loadMember(ctx context.Context, w *Work, stream eventstore.
 	if state := w.preloaded[preloadKey{r, stream}]; state != nil {
 		return *state, nil // the stream's one member takes over the box
 	}
+	w.uses.add(r.cache, stream)
 	if state, ok := r.recall(w, stream); ok {
 		return state, nil
 	}
 	if point, ok := r.earlierPoint(w, stream); ok {
 		return r.loadFrom(ctx, stream, point)
 	}
-	state, err := r.load(ctx, stream)
+	state, err := r.loadTogether(ctx, w, stream)
 	r.noteRead(w.memory, stream, state)
 	return state, err
 }
