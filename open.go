@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -114,7 +113,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	cfg := a.cfg.Store
 	cfg.TransactionPooler, cfg.Routes = pooler, a.wiring.Routes
 	if len(a.wiring.Inline) > 0 {
-		cfg.Hooks = append(slices.Clip(cfg.Hooks), projection.Inline(a.wiring.Inline...))
+		cfg.Inline = projection.ForStore(a.wiring.Inline...)
 	}
 	if r.store, err = postgres.New(report.WithTally(ctx, &a.tally), pool, cfg); err != nil {
 		if old, ok := errors.AsType[*postgres.SchemaError](err); ok && old.Have < old.Want {
@@ -137,7 +136,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 			return err
 		}
 		r.stopReplays = a.checks.WatchReplays(ctx, pool, a.pool)
-		a.reportSpeedups(r.store, pooler, pool.Config())
+		a.reportSpeedups(r.store, cfg, pool.Config())
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
 		return err

@@ -114,12 +114,12 @@ func (a *App) newWorkers(from sources) (workers, error) {
 }
 
 // reportSpeedups logs the speed-ups that are off, and adds them to the report of the process.
-func (a *App) reportSpeedups(store *postgres.Store, pooler bool, conns *pgxpool.Config) {
+func (a *App) reportSpeedups(store *postgres.Store, cfg postgres.Config, conns *pgxpool.Config) {
 	speedups.Setup{
 		Program: &a.wiring, Bus: a.bus, Middleware: a.cfg.givenMiddleware,
-		Unshared: ability.Of(store).Unshared, OwnHooks: len(a.cfg.Store.Hooks) > 0,
+		Unshared: ability.Of(store).Unshared, Inline: cfg.Inline,
 		LocalBudget: a.cfg.Sagas.LocalBudget, RunsSagas: a.cfg.hasRole(Sagas),
-		Pooler: pooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,
+		Pooler: cfg.TransactionPooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,
 	}.Explain(&a.speedups)
 	a.speedups.Start(a.cfg.Logger)
 	a.tally.IncludeSpeedups(&a.speedups)

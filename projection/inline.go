@@ -12,12 +12,14 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Inline returns an event store hook that applies the projections in the transaction of each append, so their rows are
-// never older than the log. An App installs the hook itself. The hook is safe for concurrent use.
+// never older than the log. The hook is safe for concurrent use. Like any hook, it gives each append a transaction of
+// its own. An App needs no hook, and its appends share transactions also with inline views.
 //
 // Every projection must have Inline set. Inline panics if a definition is invalid. Install a handler projection before
 // the first event of its types is appended; for a view, [Install] folds the earlier events.
@@ -33,6 +35,11 @@ import (
 // [Config.Inline] folds them too. If more than 256 events are queued or one of them fails, the append still succeeds,
 // and its events join the queue. Read with [AtLeast] to wait for them.
 func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
+	return ForStore(projections...).Apply
+}
+
+// ForStore is [Inline] for the field Inline of postgres.Config. It exists for package daybook; applications do not need it.
+func ForStore(projections ...Definition) inlining.Projections {
 	defined, err := define(projections)
 	if err == nil {
 		for _, d := range defined {
@@ -44,82 +51,142 @@ func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstor
 	if err != nil {
 		panic(err.Error())
 	}
-	return func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
-		return applyInline(ctx, tx, defined, events)
+	return &inlineSet{defined}
+}
+
+// inlineSet implements [inlining.Projections].
+type inlineSet struct{ defined []*definition }
+
+func (s *inlineSet) WithHandlers() (names []string) {
+	for _, d := range s.defined {
+		if d.table == nil {
+			names = append(names, d.ref.Name)
+		}
+	}
+	return names
+}
+
+func (s *inlineSet) Demand(writes []eventstore.Write) (demand inlining.Demand) {
+	for _, w := range writes {
+		for i := range w.Events {
+			s.count(&demand, &w.Events[i])
+		}
+	}
+	return demand
+}
+
+func (s *inlineSet) count(demand *inlining.Demand, e *eventstore.EventData) {
+	for i, d := range s.defined {
+		if !d.selects(e) {
+			continue
+		}
+		if !demand.Any() {
+			demand.Events = make([]int, len(s.defined))
+		}
+		demand.Events[i]++
+		demand.Handlers = demand.Handlers || d.table == nil
 	}
 }
 
-// inlineRun holds the state of one projection during one append.
+// selects also reports true for an event that d has no fold for, if it was split from a type that d reads.
+func (d *definition) selects(e *eventstore.EventData) bool {
+	return upcast.Selects(d.types, e.Type, e.Metadata.Headers)
+}
+
+// inlineRun holds the state of one projection during one append, or the appends of one transaction.
 type inlineRun struct {
-	d       *definition
-	own     []eventstore.RecordedEvent // the append's events that d reads
-	plan    consumer.Plan              // for the events in own
-	claim   versions.InlineClaim
-	backlog *inlineBatch // events that other appends have queued
+	d        *definition
+	selected int                        // the length of own if every append is stored
+	own      []eventstore.RecordedEvent // the append's events that d reads
+	plan     consumer.Plan              // for the events in own
+	claim    versions.InlineClaim
+	backlog  *inlineBatch // events that other appends have queued
 }
 
-// applyInline applies the events of one append, after any events that earlier appends have queued.
-func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events []eventstore.RecordedEvent) error {
-	var runs []*inlineRun
-	for _, d := range defined {
-		r := inlineRun{d: d, claim: versions.InlineClaim{Direct: true}}
-		for _, e := range events {
-			if err := d.checkReplaced(e); err != nil {
-				return inlineError(d, nil, err)
-			}
-			if upcast.Selects(d.types, e.Type, e.Metadata.Headers) { // includes events that d has no fold for, if they were split from a type that d reads
-				r.own = append(r.own, e)
-			}
-		}
-		if len(r.own) > 0 {
-			runs = append(runs, &r)
-		}
+// Apply applies the events of one append, after any events that earlier appends have queued.
+func (s *inlineSet) Apply(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	var demand inlining.Demand
+	for i := range events {
+		s.count(&demand, &events[i].EventData)
 	}
-	if err := claimInline(ctx, tx, runs); err != nil {
+	b := guardedBatch()
+	runs := s.claim(b, demand)
+	if err := sendGuarded(ctx, tx, b); err != nil {
 		return err
 	}
-	var locks []int64
 	for _, r := range runs {
-		if err := r.prepare(ctx, tx); err != nil {
+		if err := r.prepare(ctx, tx, events); err != nil {
 			return inlineError(r.d, r.own, err)
 		}
+	}
+	runs, locks, err := foldBacklogs(ctx, tx, runs)
+	if err != nil {
+		return err
+	}
+	return applyOwn(ctx, tx, runs, locks)
+}
+
+// claim returns a run for each projection in demand, and queues the locks on the queued events of the views. To avoid
+// deadlocks, every process locks the queues in the same order, and before any row of a view.
+func (s *inlineSet) claim(b *pgx.Batch, demand inlining.Demand) (runs []*inlineRun) {
+	for i, n := range demand.Events {
+		if n > 0 {
+			runs = append(runs, &inlineRun{d: s.defined[i], selected: n, claim: versions.InlineClaim{Direct: true}})
+		}
+	}
+	for _, r := range slices.SortedFunc(slices.Values(runs), func(a, b *inlineRun) int {
+		return cmp.Or(cmp.Compare(a.d.ref.Name, b.d.ref.Name), cmp.Compare(a.d.ref.Version, b.d.ref.Version))
+	}) {
+		if r.d.table != nil {
+			versions.QueueInlineClaim(b, &r.claim, registry.Ref(r.d.ref), r.selected+queueBatch)
+		}
+	}
+	return runs
+}
+
+// foldBacklogs folds the events that other appends have queued. It returns the runs that can then apply their own
+// events, and the locks of all rows.
+func foldBacklogs(ctx context.Context, tx pgx.Tx, runs []*inlineRun) (ready []*inlineRun, locks []int64, _ error) {
+	for _, r := range runs {
 		locks = append(locks, rowLocks(r.plan)...)
 		if r.backlog != nil {
 			locks = append(locks, rowLocks(r.backlog.plan)...)
 		}
 	}
 	for _, r := range runs {
-		if r.backlog == nil {
-			continue
+		if r.backlog != nil {
+			done, err := r.backlog.tryFold(ctx, tx, locks)
+			if err != nil {
+				return nil, nil, inlineError(r.d, nil, err)
+			}
+			if !done {
+				continue
+			}
 		}
-		done, err := r.backlog.tryFold(ctx, tx, locks)
-		if err != nil {
-			return inlineError(r.d, nil, err)
-		}
-		if !done {
-			r.own = nil
-		}
-	}
-	return applyOwn(ctx, tx, slices.DeleteFunc(runs, func(r *inlineRun) bool { return len(r.own) == 0 }), locks)
-}
-
-// claimInline locks the queued events of the views. To avoid deadlocks, every process locks the queues in the same
-// order, and before any row of a view.
-func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
-	b := guardedBatch()
-	for _, r := range slices.SortedFunc(slices.Values(runs), func(a, b *inlineRun) int {
-		return cmp.Or(cmp.Compare(a.d.ref.Name, b.d.ref.Name), cmp.Compare(a.d.ref.Version, b.d.ref.Version))
-	}) {
-		if r.d.table != nil {
-			versions.QueueInlineClaim(b, &r.claim, registry.Ref(r.d.ref), len(r.own)+queueBatch)
+		if len(r.own) > 0 {
+			ready = append(ready, r)
 		}
 	}
-	return sendGuarded(ctx, tx, b)
+	return ready, locks, nil
 }
 
 // prepare plans the events that other appends have queued, and then the append's own events. An own event stays in the
 // queue if it was not claimed, or if only newer code can fold it.
-func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
+func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx, appends ...[]eventstore.RecordedEvent) (err error) {
+	r.own = make([]eventstore.RecordedEvent, 0, r.selected)
+	for _, events := range appends {
+		for _, e := range events {
+			if err := r.d.checkReplaced(e); err != nil {
+				return err
+			}
+			if r.d.selects(&e.EventData) {
+				r.own = append(r.own, e)
+			}
+		}
+	}
+	if len(r.own) == 0 {
+		return nil
+	}
 	if !r.claim.Direct {
 		var claimed []eventstore.RecordedEvent
 		isOwn := make(map[int64]bool, len(r.own))
@@ -150,13 +217,7 @@ func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) 
 	// Sequential scans are disabled only within each batch. Handlers run between the two batches, so they see the
 	// transaction's original planner settings.
 	first, last := guardedBatch(), guardedBatch()
-	queueRowLocks(first, locks)
-	for _, r := range runs {
-		r.plan.Load(first)
-		if !r.claim.Direct {
-			versions.QueueFolded(first, registry.Ref(r.d.ref), r.own)
-		}
-	}
+	queueLoads(first, runs, locks)
 	if err := sendGuarded(ctx, tx, first); err != nil {
 		return err
 	}
@@ -166,6 +227,17 @@ func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) 
 		}
 	}
 	return sendGuarded(ctx, tx, last)
+}
+
+// queueLoads locks and reads the rows of the runs, and takes their events from the queues.
+func queueLoads(b *pgx.Batch, runs []*inlineRun, locks []int64) {
+	queueRowLocks(b, locks)
+	for _, r := range runs {
+		r.plan.Load(b)
+		if !r.claim.Direct {
+			versions.QueueFolded(b, registry.Ref(r.d.ref), r.own)
+		}
+	}
 }
 
 func rowLocks(plan consumer.Plan) []int64 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
@@ -16,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -69,16 +69,6 @@ func (s *Store) append(ctx context.Context, link *chain.Link, writes []eventstor
 	return result, err
 }
 
-// afterCommit wakes readers and starts any maintenance that is due.
-func (s *Store) afterCommit(p *plan) {
-	if p.events > 0 && !s.passOnEvents(p) {
-		s.announceAppend(p.last, p)
-	}
-	if p.once != nil {
-		s.rotateSoon()
-	}
-}
-
 // retryTx calls runTx, which runs one transaction, and retries it after a stale plan, a missing table partition or a
 // lock failure. positions is the number of log positions that the transaction needs. For brief, see [lockwait.Limiter.Do].
 func (s *Store) retryTx(ctx context.Context, positions int, runTx func(brief bool) error) error {
@@ -108,7 +98,8 @@ func (s *Store) retryTx(ctx context.Context, positions int, runTx func(brief boo
 	}
 }
 
-// appendInOwnTx runs p in a new transaction. Without hooks, it uses the implicit transaction of one pipeline.
+// appendInOwnTx runs p in a new transaction. Without hooks and inline projections, it uses the
+// implicit transaction of one pipeline.
 func (s *Store) appendInOwnTx(ctx context.Context, p *plan, brief bool) error {
 	p.reset()
 	conn, err := s.pool.Acquire(ctx)
@@ -116,32 +107,43 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan, brief bool) error {
 		return fmt.Errorf("postgres: append: %w", markOutage(err))
 	}
 	defer conn.Release()
-	if len(s.cfg.Hooks) == 0 || p.events == 0 {
-		s.markTail(p)
-		b := s.newAppendBatch(brief)
-		if p.queueAlone(b) {
-			if err := conn.SendBatch(ctx, b).Close(); err != nil {
-				return appendError(err)
-			} else if p.states[0].accepted {
-				return nil
-			}
-			b = s.newAppendBatch(brief)
-		}
-		if p.prefersGenericPlan() {
-			b.Queue(genericAppendSQL)
-		}
-		p.queue(b)
+	if s.needsCaller(p) {
+		return s.appendWithHooks(ctx, conn, p, brief)
+	}
+	p.mark = s.markTail(p)
+	if p.inline.Any() {
+		return s.appendWithViews(ctx, conn, p, brief)
+	}
+	b := s.newAppendBatch(brief)
+	if p.queueAlone(b) {
 		if err := conn.SendBatch(ctx, b).Close(); err != nil {
 			return appendError(err)
+		} else if p.states[0].accepted {
+			return nil
 		}
-		return p.rejection()
+		b = s.newAppendBatch(brief)
 	}
+	p.queueInOwnTx(b)
+	if err := conn.SendBatch(ctx, b).Close(); err != nil {
+		return appendError(err)
+	}
+	return p.rejection()
+}
+
+// needsCaller reports whether p runs a hook or an inline handler. Both expect the context of its caller, and a
+// transaction without other appends.
+func (s *Store) needsCaller(p *plan) bool {
+	return p.inline.Handlers || len(s.cfg.Hooks) > 0 && p.events > 0
+}
+
+// appendWithHooks runs p and the hooks in a new transaction.
+func (s *Store) appendWithHooks(ctx context.Context, conn *pgxpool.Conn, p *plan, brief bool) error {
 	var txErr error
 	begun, options := false, s.idleTimeoutTxOptions()
 	if brief {
 		options.BeginQuery += "; " + lockwait.TimeoutSQL
 	}
-	err = pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
 		begun = true
 		txErr = s.appendInTx(ctx, tx, p, s.batchInTx(p))
 		return txErr
@@ -189,42 +191,39 @@ func (s *Store) appendInTx(ctx context.Context, tx pgx.Tx, p *plan, b *pgx.Batch
 
 // runHooks passes the events of p to the hooks. If the database rejected p, it returns the reason.
 func (s *Store) runHooks(ctx context.Context, tx pgx.Tx, p *plan) error {
-	if err := p.rejection(); err != nil || len(s.cfg.Hooks) == 0 || p.events == 0 {
+	if err := p.rejection(); err != nil || !s.needsCaller(p) && !p.inline.Any() {
 		return err
 	}
-	events, err := s.readAppended(ctx, tx, p)
-	if err != nil {
-		return err
-	}
-	for _, hook := range s.cfg.Hooks {
-		if err := hook(readtoken.Without(ctx), tx, events); err != nil {
-			switch {
-			case pgsql.IsTransient(err):
-				return markOutage(err)
-			case tx.Conn().IsClosed():
-				return pgsql.MarkOutage(err)
-			}
-			return err // Other network errors and statement timeouts are not outages of the store.
-		}
+	if err := s.callHooks(ctx, tx, p.storedEvents()); err != nil {
+		return hookError(tx.Conn(), err)
 	}
 	return nil
 }
 
-// readAppended returns the events that p wrote, in position order.
-func (s *Store) readAppended(ctx context.Context, tx pgx.Tx, p *plan) ([]eventstore.RecordedEvent, error) {
-	streams := make([]string, 0, len(p.states))
-	from := make([]int64, 0, len(p.states))
-	for _, o := range p.states {
-		if o.events > 0 {
-			streams, from = append(streams, o.stream.String()), append(from, int64(o.version)-int64(o.events)+1)
+// callHooks passes events to the hooks, and then to the inline projections.
+func (s *Store) callHooks(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	ctx = readtoken.Without(ctx)
+	for _, hook := range s.cfg.Hooks {
+		if err := hook(ctx, tx, events); err != nil {
+			return err
 		}
 	}
-	rows, err := tx.Query(ctx, s.sql.appended, streams, from, p.first)
-	if err != nil {
-		return nil, fmt.Errorf("postgres: read appended events: %w", markOutage(err))
+	if s.cfg.Inline == nil {
+		return nil
 	}
-	page, err := collectPage(rows, p.events)
-	return page.events, markOutage(err)
+	return s.cfg.Inline.Apply(ctx, tx, events)
+}
+
+// hookError marks the error of a hook or an inline projection if it is an outage of the store. Other network errors and
+// statement timeouts are not.
+func hookError(conn *pgx.Conn, err error) error {
+	switch {
+	case pgsql.IsTransient(err):
+		return markOutage(err)
+	case conn.IsClosed():
+		return pgsql.MarkOutage(err)
+	}
+	return err
 }
 
 // observe reports an append to the observer. A duplicate counts as zero events.
@@ -244,10 +243,3 @@ func countEvents(writes []eventstore.Write) int {
 	}
 	return n
 }
-
-const appendedSQL = `
-SELECT ` + eventlog.Columns + `
-  FROM unnest($1::text[], $2::bigint[]) AS w(stream_id, from_version)
-  JOIN LATERAL (SELECT * FROM {schema}.events x
-                 WHERE x.stream_id = w.stream_id AND x.version >= w.from_version AND x.position >= $3) e ON true
- ORDER BY e.position`

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
@@ -17,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/groupcommit"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 const (
@@ -50,13 +53,13 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 	direct := func() error {
 		err := s.retryTx(ctx, p.positions(), func(brief bool) error { return s.appendInOwnTx(ctx, p, brief) })
 		if err == nil {
-			s.afterCommit(p)
+			s.announceCommit(p.mark, p)
 		}
 		return err
 	}
 	weight := p.weight()
 	fits := s.group != nil && !p.changesLifecycle() && p.events > 0 && weight <= maxMemberWeight && s.pool.held(ctx) == nil &&
-		!(p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs))
+		!p.inline.Handlers && !(p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs))
 	if !fits && p.link == nil {
 		return direct()
 	}
@@ -81,7 +84,7 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 	}
 	link.Fate.Settle(false)
 	switch {
-	case link.Independent:
+	case link.Independent, p.inline.Handlers && len(link.After)+len(link.Last) == 0: // no state needs the check of a group
 		p.link = nil
 		return direct()
 	case ctx.Err() != nil:
@@ -108,7 +111,7 @@ func (p *plan) detach() *plan {
 	return p
 }
 
-// commitGroup stores the waiting appends in one round trip and one transaction.
+// commitGroup stores the waiting appends in one transaction. Without inline views, that takes one round trip.
 func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, error) {
 	acquiring, cancel := context.WithTimeout(context.Background(), groupAcquireTimeout)
 	defer cancel()
@@ -121,36 +124,58 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	if len(plans) == 0 {
 		return nil, nil
 	}
+	if demand := demandOf(plans); demand.Any() {
+		err = s.commitWithViews(ctx, conn, plans)
+	} else {
+		err = s.commitPlain(ctx, conn, plans)
+	}
+	committed := make([]bool, len(plans))
+	for i, p := range plans {
+		committed[i] = p.grouped
+	}
+	return committed, err
+}
+
+// commitPlain commits a group that no inline view selects. It returns an error only if the result is unknown.
+func (s *Store) commitPlain(ctx context.Context, conn *pgxpool.Conn, plans []*plan) error {
+	mark := s.markTail(plans...)
+	b, g := s.groupBatch(plans)
+	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
+	if err := conn.SendBatch(ctx, b).Close(); pgsql.RolledBack(err) {
+		return nil
+	} else if errors.Is(err, eventstore.ErrUnconfirmed) { // the wait for a standby was cancelled
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
+	}
+	s.settle(mark, plans, g)
+	return nil
+}
+
+func (s *Store) groupBatch(plans []*plan) (*pgx.Batch, *appendsql.Group) {
 	b, g := s.newAppendBatch(false), groupOf(plans)
 	members := make([]tagsql.Member, len(plans))
 	for i, p := range plans {
 		members[i] = tagsql.Member{Writes: p.writes, Tags: p.tags}
 	}
 	s.sql.tags.QueueGroup(b, members, func() { s.sql.appends.QueueGroup(b, g) })
-	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
-	if err := conn.SendBatch(ctx, b).Close(); pgsql.RolledBack(err) {
-		return nil, nil
-	} else if errors.Is(err, eventstore.ErrUnconfirmed) { // the wait for a standby was cancelled
-		return nil, err
-	} else if err != nil {
-		return nil, fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))
-	}
-	committed, results := make([]bool, len(plans)), g.Results
-	var last int64
-	for i, p := range plans {
-		if committed[i] = results[0].Accepted; committed[i] {
+	return b, g
+}
+
+// settle gives the members of a committed group their results, and wakes the readers.
+func (s *Store) settle(mark logtail.Mark, plans []*plan, g *appendsql.Group) {
+	stored := make([]*plan, 0, len(plans))
+	results := g.Results
+	for _, p := range plans {
+		if p.grouped = results[0].Accepted; p.grouped {
 			p.accept(results)
-			last = max(last, p.last)
+			stored = append(stored, p)
 		} else {
 			p.reject(results)
 		}
 		results = results[len(p.writes):]
 	}
-	s.announceAppend(last, plans...)
-	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
-		s.rotateSoon()
-	}
-	return committed, nil
+	s.announceCommit(mark, stored...)
 }
 
 func groupOf(plans []*plan) *appendsql.Group {
@@ -180,6 +205,8 @@ func (p *plan) accept(results []appendsql.WriteResult) {
 	for i := range p.states {
 		o, r := &p.states[i], results[i]
 		o.version, o.partition, o.last = r.Version, r.Partition, r.Last
+		o.positions = r.Positions
+		o.storedKey = r.PartitionKey
 		p.last, p.recorded = max(p.last, r.Last), r.RecordedAt
 	}
 	if p.once != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
-	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -191,10 +190,8 @@ func (s *Store) runImportHooks(ctx context.Context, tx pgx.Tx, events []eventsto
 		if moved {
 			hookCtx = replay.Mark(ctx)
 		}
-		for _, hook := range s.cfg.Hooks {
-			if err := hook(readtoken.Without(hookCtx), tx, events[:n:n]); err != nil {
-				return err
-			}
+		if err := s.callHooks(hookCtx, tx, events[:n:n]); err != nil {
+			return err
 		}
 		events = events[n:]
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 // WithStreamsLocked locks the streams, whether they exist or not, and runs f in the same transaction; see
@@ -264,6 +265,6 @@ func (l *lockedStreams) commit(ctx context.Context) error {
 	} else if err != nil {
 		return appendError(err)
 	}
-	l.tx.store.afterCommit(l.appended)
+	l.tx.store.announceCommit(logtail.Mark{}, l.appended)
 	return nil
 }

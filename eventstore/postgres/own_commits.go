@@ -1,13 +1,9 @@
 package postgres
 
 import (
-	"bytes"
-	"cmp"
-	"maps"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -37,34 +33,44 @@ func (s *Store) passOn(m logtail.Mark, events []eventstore.RecordedEvent, messag
 	return true
 }
 
-// markTail notes the end of the consumers' buffer if p creates a stream. The events of an existing stream take their
-// partition key from its row, so only a query knows all their fields.
-func (s *Store) markTail(p *plan) {
-	if expected, single := p.single(); single && expected == 0 && p.events <= maxPassedOn && !p.changesLifecycle() {
-		p.mark, p.marked = s.tail.Mark("")
+// markTail returns the end of the consumers' buffer if the events of plans can be passed on after their commit. Otherwise
+// it returns the zero Mark.
+func (s *Store) markTail(plans ...*plan) (m logtail.Mark) {
+	events := 0
+	for _, p := range plans {
+		if events += p.events; events > maxPassedOn || p.positions() != p.events || p.changesLifecycle() {
+			return m
+		}
+	}
+	m, _ = s.tail.Mark("")
+	return m
+}
+
+// announceCommit wakes the readers after the commit of plans, and starts any maintenance that is due. The events are
+// passed on if they directly follow m.
+func (s *Store) announceCommit(m logtail.Mark, plans ...*plan) {
+	var last, count int64
+	for _, p := range plans {
+		last = max(last, p.last)
+		count += int64(p.events)
+	}
+	follows := m != logtail.Mark{} && last == m.Through+count
+	if count > 0 && !(follows && s.passOnEvents(m, plans)) {
+		s.announceAppend(last, plans...)
+	}
+	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
+		s.rotateSoon()
 	}
 }
 
-// passOnEvents is [Store.passOn] for a committed append.
-func (s *Store) passOnEvents(p *plan) bool {
-	if !p.marked || p.last != p.mark.Through+int64(p.events) || p.positions() != p.events || s.tail.FollowsAny(s.cfg.Routes) {
+// passOnEvents is [Store.passOn] for committed appends.
+func (s *Store) passOnEvents(m logtail.Mark, plans []*plan) bool {
+	if s.tail.FollowsAny(s.cfg.Routes) {
 		return false
 	}
-	state := p.states[0]
-	events := make([]eventstore.RecordedEvent, p.events)
-	for i, e := range p.writes[0].Events {
-		e.Replaces = "" // it is not stored, and neither are the tags
-		e.Tags = nil
-		e.Data = bytes.Clone(pgsql.NotNull(e.Data))
-		e.Metadata.Headers = maps.Clone(e.Metadata.Headers)
-		if len(e.Metadata.Headers) == 0 {
-			e.Metadata.Headers = nil
-		}
-		personal.Expect(e.Data)
-		events[i] = eventstore.RecordedEvent{
-			EventData: e, Stream: state.stream, Version: eventstore.Version(i + 1), Position: eventstore.PositionAt(p.mark.Through + int64(i) + 1),
-			Partition: int(state.partition), PartitionKey: cmp.Or(state.partitionKey, state.stream.String()), RecordedAt: p.recorded,
-		}
+	var events []eventstore.RecordedEvent
+	for _, p := range plans {
+		events = append(events, p.storedEvents()...)
 	}
-	return s.passOn(p.mark, events, nil)
+	return s.passOn(m, events, nil)
 }

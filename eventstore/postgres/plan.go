@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -13,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -31,8 +33,7 @@ type plan struct {
 	at       *time.Time // nil selects the database's clock
 	rows     appendsql.Rows
 	states   []writeState // one per write
-	first    int64        // lowest and highest position written
-	last     int64
+	last     int64        // highest position written
 	recorded time.Time
 	once     *keyedCommand   // nil without an idempotency key
 	tags     *tagsql.Append  // nil without tags and conditions
@@ -40,9 +41,10 @@ type plan struct {
 	rejected chain.Rejection // why a group did not store a linked append
 	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
 	inSavepoint bool
-	// If marked is set, mark is the end of the consumers' buffer before the commit.
-	mark   logtail.Mark
-	marked bool
+	// mark is the end of the consumers' buffer before the append's own transaction, or zero.
+	mark    logtail.Mark
+	inline  inlining.Demand
+	grouped bool // a group has committed the append
 }
 
 type writeState struct {
@@ -53,6 +55,8 @@ type writeState struct {
 	actual       eventstore.Version // before the append
 	version      eventstore.Version // after the append
 	last         int64              // position of its last event
+	positions    []int64            // of its events, in any order
+	storedKey    string             // the partition key in the stream's row
 	closed       bool
 	accepted     bool
 	storedID     bool               // the stream already has one of the write's event IDs
@@ -80,6 +84,9 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 		return nil, err
 	}
 	p.tags = s.sql.tags.Of(s.tenantOf(ctx)).Plan(prepared)
+	if s.cfg.Inline != nil {
+		p.inline = s.cfg.Inline.Demand(prepared)
+	}
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
 		stream, key := w.Stream.String(), w.PartitionKey
@@ -105,13 +112,14 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 func (p *plan) positions() int { return p.events + p.rows.Mapped() }
 
 func (p *plan) reset() {
-	p.first, p.last = 0, 0
+	p.last = 0
 	if p.once != nil {
 		p.once.stored = nil
 	}
 	for i := range p.states {
 		o := &p.states[i]
 		o.accepted, o.closed, o.actual, o.version, o.storedID = false, false, 0, 0, false
+		o.positions = nil
 	}
 }
 
@@ -147,17 +155,26 @@ func (p *plan) prefersGenericPlan() bool {
 	return !single && len(p.writes) > 0 && len(p.writes) <= 16 && p.positions() <= 256
 }
 
+// queueInOwnTx is queue for a transaction whose planner settings belong to the store.
+func (p *plan) queueInOwnTx(b *pgx.Batch) {
+	if p.prefersGenericPlan() {
+		b.Queue(genericAppendSQL)
+	}
+	p.queue(b)
+}
+
 const genericAppendSQL = `SELECT ` + pgsql.GenericPlansSQL
 
 func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	o := &p.states[0]
 	stream := o.stream.String()
 	scan := func(row pgx.Row) error {
-		var first, last, actual *int64
+		var last, actual *int64
+		var key *string
 		var partition *int32
 		var at *time.Time
 		var closed *bool
-		if err := row.Scan(&first, &last, &partition, &at, &actual, &closed); err != nil {
+		if err := row.Scan(&o.positions, &last, &partition, &key, &at, &actual, &closed); err != nil {
 			return err
 		}
 		if last == nil {
@@ -168,7 +185,9 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 		}
 		o.accepted, o.actual, o.version = true, expected, expected+eventstore.Version(p.events)
 		o.partition, o.last = *partition, *last
-		p.first, p.last, p.recorded = *first, *last, at.UTC()
+		o.storedKey = *key
+		p.last = *last
+		p.recorded = at.UTC()
 		return nil
 	}
 	switch {
@@ -203,9 +222,11 @@ func (p *plan) queueSmall(b *pgx.Batch, expected eventstore.Version) bool {
 	}
 	o := &p.states[0]
 	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&o.last, &o.partition, &p.recorded}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&o.last, &o.partition, &o.storedKey, &p.recorded}, func() error {
 			o.accepted, o.actual, o.version = true, expected, expected+eventstore.Version(p.events)
-			p.first, p.last, p.recorded = cmp.Or(p.first, o.last), o.last, p.recorded.UTC()
+			o.positions = append(o.positions, o.last)
+			p.last = o.last
+			p.recorded = p.recorded.UTC()
 			return nil
 		})
 		return err
@@ -240,10 +261,11 @@ func (p *plan) scanMany(rows pgx.Rows) error {
 		var ord int
 		var o writeState
 		var actual int64
-		var first, last *int64
+		var last *int64
+		var key *string
 		var at *time.Time
 		var partition int32
-		if err := rows.Scan(&ord, &actual, &o.closed, &o.accepted, &partition, &at, &first, &last); err != nil {
+		if err := rows.Scan(&ord, &actual, &o.closed, &o.accepted, &partition, &key, &at, &o.positions, &last); err != nil {
 			return err
 		}
 		out := &p.states[ord-1]
@@ -253,9 +275,8 @@ func (p *plan) scanMany(rows pgx.Rows) error {
 			out.version += eventstore.Version(out.events)
 			out.last, p.recorded = *last, at.UTC()
 			p.last = max(p.last, *last)
-			if p.first == 0 || *first < p.first {
-				p.first = *first
-			}
+			out.positions = o.positions
+			out.storedKey = *key
 		}
 	}
 	return rows.Err()
@@ -308,6 +329,23 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 		r.Token = eventstore.MakeToken(epoch, marks...)
 	}
 	return r
+}
+
+// storedEvents returns the events of an accepted append as a read would, in log order. They share no memory with p.
+func (p *plan) storedEvents() []eventstore.RecordedEvent {
+	events := make([]eventstore.RecordedEvent, 0, p.events)
+	for _, o := range p.states {
+		slices.Sort(o.positions)
+		for i, position := range o.positions {
+			e := p.rows.Event(len(events))
+			personal.Expect(e.Data)
+			events = append(events, eventstore.RecordedEvent{
+				EventData: e, Stream: o.stream, Version: o.version - eventstore.Version(o.events-1-i), Position: eventstore.PositionAt(position),
+				Partition: int(o.partition), PartitionKey: cmp.Or(o.storedKey, o.stream.String()), RecordedAt: p.recorded,
+			})
+		}
+	}
+	return events
 }
 
 const lockOneSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`

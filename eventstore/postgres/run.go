@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -139,7 +140,7 @@ func (s *Store) notifySoon() {
 // announceAppend wakes readers after a commit, and adds table partitions if the last position written is near their
 // end. If plans lists the commit's appends, consumers that select none of their events may sleep on.
 func (s *Store) announceAppend(last int64, plans ...*plan) {
-	if len(plans) == 0 || len(s.cfg.Hooks) > 0 || s.tail.FollowsAny(s.cfg.Routes) { // hooks may add messages to any topic
+	if len(plans) == 0 || slices.ContainsFunc(plans, s.needsCaller) || s.tail.FollowsAny(s.cfg.Routes) { // hooks may add messages to any topic
 		s.tail.AnnounceCommit()
 	} else {
 		for _, p := range plans {

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
@@ -44,13 +45,17 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 	}
 	return func() staging.Result {
 		accepted := &plan{}
+		var unfolded staging.Unfolded
 		for i, p := range plans {
 			if g.Results[i].Accepted {
 				p.accept(g.Results[i:])
 				accepted.states, accepted.last, accepted.recorded = append(accepted.states, p.states...), max(accepted.last, p.last), p.recorded
+				if p.inline.Any() {
+					unfolded.Add(p.inline, p.storedEvents())
+				}
 			}
 		}
-		return staging.Result{AppendResult: accepted.result(s.store.epoch), Committed: func() {
+		return staging.Result{AppendResult: accepted.result(s.store.epoch), Unfolded: unfolded, Committed: func() {
 			if len(writes) > 0 {
 				s.store.announceAppend(accepted.last)
 				s.store.observe(start, writes, false, nil)
@@ -59,13 +64,32 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 	}
 }
 
-// plan returns nil if the write cannot be stored, or if a function of a route panics. The write then counts as rejected.
+func (s stagingStore) Fold(ctx context.Context, tx pgx.Tx, demand inlining.Demand, appends [][]eventstore.RecordedEvent) (rows int, err error) {
+	first := &pgx.Batch{}
+	first.Queue(saveLockTimeoutSQL)
+	first.Queue(savePlanModeSQL)
+	first.Queue(rowWaitSQL)
+	fold := s.store.cfg.Inline.Begin(first, demand, inlining.Merged)
+	if err := tx.SendBatch(ctx, first).Close(); err != nil {
+		return 0, err
+	}
+	last := &pgx.Batch{}
+	if rows, err = fold.Apply(ctx, tx, appends, last); err != nil {
+		return rows, err
+	}
+	last.Queue(restoreLockTimeoutSQL)
+	last.Queue(restorePlanModeSQL)
+	return rows, tx.SendBatch(ctx, last).Close()
+}
+
+// plan returns nil if the write cannot be stored, if an inline handler selects it, or if a function of a route panics. The
+// write then counts as rejected.
 func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan {
 	defer func() { _ = recover() }() // the dispatcher meets the panic again, and reports it
 	if events := write[0].Events; len(events) > 0 {
 		ctx = tenancy.With(ctx, tenancy.Of(&events[0])) // not as a worker: a paused tenant's write would fail its group
 	}
-	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil && !p.changesLifecycle() {
+	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil && !p.changesLifecycle() && !p.inline.Handlers {
 		return p
 	}
 	return nil
@@ -75,4 +99,10 @@ func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan 
 const (
 	saveLockTimeoutSQL    = `SELECT set_config('daybook.lock_timeout', current_setting('lock_timeout'), true)`
 	restoreLockTimeoutSQL = `SELECT set_config('lock_timeout', current_setting('daybook.lock_timeout'), true)`
+)
+
+// A fold chooses its own kind of plans.
+const (
+	savePlanModeSQL    = `SELECT set_config('daybook.plans_outside', current_setting('plan_cache_mode'), true)`
+	restorePlanModeSQL = `SELECT set_config('plan_cache_mode', current_setting('daybook.plans_outside'), true)`
 )

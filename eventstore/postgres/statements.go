@@ -14,7 +14,7 @@ type statements struct {
 	appends                                                                           appendsql.Statements
 	streams                                                                           streamread.Statements
 	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
-	appended, searchIDs, streamHead, lifecycle                                        string
+	searchIDs, streamHead, lifecycle                                                  string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify                                          string
@@ -35,7 +35,7 @@ func newStatements(schema string) statements {
 	return statements{
 		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
 		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
-		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
+		streams: streamread.NewStatements(schema), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
 		safeHead: x(eventlog.SafeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(eventlog.LastDrawnSQL),
 		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),

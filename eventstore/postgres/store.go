@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -47,6 +48,8 @@ type Config struct {
 	MaxConns int32
 	// Hooks run inside every append, in this order. With hooks an append takes two more round trips. Default none.
 	Hooks []Hook
+	// Inline runs after the hooks. An App sets it to its inline projections; applications do not need it.
+	Inline inlining.Projections
 	// Routes select the appended events that are published, and their topics; see [eventstore.Route]. The append's own
 	// statement writes the outbox rows. Give the same routes to every Store that appends. Default none.
 	Routes []eventstore.Route

@@ -36,7 +36,7 @@ type Queue[T any] struct {
 	// given up.
 	//
 	// Commit reports for each item whether it was committed. The other items then run on their own. An error means that
-	// the result is unknown; every caller in the batch receives it.
+	// their result is unknown; each of their callers receives it.
 	Commit func(take func() (context.Context, []T)) (committed []bool, err error)
 
 	mu        sync.Mutex
@@ -188,7 +188,11 @@ func (q *Queue[T]) work() {
 	})
 	q.mu.Lock()
 	for i, c := range calls {
-		q.finish(c, i < len(committed) && committed[i], err)
+		if i < len(committed) && committed[i] {
+			q.finish(c, true, nil)
+		} else {
+			q.finish(c, false, err)
+		}
 	}
 	q.review()
 	q.startWorker()

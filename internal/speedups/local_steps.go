@@ -42,7 +42,7 @@ func (s Setup) localSteps(sagas map[string][]flow.Parts) (all []ability.Off) {
 			all = append(all, s.explainObstacle(obstacle, name, versions)...)
 		}
 	}
-	return all
+	return append(all, s.inlineHandlers(ability.LocalSteps)...)
 }
 
 // hasStepOf reports whether a step sends a command of one of the types. Undos and final commands are never local.
@@ -61,7 +61,7 @@ func (s Setup) explainObstacle(obstacle staging.Obstacle, saga string, versions 
 	var reasons []ability.Reason
 	switch obstacle {
 	case staging.NoSharedCommits:
-		reasons = s.unshared()
+		reasons = s.Unshared
 	case staging.NoBudget:
 		reasons = s.withoutBudget()
 	case staging.ReadsTopic:

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 	"github.com/daybook-go/daybook/internal/wiring"
 )
 
@@ -24,9 +25,10 @@ type Setup struct {
 	Bus     *bus.Bus
 	// Middleware is Config.Middleware as the application gave it.
 	Middleware []bus.Middleware
-	// Unshared says why the store shares no commits. OwnHooks is set if the application gave it hooks.
+	// Unshared says why the store shares no commits.
 	Unshared []ability.Reason
-	OwnHooks bool
+	// Inline is nil without inline projections.
+	Inline inlining.Projections
 	// LocalBudget is that of the saga manager. It matters only if the process RunsSagas.
 	LocalBudget time.Duration
 	RunsSagas   bool
@@ -54,25 +56,22 @@ func ofApp(speedup ability.Speedup, reasons ...ability.Reason) (all []ability.Of
 	return all
 }
 
-func (s Setup) sharedCommits() []ability.Off { return ofApp(ability.SharedCommits, s.unshared()...) }
+func (s Setup) sharedCommits() []ability.Off {
+	return slices.Concat(ofApp(ability.SharedCommits, s.Unshared...), s.inlineHandlers(ability.SharedCommits))
+}
 
-// unshared returns the store's reasons, with the inline projections in place of the hook that runs them.
-func (s Setup) unshared() (reasons []ability.Reason) {
-	for _, reason := range s.Unshared {
-		if reason != ability.AppendHooks || s.OwnHooks {
-			reasons = append(reasons, reason)
-		}
-		if reason != ability.AppendHooks {
-			continue
-		}
-		for _, p := range s.Program.Inline {
-			reasons = append(reasons, ability.Reason{
-				Cause:  fmt.Sprintf("projection %q is inline", p.ConsumerRef().Name),
-				Remedy: "unless the projection must reject appends, give it a new Version without Inline, and read it with a consistency token",
-			})
-		}
+// inlineHandlers returns an entry for each inline projection with handlers. Appends of other events lose nothing.
+func (s Setup) inlineHandlers(speedup ability.Speedup) (all []ability.Off) {
+	if s.Inline == nil {
+		return nil
 	}
-	return reasons
+	for _, name := range s.Inline.WithHandlers() {
+		all = append(all, ability.Off{Speedup: speedup, Subject: fmt.Sprintf("the events of projection %q", name), Reason: ability.Reason{
+			Cause:  "the projection is inline, and its handlers expect a transaction for each append",
+			Remedy: "make it an inline View or, unless it must reject appends, give it a new Version without Inline",
+		}})
+	}
+	return all
 }
 
 const declareMiddleware = "wrap the middleware in bus.Observing if it only observes"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/pg/inlining"
 )
 
 // Executor executes staged commands.
@@ -52,12 +53,28 @@ type Store interface {
 	// Queue adds an append to b, and returns a function that gives its result after b was sent. Each write has events
 	// and its own stream, and is accepted or rejected alone. The append does not wait for a locked stream.
 	Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() Result
+	// Fold applies the events of [Result.Unfolded] to the inline views, and must precede their commit. Its arguments and
+	// results are those of [inlining.Fold].
+	Fold(ctx context.Context, tx pgx.Tx, demand inlining.Demand, appends [][]eventstore.RecordedEvent) (rows int, err error)
+}
+
+// Unfolded has the events of the writes that inline views select, in log order.
+type Unfolded struct {
+	Demand inlining.Demand
+	Events []eventstore.RecordedEvent
+}
+
+// Add adds later events.
+func (u *Unfolded) Add(demand inlining.Demand, events []eventstore.RecordedEvent) {
+	u.Demand.Add(demand)
+	u.Events = append(u.Events, events...)
 }
 
 // Result is the result of [Store.Queue].
 type Result struct {
 	// AppendResult covers the accepted writes. A stream that is missing from Versions was rejected.
 	eventstore.AppendResult
+	Unfolded Unfolded
 	// Committed must be called after the commit. It wakes the readers of the log.
 	Committed func()
 }

@@ -130,7 +130,10 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	if len(a.invalid) == 0 {
 		a.applyAll(ctx, stored)
 	}
-	return nil
+	if len(a.invalid) > 0 {
+		return nil
+	}
+	return a.foldInline(ctx, tx)
 }
 
 func (a *stepAppend) backlogQuery(summary *backlogSummary, after int64) store.BacklogQuery {
@@ -174,12 +177,7 @@ func writesByRound(steps []*localStep) (rounds [][]eventstore.Write) {
 // sortEvents separates the events of the steps from the rest of the saga's backlog. It also returns what the events may
 // concern, apart from the answers that the steps deliver themselves.
 func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (map[*localStep][]eventstore.RecordedEvent, concerns, error) {
-	owners := make(map[uuid.UUID]*localStep, len(a.steps))
-	for _, s := range a.steps {
-		for _, e := range s.write.Events {
-			owners[e.ID] = s
-		}
-	}
+	owners := a.owners()
 	stored, found := map[*localStep][]eventstore.RecordedEvent{}, newConcerns()
 	for n := range events {
 		e := &events[n]
@@ -192,6 +190,17 @@ func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (map[*localSt
 		}
 	}
 	return stored, found, nil
+}
+
+// owners returns the step of each event, by the event's ID.
+func (a *stepAppend) owners() map[uuid.UUID]*localStep {
+	owners := make(map[uuid.UUID]*localStep, len(a.steps))
+	for _, s := range a.steps {
+		for _, e := range s.write.Events {
+			owners[e.ID] = s
+		}
+	}
+	return owners
 }
 
 // overtaken reports for the instance of each step whether an event after the position applied may concern it.

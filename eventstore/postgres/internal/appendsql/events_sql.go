@@ -24,12 +24,12 @@ ins AS (
          ($10::text[])[least(u.ord, cardinality($10::text[]))], ($11::text[])[least(u.ord, cardinality($11::text[]))],
          ($12::text[])[least(u.ord, cardinality($12::text[]))], ($13::bytea[])[least(u.ord, cardinality($13::bytea[]))], u.data
     FROM h, unnest($4::uuid[], $5::text[], $14::bytea[]) WITH ORDINALITY AS u(id, type, data, ord)
-  RETURNING position, version, partition, recorded_at)`
+  RETURNING position, version, partition, partition_key, recorded_at)`
 
 // resultOneSQL is the final SELECT of the statements for one stream. If nothing was inserted, it returns the stream's
 // version and whether the stream is closed.
 const resultOneSQL = `
-SELECT min(position), max(position), min(partition), min(recorded_at),
+SELECT array_agg(position), max(position), min(partition), min(partition_key), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
        CASE WHEN count(*) = 0 THEN (SELECT s.closed FROM {schema}.streams s WHERE s.stream_id = $1) END
   FROM ins`
@@ -108,14 +108,15 @@ ins AS (
                       headers, data, ord)
             JOIN b USING (stream_id)
            ORDER BY e.ord) z
-  RETURNING stream_id, position, partition),`
+  RETURNING stream_id, position, partition, partition_key),`
 
 const appendManySQL = insertManySQL + `
 r AS MATERIALIZED (
-  SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition FROM ins GROUP BY stream_id)` + resultManySQL
+  SELECT stream_id, array_agg(position) AS p, max(position) AS last, min(partition) AS partition, min(partition_key) AS partition_key
+    FROM ins GROUP BY stream_id)` + resultManySQL
 
 // resultManySQL is the final SELECT of the statements for several streams. It returns one row per write.
 const resultManySQL = `
-SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), v.at, r.first, r.last
+SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), r.partition_key, v.at, r.p, r.last
   FROM w CROSS JOIN verdict v LEFT JOIN r USING (stream_id)
  ORDER BY w.ord`

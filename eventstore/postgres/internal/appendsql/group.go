@@ -59,11 +59,13 @@ type outcomeColumns struct {
 
 // WriteResult is the result of one write of a group. If the write's append was refused, it has only the reasons.
 type WriteResult struct {
-	Accepted   bool
-	Version    eventstore.Version
-	Partition  int32
-	Last       int64 // the highest position of the write's events and mapped messages
-	RecordedAt time.Time
+	Accepted     bool
+	Version      eventstore.Version
+	Partition    int32
+	PartitionKey string
+	Positions    []int64 // of the write's events
+	Last         int64   // the highest position of the write's events and mapped messages
+	RecordedAt   time.Time
 
 	Overtaken bool // an earlier member of the chain was refused
 	Changed   bool // the stream is locked, or is not as the write expects
@@ -157,15 +159,21 @@ func (g *Group) scan(row pgx.Row) error {
 	var accepted, unchanged []bool
 	var versions, events, mapped []int64
 	var partitions []int32
+	var keys []string
 	var times []time.Time
-	if err := row.Scan(&accepted, &unchanged, &versions, &partitions, &times, &events, &mapped); err != nil {
+	if err := row.Scan(&accepted, &unchanged, &versions, &partitions, &keys, &times, &events, &mapped); err != nil {
 		return err
 	}
 	g.Results = make([]WriteResult, len(g.streams))
 	firstRefused := map[int32]int32{} // the member, by chain
+	unassigned := events
 	for i, ok := range accepted {
 		if ok {
-			g.Results[i] = WriteResult{Accepted: true, Version: eventstore.Version(versions[i]), Partition: partitions[i], RecordedAt: times[i].UTC()}
+			g.Results[i] = WriteResult{
+				Accepted: true, Version: eventstore.Version(versions[i]), Partition: partitions[i], PartitionKey: keys[i],
+				Positions: unassigned[:g.counts[i]], RecordedAt: times[i].UTC(),
+			}
+			unassigned = unassigned[g.counts[i]:]
 			continue
 		}
 		first := cmp.Or(firstRefused[g.chains[i]], g.members[i])

@@ -152,7 +152,7 @@ type groupStatements struct {
 func newGroupStatements(schema string) groupStatements {
 	build := func(insert string) variants {
 		x := func(outbox, mapped string) string {
-			parts := strings.Split(groupCheckSQL+insert+outbox+"\nSELECT b.ok, b.unchanged, b.version, b.partition, b.at, d.p, "+mapped+" FROM b, drawn d", "?")
+			parts := strings.Split(groupCheckSQL+insert+outbox+"\nSELECT b.ok, b.unchanged, b.version, b.partition, b.partition_key, b.at, d.p, "+mapped+" FROM b, drawn d", "?")
 			for i := 1; i < len(parts); i++ {
 				parts[i] = strconv.Itoa(groupParameters+i) + parts[i]
 			}

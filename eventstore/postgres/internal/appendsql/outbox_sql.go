@@ -57,7 +57,7 @@ const mappedOneSQL = insertMappedSQL + `
 // resultMappedOneSQL is like resultOneSQL, but the last position includes the mapped messages. A caller that waits for
 // the append's consistency token thus waits for those messages too.
 const resultMappedOneSQL = `
-SELECT min(position), greatest(max(position), (SELECT max(o.position) FROM own o)), min(partition), min(recorded_at),
+SELECT array_agg(position), greatest(max(position), (SELECT max(o.position) FROM own o)), min(partition), min(partition_key), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
        CASE WHEN count(*) = 0 THEN (SELECT s.closed FROM {schema}.streams s WHERE s.stream_id = $1) END
   FROM ins`
@@ -76,7 +76,7 @@ const (
 // its topic, and the offsets of its first and last event within the write.
 const runsManySQL = `
 r AS MATERIALIZED (
-  SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition, array_agg(position ORDER BY position) AS p,
+  SELECT stream_id, max(position) AS last, min(partition) AS partition, min(partition_key) AS partition_key, array_agg(position ORDER BY position) AS p,
          array_agg(DISTINCT position >> 12) AS blocks
     FROM ins GROUP BY stream_id),
 ob AS (
@@ -107,7 +107,7 @@ const mappedManySQL = insertMappedSQL + `
 // resultMappedManySQL is like resultManySQL, but includes the mapped messages. A stream's last position is the highest
 // of any message in its partition, because a partition is delivered in order.
 const resultMappedManySQL = `
-SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), v.at, r.first,
+SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), r.partition_key, v.at, r.p,
        greatest(r.last, (SELECT max(o.position) FROM own o WHERE r.last IS NOT NULL AND o.partition = r.partition))
   FROM w CROSS JOIN verdict v LEFT JOIN r USING (stream_id)
  ORDER BY w.ord`

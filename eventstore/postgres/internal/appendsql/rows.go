@@ -52,6 +52,19 @@ func (c *columns) add(stream string, k int, e eventstore.EventData) error {
 	return nil
 }
 
+// Event returns a copy of the i-th event that was added, with the fields that are stored.
+func (r *Rows) Event(i int) eventstore.EventData {
+	c := &r.events
+	headers, _ := eventstore.DecodeHeaders(c.headers[i]) // add has encoded them
+	return eventstore.EventData{
+		ID: c.ids[i].Bytes, Type: c.types[i], ContentType: c.contentTypes[i], SchemaVersion: int(c.schemaVersions[i]),
+		Flags: eventstore.Flags(c.flags[i]), Data: bytes.Clone(c.data[i]),
+		Metadata: eventstore.Metadata{
+			Tenant: c.tenants[i], CorrelationID: c.correlations[i], CausationID: c.causations[i], Actor: c.actors[i], Headers: headers,
+		},
+	}
+}
+
 // collapseIfEqual returns only the first value of a column if all values are equal, and the whole column otherwise.
 func collapseIfEqual[T comparable](column []T) []T {
 	for _, v := range column[1:] {

@@ -25,12 +25,12 @@ WITH h AS (
   SELECT $1, unnest($2::bigint[]), h.at, h.partition, h.partition_key, unnest($4::uuid[]), unnest($5::text[]), unnest($6::bytea[]),
          $7::text, $8::int, $9::int, $10::text, $11::text, $12::text, $13::text, $14::bytea
     FROM h
-  RETURNING position, partition, recorded_at`
+  RETURNING position, partition, partition_key, recorded_at`
 
 	// The condition is evaluated once, before ins starts and its trigger registers the transaction as a writer. The
 	// statement therefore does not hold back the safe head while it waits for the stream's lock.
 	resultSmallSQL = `
-SELECT position, partition, recorded_at FROM ins WHERE EXISTS (SELECT FROM h)`
+SELECT position, partition, partition_key, recorded_at FROM ins WHERE EXISTS (SELECT FROM h)`
 
 	appendSmallSQL      = headSmallSQL + `, ins AS (` + insertSmallSQL + `)` + resultSmallSQL
 	appendSmallWholeSQL = headSmallSQL + `, ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + resultSmallSQL
@@ -45,8 +45,8 @@ func forOneEvent(sql string) string {
 }
 
 // Small is a faster [Statements.One] for the usual append: a few events with equal metadata, to an existing stream,
-// published on one topic or not at all. The statement returns the position, partition and time of each stored event.
-// It needs no earlier lock on the stream, but does not tell why it stored nothing.
+// published on one topic or not at all. The statement returns the position, partition, partition key and time of each
+// stored event. It needs no earlier lock on the stream, but does not tell why it stored nothing.
 func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
 	c := &r.events
 	if expected == 0 || len(c.ids) > maxSmallEvents || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.isSingleRun() || !c.equalMetadata() {
