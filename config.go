@@ -231,6 +231,9 @@ func (c *Config) validate() error {
 	if c.ConfineReads && !c.Tenants {
 		errs = append(errs, errors.New("Config.ConfineReads: is set without Config.Tenants: set both, or neither"))
 	}
+	if c.Store.Inline != nil {
+		errs = append(errs, errors.New("Config.Store.Inline: is set: pass the projections to App.Project instead"))
+	}
 	for _, route := range c.Store.Routes {
 		errs = append(errs, fmt.Errorf("Config.Store.Routes: topic %q would have no broker: pass the route to App.PublishRoute instead", route.Topic))
 	}

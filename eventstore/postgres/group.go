@@ -41,7 +41,10 @@ func (s *Store) newGroupQueue() *groupQueue {
 	if !s.abilities.Chains.IsOn() {
 		return nil
 	}
-	return &groupQueue{Threshold: groupThreshold, Workers: min(2, 1+int(s.cfg.MaxConns)/4), Commit: s.commitGroup}
+	return &groupQueue{
+		Threshold: groupThreshold, Workers: min(2, 1+int(s.cfg.MaxConns)/4), Commit: s.commitGroup,
+		Solo: s.commitSolo, Busy: func() bool { return s.chains.Busy() },
+	}
 }
 
 // commit stores p, in a group if possible. A group only handles appends that succeed. Conflicts, duplicates, lock waits
@@ -124,11 +127,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	if len(plans) == 0 {
 		return nil, nil
 	}
-	if demand := demandOf(plans); demand.Any() {
-		err = s.commitWithViews(ctx, conn, plans)
-	} else {
-		err = s.commitPlain(ctx, conn, plans)
-	}
+	err = s.commitOn(ctx, conn, plans)
 	committed := make([]bool, len(plans))
 	for i, p := range plans {
 		committed[i] = p.grouped
@@ -136,8 +135,22 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	return committed, err
 }
 
-// commitPlain commits a group that no inline view selects. It returns an error only if the result is unknown.
-func (s *Store) commitPlain(ctx context.Context, conn *pgxpool.Conn, plans []*plan) error {
+// commitSolo stores a linked append as a group of one, in the context of its caller.
+func (s *Store) commitSolo(ctx context.Context, p *plan) (committed bool, _ error) {
+	conn, err := s.pool.Acquire(ctx)
+	if err != nil {
+		return false, fmt.Errorf("postgres: append: %w", markOutage(err))
+	}
+	defer conn.Release()
+	err = s.commitOn(ctx, conn, []*plan{p})
+	return p.grouped, err
+}
+
+// commitOn commits a group, and marks the members that it has stored. It returns an error only if the result is unknown.
+func (s *Store) commitOn(ctx context.Context, conn *pgxpool.Conn, plans []*plan) error {
+	if slices.ContainsFunc(plans, func(p *plan) bool { return p.inline.Any() }) {
+		return s.commitWithViews(ctx, conn, plans)
+	}
 	mark := s.markTail(plans...)
 	b, g := s.groupBatch(plans)
 	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
@@ -154,6 +167,9 @@ func (s *Store) commitPlain(ctx context.Context, conn *pgxpool.Conn, plans []*pl
 
 func (s *Store) groupBatch(plans []*plan) (*pgx.Batch, *appendsql.Group) {
 	b, g := s.newAppendBatch(false), groupOf(plans)
+	if p := plans[0]; p.tags == nil && s.sql.appends.QueueSmallGroup(b, g, &p.rows, p.at) {
+		return b, g
+	}
 	members := make([]tagsql.Member, len(plans))
 	for i, p := range plans {
 		members[i] = tagsql.Member{Writes: p.writes, Tags: p.tags}

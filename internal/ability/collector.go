@@ -1,6 +1,7 @@
 package ability
 
 import (
+	"cmp"
 	"log/slog"
 	"slices"
 	"strings"
@@ -83,6 +84,16 @@ func (c *Collector) Start(log *slog.Logger) {
 	}
 	c.mu.Unlock()
 	logLines(log, unlogged)
+}
+
+// Logger returns the log of [Collector.Start]. Before that call, and for a nil Collector, it returns the default logger.
+func (c *Collector) Logger() *slog.Logger {
+	if c == nil {
+		return slog.Default()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cmp.Or(c.log, slog.Default())
 }
 
 // List returns the entries, in the order in which they were added.

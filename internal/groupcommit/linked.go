@@ -25,9 +25,13 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 	q.enter(locks)
 	defer q.leave(locks)
 	c := &call[T]{item: item, weight: weight, link: link, done: make(chan struct{})}
+	solo := false
 	q.mu.Lock()
 	if ctx.Err() != nil || slices.ContainsFunc(keys, func(key uint64) bool { return q.locks[key] > 1 }) {
 		q.finish(c, false, nil)
+	} else if solo = q.isSolo(link); solo {
+		q.linked[link.Fate] = c
+		c.batch = &batch{}
 	} else {
 		q.linked[link.Fate] = c
 		q.place(c)
@@ -41,6 +45,10 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 	if link.Fate.Pending() || link.Fate.Committed() {
 		link.Queued()
 	}
+	if solo {
+		committed, err = q.runSolo(ctx, c)
+		return committed, false, err
+	}
 	select {
 	case <-c.done:
 	case <-ctx.Done():
@@ -49,6 +57,25 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 		}
 	}
 	return c.committed, c.overtaken, c.err
+}
+
+// isSolo reports whether a call has nobody to wait for or to share with. The caller must hold mu.
+func (q *Queue[T]) isSolo(link *chain.Link) bool {
+	return q.Solo != nil && !link.More && len(link.After) == 0 && q.active <= q.Threshold && !q.Busy()
+}
+
+// runSolo commits c. Calls that build on it wait as for any batch.
+func (q *Queue[T]) runSolo(ctx context.Context, c *call[T]) (committed bool, err error) {
+	hung := time.AfterFunc(hangTimeout, func() { q.releaseFollowers(c.batch) })
+	defer func() {
+		hung.Stop()
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.finish(c, committed, err)
+		q.review()
+		q.startWorker()
+	}()
+	return q.Solo(ctx, c.item)
 }
 
 // startWorkerSoon gives the commands that wait to follow a call the time to join its batch. The last of them starts the

@@ -38,6 +38,11 @@ type Queue[T any] struct {
 	// Commit reports for each item whether it was committed. The other items then run on their own. An error means that
 	// their result is unknown; each of their callers receives it.
 	Commit func(take func() (context.Context, []T)) (committed []bool, err error)
+	// Solo commits an item of [Queue.Follow] as a batch of one, on the goroutine of its caller. It is used while the load
+	// is low, so that a few callers do not wait for each other. Busy reports that more calls are about to arrive. Both may
+	// be nil.
+	Solo func(ctx context.Context, item T) (committed bool, err error)
+	Busy func() bool
 
 	mu        sync.Mutex
 	active    int            // the number of Do calls in progress

@@ -118,23 +118,14 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 		choose, remedy func(*shopChoices)
 		want           lines
 	}{
-		"inline view": {
-			choose: func(c *shopChoices) {
+		"inline handlers": {
+			choose: func(c *shopChoices) { c.view = orderHandlers(1, true) },
+			want:   lines{ability.SharedCommits: "projection orders .*is inline", ability.LocalSteps: "projection orders .*is inline"},
+			remedy: func(c *shopChoices) {
 				view := apptest.OrderStatus
 				view.Inline = true
 				c.view = view
 			},
-			want: lines{ability.SharedCommits: "cause=projection order_status is inline", ability.LocalSteps: "order_status is inline"},
-			remedy: func(c *shopChoices) {
-				view := apptest.OrderStatus
-				view.Version++
-				c.view = view
-			},
-		},
-		"inline handlers": {
-			choose: func(c *shopChoices) { c.view = orderHandlers(1, true) },
-			want:   lines{ability.SharedCommits: "orders is inline", ability.LocalSteps: "orders is inline"},
-			remedy: func(c *shopChoices) { c.view = orderHandlers(2, false) },
 		},
 		"several causes in the store": {
 			choose: func(c *shopChoices) {
@@ -144,8 +135,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 			},
 			want: lines{ability.SharedCommits: "DisableGroupCommit.*; .*[Hh]ooks.*; .*PrepareConn", ability.LocalSteps: "DisableGroupCommit"},
 			remedy: func(c *shopChoices) {
-				c.Store = postgres.Config{}
-				c.pool.PrepareConn = nil
+				c.Store = postgres.Config{PoolHookIgnoresCaller: true}
 			},
 		},
 		"middleware beside telemetry": {
@@ -158,8 +148,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 				ability.OmittedOutcomes: `cause=Config.Middleware\[1\] \(e2e_test.auditCommands\)`,
 			},
 			remedy: func(c *shopChoices) {
-				c.Middleware = []bus.Middleware{bus.Trace(traceNothing)}
-				c.Sagas.LocalBudget = 10 * time.Millisecond
+				c.Middleware = []bus.Middleware{bus.Observing(auditCommands), bus.Observing(bus.Trace(traceNothing))}
 			},
 		},
 		"negative budget and subscription": {
@@ -169,6 +158,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 			},
 			want: lines{ability.LocalSteps: "LocalBudget is negative; sagas read topic orders"},
 			remedy: func(c *shopChoices) {
+				c.Middleware = []bus.Middleware{bus.Trace(traceNothing)}
 				c.Sagas.LocalBudget = 10 * time.Millisecond
 				c.subscribes = false
 			},

@@ -17,9 +17,10 @@ import (
 
 // Statements holds all append statements for one schema.
 type Statements struct {
-	existing, create, small, oneEvent, many variants
-	group                                   groupStatements
-	outcome                                 outcomeStatements
+	existing, create, many variants
+	small, smallGroup      smallStatements
+	group                  groupStatements
+	outcome                outcomeStatements
 }
 
 // variants holds four versions of a statement, which differ in the outbox rows that they write: none (plain), one run
@@ -30,13 +31,13 @@ type variants struct{ plain, whole, runs, mapped string }
 func New(schema string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return Statements{
-		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingRunsSQL), x(appendExistingMappedSQL)},
-		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewRunsSQL), x(appendNewMappedSQL)},
-		small:    variants{plain: x(appendSmallSQL), whole: x(appendSmallWholeSQL)},
-		oneEvent: variants{plain: x(forOneEvent(appendSmallSQL)), whole: x(forOneEvent(appendSmallWholeSQL))},
-		many:     variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
-		group:    newGroupStatements(schema),
-		outcome:  outcomeStatements{x(storeOutcomeAloneSQL), x(storeOutcomeOneSQL), x(storeOutcomeManySQL)},
+		existing:   variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingRunsSQL), x(appendExistingMappedSQL)},
+		create:     variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewRunsSQL), x(appendNewMappedSQL)},
+		small:      newSmallStatements(x(headSmallSQL+plainSmallSQL), x(headSmallSQL+wholeSmallSQL)),
+		smallGroup: newSmallStatements(x(headSmallGroupSQL("$15", "$16")+plainSmallSQL), x(headSmallGroupSQL("$16", "$17")+wholeSmallSQL)),
+		many:       variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
+		group:      newGroupStatements(schema),
+		outcome:    outcomeStatements{x(storeOutcomeAloneSQL), x(storeOutcomeOneSQL), x(storeOutcomeManySQL)},
 	}
 }
 

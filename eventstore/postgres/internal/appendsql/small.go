@@ -32,8 +32,9 @@ WITH h AS (
 	resultSmallSQL = `
 SELECT position, partition, partition_key, recorded_at FROM ins WHERE EXISTS (SELECT FROM h)`
 
-	appendSmallSQL      = headSmallSQL + `, ins AS (` + insertSmallSQL + `)` + resultSmallSQL
-	appendSmallWholeSQL = headSmallSQL + `, ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + resultSmallSQL
+	// These follow a head.
+	plainSmallSQL = `, ins AS (` + insertSmallSQL + `)` + resultSmallSQL
+	wholeSmallSQL = `, ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + resultSmallSQL
 )
 
 // forOneEvent replaces the arrays of a small statement with scalars, which need no plan node to unnest them.
@@ -48,13 +49,24 @@ func forOneEvent(sql string) string {
 // published on one topic or not at all. The statement returns the position, partition, partition key and time of each
 // stored event. It needs no earlier lock on the stream, but does not tell why it stored nothing.
 func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
+	return s.small.choose(r, at, expected)
+}
+
+// smallStatements has the statements for one event, and those for a few.
+type smallStatements struct{ one, few variants }
+
+func newSmallStatements(plain, whole string) smallStatements {
+	return smallStatements{one: variants{plain: forOneEvent(plain), whole: forOneEvent(whole)}, few: variants{plain: plain, whole: whole}}
+}
+
+func (s *smallStatements) choose(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
 	c := &r.events
 	if expected == 0 || len(c.ids) > maxSmallEvents || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.isSingleRun() || !c.equalMetadata() {
 		return "", nil, false
 	}
-	v, args := &s.small, make([]any, 0, 15)
+	v, args := &s.few, make([]any, 0, 17)
 	if len(c.ids) == 1 {
-		v, args = &s.oneEvent, append(args, c.streams[0], int64(expected)+1, at, c.ids[0], c.types[0], c.data[0])
+		v, args = &s.one, append(args, c.streams[0], int64(expected)+1, at, c.ids[0], c.types[0], c.data[0])
 	} else {
 		versions := make([]int64, len(c.ids))
 		for i := range versions {
