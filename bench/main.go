@@ -55,7 +55,8 @@ type figure struct {
 	Measured float64   `json:"measured"`
 	Rounds   []float64 `json:"rounds"`
 	Unit     string    `json:"unit"`
-	// Bound is the lowest acceptable value if AtLeast is set, and otherwise the highest.
+	// Bound is the lowest acceptable value if AtLeast is set, and otherwise the highest. A figure without a target has a
+	// lowest value of 0.
 	Bound   float64 `json:"bound"`
 	AtLeast bool    `json:"at_least"`
 	OK      bool    `json:"ok"`
@@ -70,8 +71,12 @@ func (f figure) String() string {
 	if f.AtLeast {
 		sign = "≥"
 	}
-	return fmt.Sprintf("%-58s %9.2f%s  %s %.2f%s  %-5s  [%s]  against %s", f.Group+": "+f.Name, f.Measured, f.Unit, sign, f.Bound, f.Unit,
-		verdict, strings.Join(texts(f.Rounds), " "), f.Against)
+	target := fmt.Sprintf("%s %.2f%s  %-5s", sign, f.Bound, f.Unit, verdict)
+	if f.AtLeast && f.Bound == 0 {
+		target = "no target"
+	}
+	return fmt.Sprintf("%-58s %9.2f%s  %s  [%s]  against %s", f.Group+": "+f.Name, f.Measured, f.Unit, target,
+		strings.Join(texts(f.Rounds), " "), f.Against)
 }
 
 func texts(values []float64) []string {
@@ -105,9 +110,19 @@ type group struct {
 }
 
 var groups = []group{
-	{"ledger/hot", ledgerFigures(ledger.Hot)},
-	{"ledger/processes", ledgerFigures(ledger.Processes)},
-	{"ledger/spread", ledgerFigures(ledger.Spread)},
+	{"ledger/hot", ledgerFigures("ledger", ledger.Hot.Measure)},
+	{"ledger/processes", ledgerFigures("ledger", ledger.Processes.Measure)},
+	{"ledger/spread", ledgerFigures("ledger", ledger.Spread.Measure)},
+	{"choices/inline", ledgerFigures("choices", inlineView.Measure)},
+	{"choices/unrelated", ledgerFigures("choices", unrelatedView.Measure)},
+	{"choices/map", ledgerFigures("choices", unexportedMap.Measure)},
+	{"choices/hook", ledgerFigures("choices", declaredHook.Measure)},
+	{"choices/sagas", sagaChoiceFigures},
+	{"choices/partitions", ledgerFigures("choices", ledger.Partitions)},
+	{"release/transfer", releaseFigures(ledger.Builds.Transfer)},
+	{"release/read", releaseFigures(ledger.Builds.Read)},
+	{"release/inline", releaseFigures(ledger.Builds.InlineRead)},
+	{"release/rebuild", releaseFigures(ledger.Builds.Rebuild)},
 	{"service/whole", wholeServiceFigures},
 	{"service/signups", serviceFigure(service.SignUps, "sign-up rate with a personal field", 0.55)},
 	{"service/relay", serviceFigure(service.Relay, "command rate with a relay", 0.5)},
@@ -234,7 +249,7 @@ func run(ctx context.Context, only string) error {
 		return runWorkerProcess(ctx)
 	}
 	if ledger.IsSecondProcess() {
-		return ledger.RunSecondProcess(ctx)
+		return ledger.Serve(ctx)
 	}
 	selected, err := selectGroups(only)
 	if err != nil {
@@ -313,6 +328,14 @@ func execOnServer(ctx context.Context, server *pgserver.Server, sql string) erro
 }
 
 func freshDatabase(ctx context.Context, server *pgserver.Server, name string) (*pgxpool.Pool, error) {
+	pool, err := emptyDatabase(ctx, server, name)
+	if err != nil {
+		return nil, err
+	}
+	return pool, postgres.Migrate(ctx, pool, postgres.MigrateConfig{})
+}
+
+func emptyDatabase(ctx context.Context, server *pgserver.Server, name string) (*pgxpool.Pool, error) {
 	if err := execOnServer(ctx, server, "CREATE DATABASE "+name); err != nil {
 		return nil, err
 	}
@@ -322,9 +345,5 @@ func freshDatabase(ctx context.Context, server *pgserver.Server, name string) (*
 	}
 	cfg.ConnConfig.Database = name
 	cfg.MaxConns = 40
-	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	return pool, errors.Join(postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))
+	return pgxpool.NewWithConfig(ctx, cfg)
 }

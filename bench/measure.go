@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/bench/callers"
+	"github.com/daybook-go/daybook/bench/memory"
 )
 
 // side is one contestant of a comparison.
@@ -47,7 +48,10 @@ func divide(values, baseline []float64) []float64 {
 	return ratios
 }
 
-var callsPerSecond = callers.PerSecond
+var (
+	callsPerSecond = callers.PerSecond
+	peakHeap       = memory.PeakHeap
+)
 
 // checkRowCount verifies that a measurement stored all the rows it counted.
 func checkRowCount(ctx context.Context, pool *pgxpool.Pool, table string, want int64) error {

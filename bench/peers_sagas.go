@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/bench/delay"
 )
 
@@ -50,6 +51,10 @@ type orderSetup struct {
 	steps stepKind
 	// middleware authorizes and logs each step.
 	middleware bool
+	// observer is a middleware of Daybook's side.
+	observer bus.Middleware
+	// unrelatedView adds an inline view of events that never occur.
+	unrelatedView bool
 	// idle is the number of further saga definitions, which get no instances.
 	idle int
 	// slowFlush makes the server wait a millisecond before each flush of its log, as a disk on a network does.

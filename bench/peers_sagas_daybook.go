@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -54,7 +55,15 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 		authorize := bus.Authorize(func(_ context.Context, c *bus.Command) error { return mayAct(c.Metadata.Actor) })
 		cfg.Middleware = []bus.Middleware{bus.Log(log.logger()), authorize}
 	}
+	if setup.observer != nil {
+		cfg.Middleware = append(cfg.Middleware, setup.observer)
+	}
 	app := daybook.New(pool, cfg)
+	if setup.unrelatedView {
+		view := ledger.UnrelatedView
+		view.StoreSchema = schema
+		app.Project(view)
+	}
 	fulfilments := daybook.Aggregate(app, aggregate.Define("fulfilment", func(n int, _ stepDone) int { return n + 1 }, stepEvents))
 	daybook.Command(app, "fulfilment.step", fulfilments, func(o order, _ int) ([]stepDone, error) {
 		o.work()

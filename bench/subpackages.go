@@ -5,23 +5,8 @@ import (
 
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/jobs"
-	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/tenants"
 )
-
-// ledgerFigures measures an entry of the group ledger.
-func ledgerFigures(entry ledger.Entry) func(context.Context, *env) ([]figure, error) {
-	return func(ctx context.Context, e *env) (figures []figure, _ error) {
-		results, err := entry.Measure(ctx, e.pool, slot, func(own, baseline ledger.Side) error {
-			_, err := compare("transfers/s", side{own.Name, own.Rate}, side{baseline.Name, baseline.Rate})
-			return err
-		})
-		for _, r := range results {
-			figures = append(figures, newFigure("ledger", r.Name, "", r.Against, r.Bound, !r.AtMost, r.Rounds))
-		}
-		return figures, err
-	}
-}
 
 // boundaryFigures measures an entry of package boundary for a group.
 func boundaryFigures(group string, entry boundary.Entry) func(context.Context, *env) ([]figure, error) {

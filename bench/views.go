@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"runtime"
-	"runtime/metrics"
 	"slices"
 	"time"
 
@@ -124,25 +122,4 @@ func buildView[S any](
 		err = fmt.Errorf("view %s: %s is %d, want %d", view.Name, expression, got, want)
 	}
 	return took, err
-}
-
-// peakHeap samples the heap every millisecond while f runs, garbage included, and returns its maximum in MiB.
-func peakHeap(f func()) float64 {
-	runtime.GC()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f()
-	}()
-	sample := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
-	var peak uint64
-	for {
-		metrics.Read(sample)
-		peak = max(peak, sample[0].Value.Uint64())
-		select {
-		case <-done:
-			return float64(peak) / (1 << 20)
-		case <-time.After(time.Millisecond):
-		}
-	}
 }

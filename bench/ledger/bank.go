@@ -64,29 +64,65 @@ func (t transfer) withdraw(balance int64) ([]event, error) {
 
 func (t transfer) deposit(int64) ([]event, error) { return []event{deposited{t.Cents}}, nil }
 
-// bank is a default App with the manual's handler for a command that changes two aggregates.
+// bank is an App with the manual's handler for a command that changes two aggregates.
 type bank struct {
 	pool     *pgxpool.Pool
 	app      *daybook.App
-	accounts *aggregate.Repository[int64, event]
+	view     projection.View[string, int64]
+	decide   decider
 	attempts atomic.Int64
+	seen     ownWrites
 }
 
-func newBank(pool *pgxpool.Pool) *bank {
-	app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))})
-	b := &bank{pool: pool, app: app, accounts: daybook.Aggregate(app, account)}
+// decider adds a decision about the balance of an account to w.
+type decider func(w *aggregate.Work, id string, decide func(balance int64) ([]event, error)) error
+
+func plainAccounts(app *daybook.App) decider {
+	repository := daybook.Aggregate(app, account)
+	return func(w *aggregate.Work, id string, decide func(int64) ([]event, error)) error {
+		return repository.In(w, id).Decide(decide)
+	}
+}
+
+func newBank(pool *pgxpool.Pool, choice Choice) *bank {
+	cfg := choice.Config
+	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+	app := daybook.New(pool, cfg)
+	b := &bank{pool: pool, app: app, view: balances, seen: ownWrites{}}
+	b.view.Inline = choice.Inline
+	if choice.UnexportedMap {
+		b.decide = walletAccounts(app)
+	} else {
+		b.decide = plainAccounts(app)
+	}
 	daybook.Handle(app, "account.transfer", func(ctx context.Context, id string, c transfer) (bus.Reply, error) {
 		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
 			b.attempts.Add(1)
-			if err := b.accounts.In(w, id).Decide(c.withdraw); err != nil {
+			if err := b.decide(w, id, c.withdraw); err != nil {
 				return err
 			}
-			return b.accounts.In(w, c.To).Decide(c.deposit)
+			return b.decide(w, c.To, c.deposit)
 		})
 		return bus.Reply{Token: receipt.Token}, err
 	})
-	app.Project(balances)
+	app.Project(b.view)
+	if choice.UnrelatedView {
+		app.Project(UnrelatedView)
+	}
 	return b
+}
+
+// openBank migrates the database, starts a bank and opens its accounts.
+func openBank(ctx context.Context, pool *pgxpool.Pool, choice Choice) (_ *bank, stop func() error, _ error) {
+	b := newBank(pool, choice)
+	if err := b.app.Migrate(ctx); err != nil {
+		return nil, nil, err
+	}
+	stop = b.start(ctx)
+	if err := b.fund(ctx); err != nil {
+		return nil, nil, errors.Join(err, stop())
+	}
+	return b, stop, nil
 }
 
 // start runs the App until stop is called.
@@ -95,6 +131,7 @@ func (b *bank) start(ctx context.Context) (stop func() error) {
 	ended := make(chan error, 1)
 	go func() { ended <- b.app.Run(ctx) }()
 	return func() error {
+		defer b.app.Close()
 		cancel()
 		return <-ended
 	}
@@ -107,7 +144,7 @@ func (b *bank) fund(ctx context.Context) error {
 	for first := 0; first < accounts; first += perAppend {
 		_, err := aggregate.Transact(ctx, b.app.Store(), func(w *aggregate.Work) error {
 			for n := range perAppend {
-				if err := b.accounts.In(w, strconv.Itoa(first+n)).Create(open); err != nil {
+				if err := b.decide(w, strconv.Itoa(first+n), open); err != nil {
 					return err
 				}
 			}
@@ -126,11 +163,24 @@ func (b *bank) fund(ctx context.Context) error {
 
 func (b *bank) send(ctx context.Context, l load) tally {
 	sent := l.run(ctx, func(ctx context.Context, r request) error {
-		_, err := b.app.Send(ctx, strconv.Itoa(r.from), transfer{To: strconv.Itoa(r.to), Cents: r.cents}, bus.WithKey(r.key))
-		return err
+		reply, err := b.app.Send(ctx, strconv.Itoa(r.from), transfer{To: strconv.Itoa(r.to), Cents: r.cents}, bus.WithKey(r.key))
+		if err != nil || !l.Read {
+			return err
+		}
+		balance, err := b.view.Get(ctx, b.pool, strconv.Itoa(r.from), projection.AtLeast(reply.Token))
+		if err != nil {
+			return err
+		}
+		return b.seen.check(r, balance)
 	})
 	sent.Attempts = b.attempts.Swap(0)
 	return sent
+}
+
+// sendUntilCurrent is like send, and then waits for the view.
+func (b *bank) sendUntilCurrent(ctx context.Context, l load) (tally, error) {
+	sent := b.send(ctx, l)
+	return sent, b.awaitView(ctx)
 }
 
 // awaitView returns when the view includes every commit.
@@ -143,7 +193,7 @@ func (b *bank) awaitView(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return projection.NewWaiter(b.pool, projection.WaiterConfig{}).WaitFor(ctx, token, balances)
+	return projection.NewWaiter(b.pool, projection.WaiterConfig{}).WaitFor(ctx, token, b.view)
 }
 
 // audit takes the entries from the log, and the balances from the view.

@@ -1,4 +1,7 @@
-// Package ledger compares transfers between accounts on a default App with a ledger in hand-written SQL.
+// Package ledger compares transfers between accounts on a default App with hand-written SQL, with Apps that differ in
+// one choice, and with an earlier release.
+//
+// The program in the directory teller links this package with that release, so it may use only the release's API.
 package ledger
 
 import (
@@ -17,6 +20,8 @@ import (
 const (
 	callerCount = 32
 	accounts    = 10_000
+	// loneAccounts is the number of accounts that a lone caller uses. The warm-up loads all of them.
+	loneAccounts = 100
 	// hotAccount has the highest number, so that the baseline locks it last and holds it for the shortest time.
 	hotAccount = accounts - 1
 	// funds is the opening balance of each account. No run can overdraw it.
@@ -39,16 +44,43 @@ var (
 	Spread    = Entry{name: "no hot account", minRate: 0.7}
 )
 
-// Side is one contestant. Rate runs a round, and returns its transfers per second.
+const againstPlain = "hand-written pgx, one transaction per transfer"
+
+// Side is one contestant. Measure runs a round.
 type Side struct {
-	Name string
-	Rate func() (float64, error)
+	Name    string
+	Measure func() (float64, error)
 }
 
-// Compare measures two sides alternately.
-type Compare func(own, baseline Side) error
+// Rig is what a measurement needs from the benchmark program.
+type Rig struct {
+	// Slot is how long one side of a round usually runs.
+	Slot time.Duration
+	// Compare measures the sides alternately, and returns the values by side and round.
+	Compare func(title string, sides ...Side) ([][]float64, error)
+	// Database creates an empty database, which lasts until the measurement returns.
+	Database func() (*pgxpool.Pool, error)
+}
 
-// Result is a figure with its target.
+// race warms the contestants up, and then lets them send work alternately.
+func (r Rig) race(work load, contestants ...*contestant) error {
+	var sides []Side
+	for _, c := range contestants {
+		if err := c.warmUp(work); err != nil {
+			return err
+		}
+		sides = append(sides, Side{c.name, func() (float64, error) { return c.round(work) }})
+	}
+	if _, err := r.Compare("transfers/s", sides...); err != nil {
+		return err
+	}
+	for _, c := range contestants {
+		c.print()
+	}
+	return nil
+}
+
+// Result is a figure with its target. Without a target, Bound and AtMost are zero.
 type Result struct {
 	Name, Against string
 	Bound         float64
@@ -56,102 +88,111 @@ type Result struct {
 	Rounds        []float64
 }
 
-// Measure runs the entry in the database of pool. Each side of a round sends transfers for the duration slot.
-func (e Entry) Measure(ctx context.Context, pool *pgxpool.Pool, slot time.Duration, compare Compare) (_ []Result, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
+// ratios divides round by round.
+func ratios(values, baseline []float64) []float64 {
+	list := make([]float64, len(values))
+	for round := range values {
+		list[round] = values[round] / baseline[round]
+	}
+	return list
+}
+
+// Measure compares a default App with hand-written SQL in the same database.
+func (e Entry) Measure(ctx context.Context, rig Rig) (_ []Result, err error) {
+	pool, err := rig.Database()
+	if err != nil {
+		return nil, err
+	}
 	plain, err := openPlain(ctx, pool)
 	if err != nil {
 		return nil, err
 	}
 	defer plain.pool.Close()
-	bank := newBank(pool)
-	defer bank.app.Close()
-	if err := bank.app.Migrate(ctx); err != nil {
+	bank, stop, err := openBank(ctx, pool, Choice{})
+	if err != nil {
 		return nil, err
 	}
-	stop := bank.start(ctx)
 	defer func() { err = errors.Join(err, stop()) }()
-	if err := bank.fund(ctx); err != nil {
-		return nil, err
-	}
 
-	work := load{Callers: callerCount, Hot: e.hot, Duration: slot}
-	send := func() (tally, error) { return bank.send(ctx, work), nil }
+	own := newContestant(ctx, "Daybook", bank.sendUntilCurrent)
+	baseline := newContestant(ctx, "pgx", plain.send)
+	ceiling := newContestant(ctx, "batching pgx", plain.sendInBatches)
+	contestants := []*contestant{own, baseline}
 	if e.split {
-		second, startErr := startProcess(ctx, pool)
+		second, startErr := startSecondProcess(ctx, pool)
 		if startErr != nil {
 			return nil, startErr
 		}
 		defer func() { err = errors.Join(err, second.stop()) }()
-		send = func() (tally, error) { return second.sendBeside(ctx, bank, work) }
+		own.run = func(l load) (tally, error) { return second.sendBeside(ctx, bank, l) }
+	} else {
+		contestants = append(contestants, ceiling)
 	}
-	own := &contestant{name: "Daybook", run: func() (tally, error) {
-		sent, err := send()
-		return sent, errors.Join(err, bank.awaitView(ctx))
-	}}
-	baseline := &contestant{name: "pgx", run: func() (tally, error) { return plain.send(ctx, work), nil }}
-
-	if err := errors.Join(own.warmUp(), baseline.warmUp()); err != nil {
+	if err := rig.race(load{Callers: callerCount, Accounts: accounts, Hot: e.hot, Duration: rig.Slot}, contestants...); err != nil {
 		return nil, err
 	}
-	if err := compare(Side{own.name, own.round}, Side{baseline.name, baseline.round}); err != nil {
-		return nil, err
-	}
-	own.print()
-	baseline.print()
-	return e.results(own, baseline), errors.Join(own.failures(), baseline.failures(),
-		bank.audit(ctx, own.total), plain.audit(ctx, baseline.total))
+	baseline.total.add(ceiling.total) // they write the same tables
+	return e.results(own, baseline, ceiling), errors.Join(bank.audit(ctx, own.total), plain.audit(ctx, baseline.total))
 }
 
-func (e Entry) results(own, baseline *contestant) []Result {
-	const against = "hand-written pgx, one transaction per transfer"
-	rate := Result{Name: "transfer rate, " + e.name, Against: against, Bound: e.minRate}
-	p99 := Result{Name: "p99 latency, " + e.name, Against: against, Bound: e.maxP99, AtMost: true}
-	for round := range own.rates {
-		rate.Rounds = append(rate.Rounds, own.rates[round]/baseline.rates[round])
-		p99.Rounds = append(p99.Rounds, own.p99s[round]/baseline.p99s[round])
+func (e Entry) results(own, baseline, ceiling *contestant) []Result {
+	list := []Result{{Name: "transfer rate, " + e.name, Against: againstPlain, Bound: e.minRate, Rounds: ratios(own.rates, baseline.rates)}}
+	if e.maxP99 != 0 {
+		list = append(list, Result{
+			Name: "p99 latency, " + e.name, Against: againstPlain, Bound: e.maxP99, AtMost: true, Rounds: ratios(own.p99s, baseline.p99s),
+		})
 	}
-	if e.maxP99 == 0 {
-		return []Result{rate}
+	if !e.split {
+		list = append(list, Result{
+			Name: "share of the batching ceiling, " + e.name, Against: againstCeiling, Rounds: ratios(own.rates, ceiling.rates),
+		})
 	}
-	return []Result{rate, p99}
+	return list
 }
 
 // contestant records the rounds of one side.
 type contestant struct {
-	name  string
-	run   func() (tally, error)
-	rates []float64
-	p99s  []float64 // in milliseconds
-	total tally     // includes the warm-up
+	name    string
+	run     func(load) (tally, error)
+	rates   []float64
+	medians []float64 // in milliseconds
+	p99s    []float64 // in milliseconds
+	total   tally     // includes the warm-up
 }
 
-// warmUp opens the connections and prepares the statements.
-func (c *contestant) warmUp() error {
-	sent, err := c.run()
-	c.total.add(sent)
+func newContestant(ctx context.Context, name string, send func(context.Context, load) (tally, error)) *contestant {
+	return &contestant{name: name, run: func(l load) (tally, error) { return send(ctx, l) }}
+}
+
+// warmUp opens the connections and prepares the statements. It discards the figures of earlier rounds.
+func (c *contestant) warmUp(work load) error {
+	_, err := c.round(work)
+	*c = contestant{name: c.name, run: c.run, total: c.total}
 	return err
 }
 
-func (c *contestant) round() (float64, error) {
+func (c *contestant) round(work load) (float64, error) {
 	start := time.Now()
-	sent, err := c.run()
+	sent, err := c.run(work)
 	rate := float64(len(sent.Latencies)) / time.Since(start).Seconds()
 	c.total.add(sent)
-	if err != nil || len(sent.Latencies) == 0 {
-		return 0, errors.Join(err, c.failures())
+	if err := errors.Join(err, c.failures()); err != nil {
+		return 0, err
+	}
+	if len(sent.Latencies) == 0 {
+		return 0, fmt.Errorf("%s sent no transfer", c.name)
 	}
 	slices.Sort(sent.Latencies)
 	c.rates = append(c.rates, rate)
+	c.medians = append(c.medians, sent.Latencies[len(sent.Latencies)/2].Seconds()*1000)
 	c.p99s = append(c.p99s, sent.Latencies[len(sent.Latencies)*99/100].Seconds()*1000)
 	return rate, nil
 }
 
 func (c *contestant) print() {
 	median := func(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
-	fmt.Printf("  %s: %.0f transfers/s, p99 %.1f ms, %.2f attempts per transfer, %d failed\n", c.name, median(c.rates), median(c.p99s),
-		float64(c.total.Attempts)/float64(len(c.total.Latencies)+c.total.Failed), c.total.Failed)
+	fmt.Printf("  %s: %.0f transfers/s, median %.2f ms, p99 %.1f ms, %.2f attempts per transfer\n",
+		c.name, median(c.rates), median(c.medians), median(c.p99s), float64(c.total.Attempts)/float64(len(c.total.Latencies)))
 }
 
 func (c *contestant) failures() error {
@@ -171,14 +212,16 @@ type request struct {
 // load describes the transfers of one round.
 type load struct {
 	Callers  int
+	Accounts int // transfers use the accounts below this number
 	Hot      bool
+	Read     bool // the only caller reads the payer's balance after each transfer
 	Duration time.Duration
 }
 
 func (l load) next() request {
-	r := request{key: rand.Text(), from: mathrand.N(hotAccount), to: hotAccount, cents: 1 + mathrand.Int64N(1000)}
+	r := request{key: rand.Text(), from: mathrand.N(l.Accounts - 1), to: hotAccount, cents: 1 + mathrand.Int64N(1000)}
 	if !l.Hot {
-		r.to = (r.from + 1 + mathrand.N(accounts-1)) % accounts
+		r.to = (r.from + 1 + mathrand.N(l.Accounts-1)) % l.Accounts
 	}
 	return r
 }
@@ -208,6 +251,19 @@ func (l load) run(ctx context.Context, transfer func(context.Context, request) e
 		sum.add(t)
 	}
 	return sum
+}
+
+// ownWrites holds the change of each account by the transfers of a lone caller.
+type ownWrites map[int]int64
+
+// check adds r, and returns an error unless the balance that was read for its payer includes it.
+func (w ownWrites) check(r request, balance int64) error {
+	w[r.from] -= r.cents
+	w[r.to] += r.cents
+	if want := funds + w[r.from]; balance != want {
+		return fmt.Errorf("read the balance %d of account %d, want %d", balance, r.from, want)
+	}
+	return nil
 }
 
 // tally is what the callers saw.

@@ -9,7 +9,10 @@ import (
 )
 
 // plain is the baseline: a ledger in hand-written SQL, with one connection for each caller.
-type plain struct{ pool *pgxpool.Pool }
+type plain struct {
+	pool *pgxpool.Pool
+	seen ownWrites
+}
 
 const plainSchemaSQL = `
 CREATE SCHEMA plain;
@@ -26,7 +29,7 @@ func openPlain(ctx context.Context, pool *pgxpool.Pool) (plain, error) {
 	cfg := pool.Config()
 	cfg.MaxConns = callerCount
 	own, err := pgxpool.NewWithConfig(ctx, cfg)
-	return plain{own}, err
+	return plain{own, ownWrites{}}, err
 }
 
 // transfer takes one round trip: a pgx batch is one transaction. The primary key refuses a repeated transfer, and the
@@ -46,10 +49,19 @@ func (p plain) transfer(ctx context.Context, r request) error {
 	return p.pool.SendBatch(ctx, &batch).Close()
 }
 
-func (p plain) send(ctx context.Context, l load) tally {
-	sent := l.run(ctx, p.transfer)
+func (p plain) send(ctx context.Context, l load) (tally, error) {
+	sent := l.run(ctx, func(ctx context.Context, r request) error {
+		if err := p.transfer(ctx, r); err != nil || !l.Read {
+			return err
+		}
+		var balance int64
+		if err := p.pool.QueryRow(ctx, "SELECT balance FROM plain.accounts WHERE id = $1", r.from).Scan(&balance); err != nil {
+			return err
+		}
+		return p.seen.check(r, balance)
+	})
 	sent.Attempts = int64(len(sent.Latencies) + sent.Failed)
-	return sent
+	return sent, ctx.Err()
 }
 
 func (p plain) audit(ctx context.Context, sent tally) error {

@@ -17,20 +17,40 @@ const (
 	databaseVar = "DAYBOOK_BENCH_LEDGER_DATABASE"
 )
 
-// process is a second copy of this program with its own App. It reads one load after another, and answers each with a
-// tally.
+// process is another program that has called [Serve]. It answers one order after another.
 type process struct {
 	cmd     *exec.Cmd
-	loads   io.WriteCloser
-	tallies *json.Decoder
+	orders  io.WriteCloser
+	answers *json.Decoder
 }
 
-func startProcess(ctx context.Context, pool *pgxpool.Pool) (*process, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.CommandContext(ctx, self)
+type action string
+
+const (
+	joinBank    action = "join"    // start an App on a database that has accounts
+	createBank  action = "create"  // start an App on an empty database
+	sendLoad    action = "send"    // send Load
+	catchUp     action = "await"   // wait for the view
+	auditBank   action = "audit"   // compare the books with all that the process has sent
+	fillHistory action = "fill"    // write the log of a rebuild into an empty database
+	rebuildView action = "rebuild" // build the next version of the view
+)
+
+type order struct {
+	Action action
+	Inline bool
+	Load   load
+	Events int
+}
+
+type answer struct {
+	Sent    tally
+	Rebuilt rebuilt
+}
+
+// startProcess runs the command line argv on the database of pool, and gives it its first order.
+func startProcess(ctx context.Context, pool *pgxpool.Pool, argv []string, first order) (*process, error) {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), serverVar+"="+pool.Config().ConnString(), databaseVar+"="+pool.Config().ConnConfig.Database)
 	cmd.Stderr = os.Stderr
 	input, err := cmd.StdinPipe()
@@ -41,32 +61,67 @@ func startProcess(ctx context.Context, pool *pgxpool.Pool) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &process{cmd: cmd, loads: input, tallies: json.NewDecoder(output)}, cmd.Start()
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	p := &process{cmd: cmd, orders: input, answers: json.NewDecoder(output)}
+	if _, err := p.ask(first); err != nil {
+		return nil, errors.Join(err, p.stop())
+	}
+	return p, nil
 }
 
-// sendBeside runs half of the callers in p, and the other half on first.
+// startSecondProcess starts a copy of this program with its own App.
+func startSecondProcess(ctx context.Context, pool *pgxpool.Pool) (*process, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	return startProcess(ctx, pool, []string{self}, order{Action: joinBank})
+}
+
+func (p *process) ask(o order) (answer, error) {
+	var a answer
+	err := json.NewEncoder(p.orders).Encode(o)
+	if err == nil {
+		err = p.answers.Decode(&a)
+	}
+	if err != nil {
+		return a, fmt.Errorf("ask the other process to %s: %w", o.Action, err)
+	}
+	return a, nil
+}
+
+func (p *process) sendUntilCurrent(l load) (tally, error) {
+	a, err := p.ask(order{Action: sendLoad, Load: l})
+	if err == nil {
+		_, err = p.ask(order{Action: catchUp})
+	}
+	return a.Sent, err
+}
+
+// sendBeside runs half of the callers in p, and the other half on first. It then waits for the view.
 func (p *process) sendBeside(ctx context.Context, first *bank, l load) (tally, error) {
 	l.Callers /= 2
-	if err := json.NewEncoder(p.loads).Encode(l); err != nil {
-		return tally{}, fmt.Errorf("second process: %w", err)
+	own := make(chan tally, 1)
+	go func() { own <- first.send(ctx, l) }()
+	other, err := p.ask(order{Action: sendLoad, Load: l})
+	sent := <-own
+	if err != nil {
+		return sent, err
 	}
-	sent := first.send(ctx, l)
-	var other tally
-	if err := p.tallies.Decode(&other); err != nil {
-		return sent, fmt.Errorf("second process: %w", err)
-	}
-	fmt.Printf("  transfers by process: %d and %d\n", len(sent.Latencies), len(other.Latencies))
-	sent.add(other)
-	return sent, nil
+	fmt.Printf("  transfers by process: %d and %d\n", len(sent.Latencies), len(other.Sent.Latencies))
+	sent.add(other.Sent)
+	return sent, first.awaitView(ctx)
 }
 
-func (p *process) stop() error { return errors.Join(p.loads.Close(), p.cmd.Wait()) }
+func (p *process) stop() error { return errors.Join(p.orders.Close(), p.cmd.Wait()) }
 
-// IsSecondProcess reports whether [Processes] started this program. It must then call [RunSecondProcess].
+// IsSecondProcess reports whether [Processes] started this program. It must then call [Serve].
 func IsSecondProcess() bool { return os.Getenv(serverVar) != "" }
 
-// RunSecondProcess sends the transfers that the first process asks for, until that closes the standard input.
-func RunSecondProcess(ctx context.Context) (err error) {
+// Serve carries out the orders of the first process, until that closes the standard input.
+func Serve(ctx context.Context) (err error) {
 	cfg, err := pgxpool.ParseConfig(os.Getenv(serverVar))
 	if err != nil {
 		return err
@@ -77,19 +132,59 @@ func RunSecondProcess(ctx context.Context) (err error) {
 		return err
 	}
 	defer pool.Close()
-	bank := newBank(pool)
-	defer bank.app.Close()
-	stop := bank.start(ctx)
-	defer func() { err = errors.Join(err, stop()) }()
-	loads := json.NewDecoder(os.Stdin)
-	for loads.More() {
-		var l load
-		if err := loads.Decode(&l); err != nil {
+	t := teller{pool: pool}
+	defer func() {
+		if t.stop != nil {
+			err = errors.Join(err, t.stop())
+		}
+	}()
+	orders := json.NewDecoder(os.Stdin)
+	for orders.More() {
+		var o order
+		if err := orders.Decode(&o); err != nil {
 			return err
 		}
-		if err := json.NewEncoder(os.Stdout).Encode(bank.send(ctx, l)); err != nil {
+		a, err := t.carryOut(ctx, o)
+		if err != nil {
+			return err
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(a); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// teller is the state of [Serve].
+type teller struct {
+	pool    *pgxpool.Pool
+	bank    *bank
+	stop    func() error
+	total   tally
+	version int // of the view that was rebuilt last
+}
+
+func (t *teller) carryOut(ctx context.Context, o order) (a answer, err error) {
+	switch o.Action {
+	case joinBank:
+		t.bank = newBank(t.pool, Choice{})
+		t.stop = t.bank.start(ctx)
+	case createBank:
+		t.bank, t.stop, err = openBank(ctx, t.pool, Choice{Inline: o.Inline})
+	case sendLoad:
+		a.Sent = t.bank.send(ctx, o.Load)
+		t.total.add(a.Sent)
+	case catchUp:
+		err = t.bank.awaitView(ctx)
+	case auditBank:
+		err = t.bank.audit(ctx, t.total)
+	case fillHistory:
+		err = history{t.pool, o.Events}.fill(ctx)
+	case rebuildView:
+		t.version++
+		a.Rebuilt, err = history{t.pool, o.Events}.rebuild(ctx, t.version)
+	default:
+		err = fmt.Errorf("unknown action %q", o.Action)
+	}
+	return a, err
 }

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/bench/ledger"
+	"github.com/daybook-go/daybook/internal/checks/release"
+)
+
+// speedBaseline is the release with which the group release compares this tree.
+const speedBaseline = "b93cd91c"
+
+// ledgerFigures runs a measurement of package ledger for a group.
+func ledgerFigures(group string, measure func(context.Context, ledger.Rig) ([]ledger.Result, error)) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) (figures []figure, _ error) {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+		defer cancel()
+		databases := map[string]*pgxpool.Pool{}
+		newDatabase := func() (*pgxpool.Pool, error) {
+			name := fmt.Sprint(e.pool.Config().ConnConfig.Database, "_", len(databases))
+			pool, err := emptyDatabase(ctx, e.server, name)
+			if err == nil {
+				databases[name] = pool
+			}
+			return pool, err
+		}
+		results, err := measure(ctx, ledger.Rig{Slot: slot, Compare: compareLedgers, Database: newDatabase})
+		for name, pool := range databases {
+			pool.Close()
+			err = errors.Join(err, execOnServer(context.WithoutCancel(ctx), e.server, "DROP DATABASE "+name+" WITH (FORCE)"))
+		}
+		for _, r := range results {
+			figures = append(figures, newFigure(group, r.Name, "", r.Against, r.Bound, !r.AtMost, r.Rounds))
+		}
+		return figures, err
+	}
+}
+
+func compareLedgers(title string, sides ...ledger.Side) ([][]float64, error) {
+	var all []side
+	for _, s := range sides {
+		all = append(all, side{s.Name, s.Measure})
+	}
+	return compare(title, all...)
+}
+
+// releaseFigures builds the program teller with this tree and with speedBaseline, and compares the builds.
+func releaseFigures(measure func(ledger.Builds, context.Context, ledger.Rig) ([]ledger.Result, error)) func(context.Context, *env) ([]figure, error) {
+	return ledgerFigures("release", func(ctx context.Context, rig ledger.Rig) ([]ledger.Result, error) {
+		temp, err := os.MkdirTemp("", "daybook-release-")
+		if err != nil {
+			return nil, err
+		}
+		defer os.RemoveAll(temp)
+		source := filepath.Join(temp, "source")
+		if err := release.Extract(ctx, "..", speedBaseline, source); err != nil {
+			return nil, err
+		}
+		// The release's module bench gets today's workload.
+		module := filepath.Join(source, "bench")
+		for _, dir := range []string{"ledger", "memory"} {
+			target := filepath.Join(module, dir)
+			if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
+				return nil, err
+			}
+		}
+		own := filepath.Join(temp, "own")
+		released := filepath.Join(temp, "released")
+		if err := errors.Join(buildTeller(ctx, ".", own), buildTeller(ctx, module, released)); err != nil {
+			return nil, err
+		}
+		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: speedBaseline, Events: *rebuildEvents}
+		if *cpuProfile != "" {
+			builds.Own = append(builds.Own, "-cpuprofile", *cpuProfile+".teller")
+		}
+		return measure(builds, ctx, rig)
+	})
+}
+
+func buildTeller(ctx context.Context, module, binary string) error {
+	// With -trimpath, runs share the compiled packages of an extracted release.
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "./ledger/teller")
+	cmd.Dir = module
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build teller in %s: %w: %s", module, err, out)
+	}
+	return nil
+}

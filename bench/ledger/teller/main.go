@@ -1,0 +1,35 @@
+// Command teller runs one side of the group release. The benchmark builds it with two versions of Daybook.
+package main
+
+import (
+	"context"
+	"flag"
+	"log"
+	"os"
+	"runtime/pprof"
+
+	"github.com/daybook-go/daybook/bench/ledger"
+)
+
+func main() {
+	profile := flag.String("cpuprofile", "", "write a CPU profile to `file`")
+	flag.Parse()
+	if err := run(*profile); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(profile string) error {
+	if profile != "" {
+		file, err := os.Create(profile)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if err := pprof.StartCPUProfile(file); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	return ledger.Serve(context.Background())
+}
