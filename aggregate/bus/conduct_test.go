@@ -22,6 +22,7 @@ func TestOnlyDeclaredMiddlewareHasALevel(t *testing.T) {
 		"Validate":            {bus.Validate(), conduct.Inert},
 		"Log":                 {bus.Log(nil), conduct.Inert},
 		"Authorize":           {bus.Authorize(func(context.Context, *bus.Command) error { return nil }), conduct.Inert},
+		"Observing":           {bus.Observing(wrapper), conduct.Inert},
 		"Retry":               {bus.Retry(aggregate.Retry{}), conduct.Passive},
 		"declared elsewhere":  {conduct.Declare(conduct.Inert, wrapper), conduct.Inert},
 		"declared again":      {conduct.Declare(conduct.Unknown, bus.Validate()), conduct.Unknown},

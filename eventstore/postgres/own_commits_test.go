@@ -77,6 +77,27 @@ func TestOwnCommitsReachFollowersWithoutAQuery(t *testing.T) {
 		}
 		wantEvents(2)
 	}
+	// Each statement must return the partition key that the stream was created with.
+	keyed := eventstore.To(newStream("keyed"), eventstore.NoStream, plain)
+	keyed.PartitionKey = "customer-2"
+	for i, writes := range [][]eventstore.Write{
+		{keyed},
+		{eventstore.To(keyed.Stream, eventstore.Exactly(1), full, full)},
+		{eventstore.To(keyed.Stream, eventstore.Exactly(3), plain, full)},
+		{eventstore.To(newStream("other"), eventstore.NoStream, full), eventstore.To(keyed.Stream, eventstore.AnyVersion, plain)},
+		{eventstore.To(keyed.Stream, eventstore.Exactly(6), full, full)},
+		{eventstore.To(newStream("other"), eventstore.NoStream, full), eventstore.To(keyed.Stream, eventstore.AnyVersion, plain)},
+	} {
+		if i == 4 {
+			store.GroupAlways()
+		}
+		before := store.WakeUps()
+		mustAppend(t, store, writes...)
+		if store.WakeUps() != before {
+			t.Errorf("append %d was not passed on", i)
+		}
+		wantEvents(min(i+1, 2))
+	}
 	if !enqueue("small")() {
 		t.Error("a message was not passed on")
 	}

@@ -21,11 +21,14 @@ func auditBank(t *testing.T, journal *banktest.Journal, pool *pgxpool.Pool) bank
 // Two Apps transfer between hot accounts while their connections are ended, and through a failover that loses commits.
 func TestHotAccountsSurviveFailoverWithLostCommits(t *testing.T) {
 	t.Parallel()
+	banktest.EachVariant(t, testHotAccountsSurviveFailoverWithLostCommits)
+}
+
+func testHotAccountsSurviveFailoverWithLostCommits(t *testing.T, journal *banktest.Journal, start banktest.Starter) {
 	c := newCluster(t)
-	first := banktest.Start(t, c.pool)
-	second := banktest.Start(t, c.pool)
+	first := start(t, c.pool)
+	second := start(t, c.pool)
 	standby := c.standby(nil)
-	var journal banktest.Journal
 	stop := journal.Load(t, 32, first.Tell, second.Tell)
 	for range 3 {
 		journal.Advance(t, 50)
@@ -38,8 +41,9 @@ func TestHotAccountsSurviveFailoverWithLostCommits(t *testing.T) {
 		c.promote(standby)
 	})
 	journal.Advance(t, 200)
+	journal.AwaitVeto(t)
 	stop()
-	if got := auditBank(t, &journal, c.pool); got.Lost == 0 {
+	if got := auditBank(t, journal, c.pool); got.Lost == 0 {
 		t.Error("the failover lost no order, so the test proves too little")
 	}
 }

@@ -37,18 +37,25 @@ func wired(t *testing.T, pool *pgxpool.Pool, wire *banktest.Wire) *pgxpool.Pool 
 func TestHotAccounts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	banktest.EachVariant(t, testHotAccounts)
+}
+
+func testHotAccounts(t *testing.T, journal *banktest.Journal, start banktest.Starter) {
 	pool := pgtest.New(t)
-	first := banktest.Start(t, pool)
-	second := banktest.Start(t, pool, banktest.Observed)
-	var journal banktest.Journal
-	for _, tellers := range [][]banktest.Teller{{first.Tell}, {first.Tell, second.Tell}} {
+	first := start(t, pool)
+	second := start(t, pool, banktest.Observed)
+	for round, tellers := range [][]banktest.Teller{{first.Tell}, {first.Tell, second.Tell}} {
+		if round == 1 {
+			journal.Constrain(t, pool)
+		}
 		stop := journal.Load(t, 32, tellers...)
 		for range max(testscale.N(30), 3) {
 			journal.Advance(t, 100)
 		}
+		journal.AwaitVeto(t)
 		stop()
 	}
-	got := audit(t, &journal, pool)
+	got := audit(t, journal, pool)
 	if got.Outages > 0 {
 		t.Errorf("%d calls failed although their caller waited and the database ran", got.Outages)
 	}
@@ -61,10 +68,14 @@ func TestHotAccounts(t *testing.T) {
 func TestHotAccountsSurviveCutConnections(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	banktest.EachVariant(t, testHotAccountsSurviveCutConnections)
+}
+
+func testHotAccountsSurviveCutConnections(t *testing.T, journal *banktest.Journal, start banktest.Starter) {
 	pool := pgtest.New(t)
 	var wire banktest.Wire
-	first := banktest.Start(t, wired(t, pool, &wire))
-	second := banktest.Start(t, wired(t, pool, &wire), banktest.Observed)
+	first := start(t, wired(t, pool, &wire))
+	second := start(t, wired(t, pool, &wire), banktest.Observed)
 	var cuts atomic.Int64
 	wire.Intercept(func() banktest.Fate {
 		if rand.IntN(12) > 0 {
@@ -75,13 +86,13 @@ func TestHotAccountsSurviveCutConnections(t *testing.T) {
 		}
 		return banktest.CutReply
 	})
-	var journal banktest.Journal
 	stop := journal.Load(t, 32, first.Tell, first.Tell, second.Tell)
 	for cuts.Load() < int64(max(testscale.N(300), 30)) {
 		journal.Advance(t, 20)
 	}
+	journal.AwaitVeto(t)
 	stop()
-	audit(t, &journal, pool)
+	audit(t, journal, pool)
 }
 
 // As a control, the audit must reject wrong answers.

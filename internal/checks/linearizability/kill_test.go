@@ -34,6 +34,9 @@ type (
 
 func runBankChild(ctx context.Context, w livetest.Worker) error {
 	bank := banktest.New(w.Pool)
+	if w.Role == "inline" {
+		bank.Inline()
+	}
 	if _, err := bank.App.Open(ctx); err != nil {
 		return err
 	}
@@ -58,10 +61,14 @@ type childBank struct {
 	waiting  sync.Map // a chan banktest.Answer for each number
 }
 
-func startChildBank(t *testing.T, pool *pgxpool.Pool) *childBank {
+func startChildBank(t *testing.T, pool *pgxpool.Pool, journal *banktest.Journal) *childBank {
 	t.Helper()
 	c := new(childBank)
-	c.Process = livetest.Spawn(t, livetest.Child{DB: pool, Input: func(w io.WriteCloser) { c.input = w }, OnLine: func(line string) bool {
+	var role string
+	if journal.HasInlineView() {
+		role = "inline"
+	}
+	c.Process = livetest.Spawn(t, livetest.Child{DB: pool, Role: role, Input: func(w io.WriteCloser) { c.input = w }, OnLine: func(line string) bool {
 		var r response
 		if json.Unmarshal([]byte(line), &r) != nil {
 			return false
@@ -96,27 +103,32 @@ func (c *childBank) tell(ctx context.Context, o banktest.Order, patience time.Du
 func TestHotAccountsSurviveKills(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	banktest.EachVariant(t, testHotAccountsSurviveKills)
+}
+
+func testHotAccountsSurviveKills(t *testing.T, journal *banktest.Journal, start banktest.Starter) {
 	pool := pgtest.New(t)
+	start(t, pool) // migrates
 	var children [2]atomic.Pointer[childBank]
 	var tellers []banktest.Teller
 	for i := range children {
-		children[i].Store(startChildBank(t, pool))
+		children[i].Store(startChildBank(t, pool, journal))
 		tellers = append(tellers, func(ctx context.Context, o banktest.Order, patience time.Duration) banktest.Answer {
 			return children[i].Load().tell(ctx, o, patience)
 		})
 	}
-	var journal banktest.Journal
 	stop := journal.Load(t, 32, tellers...)
 	for kill := range max(testscale.N(40), 4) {
-		next := startChildBank(t, pool)
+		next := startChildBank(t, pool, journal)
 		journal.Advance(t, 50)
 		child := &children[kill%len(children)]
 		child.Load().Kill()
 		child.Swap(next).Wait()
 	}
 	journal.Advance(t, 50)
+	journal.AwaitVeto(t)
 	stop()
-	if got := audit(t, &journal, pool); got.Outages == 0 {
+	if got := audit(t, journal, pool); got.Outages == 0 {
 		t.Error("no kill interrupted an order, so the test proves nothing")
 	}
 }

@@ -54,6 +54,7 @@ func (a *audit) fault(format string, args ...any) {
 //   - each acknowledged order is stored once and whole, with its own metadata, versions and token
 //   - no order is stored whose calls were all refused or have plainly failed
 //   - one serial order explains all answers, and keeps each order between its call and its answer
+//   - the inline view, if there is one, has each stored event once and no other
 func (j *Journal) Audit(ctx context.Context, pool *pgxpool.Pool) (Summary, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -73,6 +74,11 @@ func (j *Journal) Audit(ctx context.Context, pool *pgxpool.Pool) (Summary, error
 		return Summary{}, err
 	}
 	a.fold(log)
+	if j.HasInlineView() {
+		if err := a.checkView(ctx, pool); err != nil {
+			return Summary{}, err
+		}
+	}
 	for _, calls := range orders {
 		a.count(calls, j.losses)
 		a.checkOrder(calls)
@@ -119,6 +125,8 @@ func (a *audit) fold(log []entry) {
 			a.fault("%s: %s was decided on %+v, but follows %+v", e.account, e.Order, e.After, before)
 		case after.Balance < 0:
 			a.fault("%s is overdrawn: %+v", e.account, after)
+		case e.Veto != NoVeto:
+			a.fault("%s: %s is stored although the inline view refuses it", e.account, e.Order)
 		case e.actor != e.Order:
 			a.fault("%s: %s has the metadata of %q", e.account, e.Order, e.actor)
 		}
@@ -167,7 +175,7 @@ func (a *audit) checkOrder(calls []call) {
 			unsure = true
 		case Unknown:
 			unsure = true
-		case Failed:
+		case Failed, Vetoed:
 		default:
 			s.returned = min(s.returned, c.Returned)
 			if outcome.Verdict != "" && (outcome.Verdict != c.Answer.Verdict || !maps.Equal(outcome.Versions, c.Answer.Versions)) {

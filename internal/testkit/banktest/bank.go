@@ -38,6 +38,7 @@ type moved struct {
 	Cents int64
 	After Account            // the state on which the event was decided
 	Read  map[string]Account // the accounts that the order has only read
+	Veto  Veto
 }
 
 func (a Account) evolve(e moved) Account {
@@ -60,6 +61,8 @@ type Move struct {
 	Cents []int64
 	// Panic makes the decision panic.
 	Panic bool
+	// Veto makes the inline view refuse the events.
+	Veto Veto
 }
 
 // Credit returns a move that adds cents to an account.
@@ -89,6 +92,7 @@ const (
 	Done     Verdict = "done"
 	Refused  Verdict = "refused"
 	Panicked Verdict = "panicked"
+	Vetoed   Verdict = "vetoed"  // the inline view has refused this call
 	Failed   Verdict = "failed"  // this call has stored nothing
 	Unknown  Verdict = "unknown" // this call may have stored the order
 	Broken   Verdict = "broken"  // an error that no caller should get
@@ -212,6 +216,8 @@ func (b *Bank) Tell(ctx context.Context, o Order, patience time.Duration) (answe
 		if first, ok := errors.AsType[*objection](err); ok {
 			answer.States = map[string]Account{first.account: first.state}
 		}
+	case o.isVetoed() && isVeto(err):
+		answer.Verdict = Vetoed
 	case gaveUp, errors.Is(err, eventstore.ErrConflict), errors.Is(err, eventstore.ErrBusy):
 		answer.Verdict = Failed
 	case errors.Is(err, eventstore.ErrUnavailable):
@@ -294,7 +300,7 @@ func (b *Bank) decision(o Order, m Move, read map[string]Account) func(Account) 
 		}
 		a := loaded
 		for _, cents := range m.Cents {
-			e := moved{Order: o.ID, Cents: cents, After: a, Read: read}
+			e := moved{Order: o.ID, Cents: cents, After: a, Read: read, Veto: m.Veto}
 			a = a.evolve(e)
 			if a.Balance < 0 {
 				return nil, &objection{m.Account, loaded}

@@ -39,6 +39,7 @@ type Journal struct {
 	clock  atomic.Int64
 	orders atomic.Int64 // numbers the random orders
 	done   atomic.Int64 // counts the calls that have stored an order
+	vetoes atomic.Int64 // the highest Veto that random orders may have
 
 	mu     sync.Mutex
 	calls  []call
@@ -163,6 +164,9 @@ func (c client) newOrder() Order {
 		o.Moves = []Move{{Account: hot}}
 	default: // the bus would turn the panic into an error
 		o = Order{ID: o.ID, Moves: []Move{Credit(other, cents), {Account: hot, Panic: true}}}
+	}
+	if vetoes := c.journal.vetoes.Load(); vetoes > 0 && c.oneIn(25) {
+		o.Moves[len(o.Moves)-1].Veto = Veto(1 + c.random.Int64N(vetoes))
 	}
 	return o
 }
