@@ -71,7 +71,7 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 				async, inline := counts("read"), inlineTally(int(n))
 				async.Version = int(n)
 				livetest.Check(t, Install(t.Context(), owner, async, inline))
-				w := (&fixture{t: t, pool: runtime}).withHook(Inline(inline))
+				w := (&fixture{t: t, pool: runtime}).withInline(inline)
 				stop := w.start(w.runner(Config{Inline: []Definition{inline}}, async))
 				token := w.append("a", added{1})
 				livetest.Until(t, owner, "the switch", "SELECT bool_and(role = 'active') FROM daybook.projection_versions WHERE version = $1", n)

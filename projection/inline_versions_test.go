@@ -146,7 +146,7 @@ func TestInlineInstallOnExistingEvents(t *testing.T) {
 		}
 		replicas.Wait()
 	}, w)
-	appendDuring(t, func() {}, w, w.withHook(Inline(v)))
+	appendDuring(t, func() {}, w, w.withInline(v))
 	w.install(v)
 	w.wantTally(1)
 }
@@ -189,9 +189,9 @@ func TestInlineVersionsSideBySide(t *testing.T) {
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	old := newInlineFixture(t, v1)
-	next := old.withHook(Inline(v2))
+	next := old.withInline(v2)
 	appendDuring(t, func() { next.install(v2) }, old)
-	appendDuring(t, func() { old.install(v1) }, old, next, old.withHook(Inline(v2, v1)))
+	appendDuring(t, func() { old.install(v1) }, old, next, old.withInline(v2, v1))
 	next.install(v2)
 	next.wantTally(2)
 
@@ -219,7 +219,7 @@ func TestInlineQueueWithSharedRow(t *testing.T) {
 	w, tally := newFixture(t), inlineTally(1)
 	w.append("s0", added{1})
 	w.install(v, tally)
-	appendDuring(t, func() { w.install(v, tally) }, w, w.withHook(Inline(v, tally)), w.withHook(Inline(tally, v)))
+	appendDuring(t, func() { w.install(v, tally) }, w, w.withInline(v, tally), w.withInline(tally, v))
 	w.install(v, tally)
 	w.wantTally(1)
 	if got, want := rowsOf(w, v)["all"], queryValue[int64](w, "SELECT count(*) FROM daybook.events WHERE type = 'test.added'"); got != want {
@@ -233,7 +233,7 @@ func TestAdoptedInlineViewIsReplacedAndGuarded(t *testing.T) {
 	v1, v2 := inlineTally(1), inlineTally(2)
 	w := newFixture(t, v1)
 	w.exec("DELETE FROM daybook.projection_versions")
-	old, next := w.withHook(Inline(v1)), w.withHook(Inline(v2))
+	old, next := w.withInline(v1), w.withInline(v2)
 	old.append("s0", added{1})
 	if got := queryValue[int64](w, "SELECT sum FROM readmodels.tally_v1"); got != 1 {
 		t.Errorf("the sum before adoption is %d, want 1", got)
@@ -265,7 +265,7 @@ func TestInlineManualSwitch(t *testing.T) {
 		t.Errorf("Install without the active version: got %v, want advice to keep its definition", err)
 	}
 	w.install(v1, v2)
-	appendDuring(t, func() {}, w, w.withHook(Inline(v1, v2)))
+	appendDuring(t, func() {}, w, w.withInline(v1, v2))
 	w.wantTally(1)
 	livetest.Check(t, versions.Request(t.Context(), w.pool, registry.Ref(v2.ConsumerRef())))
 	w.install(v1, v2)
@@ -280,7 +280,7 @@ func TestInlineAddedFold(t *testing.T) {
 	old := newInlineFixture(t, before)
 	old.append("s0", added{1})
 	old.install(after)
-	appendDuring(t, func() { old.install(before) }, old, old.withHook(Inline(after)))
+	appendDuring(t, func() { old.install(before) }, old, old.withInline(after))
 	old.install(after)
 	old.wantTally(1)
 
@@ -297,7 +297,7 @@ func TestInlineAppendsDrainLongQueue(t *testing.T) {
 	w.append("s0", added{1})
 	w.install(v)
 	w.appendCopies("s0", 2*queueBatch+10)
-	next := w.withHook(Inline(v))
+	next := w.withInline(v)
 	for range 3 {
 		next.append("s0", added{1})
 	}
@@ -313,7 +313,7 @@ func TestInlineFailedBuildResumes(t *testing.T) {
 	if err := Install(t.Context(), w.pool, failingTally(2)); err == nil || !strings.Contains(err.Error(), `stream "test-s1" version 1`) {
 		t.Fatalf("Install returned %v, want an error that names the failed event", err)
 	}
-	w.withHook(Inline(failingTally(2))).append("s1", added{1})
+	w.withInline(failingTally(2)).append("s1", added{1})
 	w.append("s1", added{1})
 	w.wantTally(1)
 	w.install(inlineTally(2))
@@ -326,13 +326,13 @@ func TestInlineQueuedFailureDoesNotRejectAppends(t *testing.T) {
 	w := newInlineFixture(t, inlineTally(1))
 	w.install(failingTally(2))
 	w.append("s0", added{13})
-	w.withHook(Inline(failingTally(2))).append("s0", added{1})
+	w.withInline(failingTally(2)).append("s0", added{1})
 	const problem = "SELECT problem FROM daybook.projection_versions WHERE version = 2"
 	if got := queryValue[string](w, problem); !strings.Contains(got, `stream "test-s0" version 1`) {
 		t.Errorf("got problem %q, want the failed event", got)
 	}
 	w.install(failingTally(2))
-	w.withHook(Inline(inlineTally(2))).append("s0", added{1})
+	w.withInline(inlineTally(2)).append("s0", added{1})
 	w.wantTally(2)
 	if got := queryValue[string](w, problem); got != "" {
 		t.Errorf("got problem %q, want none", got)
@@ -359,7 +359,7 @@ func TestInlineAbandonedQueueIsBounded(t *testing.T) {
 	w.install(inlineTally(2))
 	w.exec("INSERT INTO daybook.projection_pending SELECT 'tally', 1, -n FROM generate_series(1, 100000) n")
 	w.exec("SELECT setval('daybook.log_position', 10006)")
-	w.withHook(Inline(inlineTally(2))).append("s0", added{1})
+	w.withInline(inlineTally(2)).append("s0", added{1})
 	w.append("s0", added{1})
 	if n := queryValue[int](w, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != 100_001 {
 		t.Errorf("got %d queued positions, want 100001", n)
@@ -376,7 +376,7 @@ func TestInlineRebuildOfSameVersion(t *testing.T) {
 		t.Run(fmt.Sprint("tracked=", tracked), func(t *testing.T) {
 			t.Parallel()
 			w, v := newFixture(t), inlineTally(1)
-			old, next := w.withHook(hookWithoutQueue(t, v)), w.withHook(Inline(v))
+			old, next := w.withHook(hookWithoutQueue(t, v)), w.withInline(v)
 			if tracked {
 				old = w
 				old.append("s0", added{1})
@@ -406,7 +406,7 @@ func TestInlineToAsynchronousAndBack(t *testing.T) {
 	v1, v2, v3 := inlineTally(1), inlineTally(2), inlineTally(3)
 	v2.Inline = false
 	w := newFixture(t, v1)
-	first := w.withHook(Inline(v1))
+	first := w.withInline(v1)
 	w.install(v2)
 	w.append("s0", added{1})
 	first.append("s0", added{1})
@@ -419,7 +419,7 @@ func TestInlineToAsynchronousAndBack(t *testing.T) {
 	w.wantTally(2)
 
 	appendDuring(t, func() { w.install(v3) }, w)
-	appendDuring(t, func() {}, w, w.withHook(Inline(v3)))
+	appendDuring(t, func() {}, w, w.withInline(v3))
 	token := w.append("s0", added{1})
 	w.startInlineRunner(v3)
 	w.wait(token, v3)
@@ -432,9 +432,14 @@ func TestInlineRedeployingSwitchesBack(t *testing.T) {
 	v1, v2 := inlineTally(1), inlineTally(2)
 	w := newInlineFixture(t, v1)
 	w.install(v2)
-	appendDuring(t, func() {}, w.withHook(Inline(v2)))
+	appendDuring(t, func() {}, w.withInline(v2))
 	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity'")
 	w.start(w.runner(Config{Inline: []Definition{v1}, Lease: time.Second}))
 	w.untilTallyActive(1)
 	w.wantTally(1)
+}
+
+// withInline returns a fixture whose store runs the projections as that of an App does.
+func (w *fixture) withInline(projections ...Definition) *fixture {
+	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Inline: ForStore(projections...)})}
 }
