@@ -63,16 +63,17 @@ func agedDatabase(ctx context.Context, rig Rig, partitions int) (*pgxpool.Pool, 
 	return pool, err
 }
 
-// ageSQL commits after each table partition, because one transaction could not hold all their locks.
+// ageSQL commits after each table partition, because one transaction could not hold all their locks. All but the
+// last three are small, because readers scan unused positions too.
 const ageSQL = `
 DO $$
 DECLARE
   size bigint := (SELECT range_size FROM daybook.store);
   top  bigint;
 BEGIN
-  WHILE (SELECT count(*) FROM daybook.ranges) < %d LOOP
+  FOR missing IN REVERSE %d - (SELECT count(*) FROM daybook.ranges) .. 1 LOOP
     top := (SELECT max(next_position) FROM daybook.ranges);
-    CALL daybook.add_range(top, top + size);
+    CALL daybook.add_range(top, top + CASE WHEN missing > 3 THEN 100 ELSE size END);
     COMMIT;
   END LOOP;
   PERFORM setval('daybook.log_position', greatest(nextval('daybook.log_position'),

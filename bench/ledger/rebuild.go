@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/daybook-go/daybook/bench/memory"
 	"github.com/daybook-go/daybook/eventstore"
@@ -33,7 +33,7 @@ type rebuilt struct {
 }
 
 // historySQL writes $1 streams of $2 events with the content type $3, in $4 hash partitions. Each event has the IDs that
-// a command gives it.
+// a command gives it. $5 has the payload of a withdrawal, and $6 that of each account's deposits.
 const historySQL = `
 WITH heads AS (
   INSERT INTO daybook.streams (stream_id, version, partition)
@@ -41,16 +41,24 @@ WITH heads AS (
   RETURNING stream_id, partition, split_part(stream_id, '-', 2)::int AS n)
 INSERT INTO daybook.events (position, version, id, partition, stream_id, type, content_type, correlation_id, causation_id, data)
 SELECT position, v, id, partition, stream_id, CASE v % 2 WHEN 1 THEN 'account.deposited' ELSE 'account.withdrawn' END, $3, id, id,
-       convert_to(format('{"Cents":%s}', v % 2 * n + 1), 'UTF8')
-  FROM generate_series(1, $2::int) v, heads,
+       CASE v % 2 WHEN 1 THEN deposit ELSE $5::bytea END
+  FROM generate_series(1, $2::int) v, heads JOIN unnest($6::bytea[]) WITH ORDINALITY d (deposit, n) USING (n),
        LATERAL (SELECT (v - 1) * $1::int + n AS position) p,
        LATERAL (SELECT lpad(to_hex(position), 32, '0')::uuid AS id) i
  ORDER BY position`
 
 func (h history) fill(ctx context.Context) error {
-	sample, err := events.Encode(deposited{})
+	withdrawal, err := events.Encode(withdrawn{1})
 	if err != nil {
 		return err
+	}
+	var deposits [][]byte
+	for n := 1; n <= h.events/streamEvents; n++ {
+		deposit, err := events.Encode(deposited{int64(n + 1)})
+		if err != nil {
+			return err
+		}
+		deposits = append(deposits, deposit.Data)
 	}
 	if err := postgres.Migrate(ctx, h.pool, postgres.MigrateConfig{Logger: slog.New(slog.DiscardHandler)}); err != nil {
 		return err
@@ -58,7 +66,8 @@ func (h history) fill(ctx context.Context) error {
 	if _, err := h.pool.Exec(ctx, "SELECT setval('daybook.log_position', $1)", h.events); err != nil {
 		return err
 	}
-	if _, err := h.pool.Exec(ctx, historySQL, h.events/streamEvents, streamEvents, sample.ContentType, eventstore.DefaultPartitions); err != nil {
+	_, err = h.pool.Exec(ctx, historySQL, len(deposits), streamEvents, withdrawal.ContentType, eventstore.DefaultPartitions, withdrawal.Data, deposits)
+	if err != nil {
 		return err
 	}
 	_, err = h.pool.Exec(ctx, "VACUUM ANALYZE daybook.events, daybook.streams")
@@ -103,7 +112,7 @@ func (h history) rebuildByHand(ctx context.Context) (float64, error) {
 	rows, _ := h.pool.Query(ctx, "SELECT stream_id, type, data FROM daybook.events ORDER BY position")
 	_, err := pgx.ForEachRow(rows, []any{&stream, &typ, &data}, func() error {
 		var payload struct{ Cents int64 }
-		if err := json.Unmarshal(data, &payload); err != nil {
+		if err := msgpack.Unmarshal(data, &payload); err != nil {
 			return err
 		}
 		if typ == "account.withdrawn" {
