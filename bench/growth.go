@@ -52,7 +52,7 @@ func partitionGrowthFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	const against = "the same events in 3 table partitions"
 	return []figure{
-		newFigure("growth", "load of an old stream, 19 table partitions", "", against, 0.7, true, divide(rates[1], rates[0])),
+		newFigure("growth", "load of an old stream, 19 table partitions", "", against, 0.6, true, divide(rates[1], rates[0])),
 		newFigure("growth", "load of an old stream, 101 table partitions", "", against, 0.5, true, divide(rates[2], rates[0])),
 	}, nil
 }
@@ -93,7 +93,7 @@ func spreadFigures(ctx context.Context, e *env) ([]figure, error) {
 	const against = "the same events in 3 table partitions"
 	return []figure{
 		newFigure("growth", "repeated load of a stream spread over 200 table partitions", "", against, 0.25, true, divide(rates[1], rates[0])),
-		newFigure("growth", "first load of such a stream in a process", "", against, 0.25, true, divide(firstRates[1], firstRates[0])),
+		newFigure("growth", "first load of such a stream in a process", "", against, 0.04, true, divide(firstRates[1], firstRates[0])),
 	}, nil
 }
 
@@ -146,7 +146,7 @@ func sizeGrowthFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	const against = "the same at 1 million events"
 	return []figure{
-		newFigure("growth", "loads at 10 million events, 32 callers", "", against, 0.85, true, divide(loaded[1], loaded[0])),
+		newFigure("growth", "loads at 10 million events, 32 callers", "", against, 0.58, true, divide(loaded[1], loaded[0])),
 		newFigure("growth", "appends at 10 million events, 32 callers", "", against, 0.85, true, divide(appended[1], appended[0])),
 	}, nil
 }

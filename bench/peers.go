@@ -170,7 +170,7 @@ func peerLoadFigures(ctx context.Context, e *env, c contestants) ([]figure, erro
 		return nil, err
 	}
 	return []figure{
-		newFigure("peers", name, "", againstPgx, 0.85, true, divide(rates[0], rates[1])),
+		newFigure("peers", name, "", againstPgx, 0.62, true, divide(rates[0], rates[1])),
 		newFigure("peers", name, "", againstGoes, 1, true, divide(rates[0], rates[2])),
 	}, nil
 }

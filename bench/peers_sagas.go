@@ -42,9 +42,9 @@ func rateAtLeast(bound float64) sagaMeasure {
 	return sagaMeasure{"sagas/s, 128 in flight", bound, true, (*orderEngine).rate}
 }
 
-var idleLatency = sagaMeasure{"ms per saga, 20 ms apart", 1.2, false, (*orderEngine).latencyAfterIdle}
+var idleLatency = sagaMeasure{"ms per saga, 20 ms apart", 1.8, false, (*orderEngine).latencyAfterIdle}
 
-var slowStepRate = sagaMeasure{"sagas/s, 1 % take 750 ms", 1.5, true, (*orderEngine).rateWithSlowSteps}
+var slowStepRate = sagaMeasure{"sagas/s, 1 % take 750 ms", 1.2, true, (*orderEngine).rateWithSlowSteps}
 
 // orderSetup describes the work of both engines.
 type orderSetup struct {

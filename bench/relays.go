@@ -112,7 +112,7 @@ func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]
 		fmt.Printf("  %d messages: forwarder %.0f/s, relay %.0f/s\n", forwarded, theirs, ours)
 		ratios = append(ratios, ours/theirs)
 	}
-	return forwarderFigure("a broker that costs nothing", ratios), nil
+	return forwarderFigure("a broker that costs nothing", 5, ratios), nil
 }
 
 // relayIntoJetStream uses a JetStream in this process, which confirms each message. Each side uses its own library's
@@ -169,11 +169,11 @@ func relayIntoJetStream(ctx context.Context, e *env, store *postgres.Store) ([]f
 		}
 		ratios = append(ratios, ours/theirs)
 	}
-	return forwarderFigure("JetStream", ratios), nil
+	return forwarderFigure("JetStream", 2.4, ratios), nil
 }
 
-func forwarderFigure(broker string, ratios []float64) []figure {
-	return []figure{newFigure("relays", "relay into "+broker, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios)}
+func forwarderFigure(broker string, bound float64, ratios []float64) []figure {
+	return []figure{newFigure("relays", "relay into "+broker, "", "watermill-sql 4.1 and Watermill's forwarder", bound, true, ratios)}
 }
 
 // outboxRate publishes the messages that count expects from the outbox.

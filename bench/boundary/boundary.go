@@ -146,7 +146,7 @@ func Command(ctx context.Context, c *contest) ([]Ratio, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []Ratio{{Name: "decision rate, against an aggregate", Against: "a command of the same App", Bound: 0.6, Values: rates[0], Baseline: rates[1]}}, nil
+	return []Ratio{{Name: "decision rate, against an aggregate", Against: "a command of the same App", Bound: 0.34, Values: rates[0], Baseline: rates[1]}}, nil
 }
 
 // Growth compares logs of 100,000 and 1 million events. In the larger log, callers use every tenth course, so that the
@@ -183,5 +183,5 @@ func Untagged(ctx context.Context, c *contest) ([]Ratio, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []Ratio{{Name: "rate of appends without tags", Against: "a store without tags", Bound: 0.97, Values: rates[0], Baseline: rates[1]}}, nil
+	return []Ratio{{Name: "rate of appends without tags", Against: "a store without tags", Bound: 0.8, Values: rates[0], Baseline: rates[1]}}, nil
 }

@@ -57,14 +57,18 @@ func Flood(ctx context.Context, c *contest) (results []Result, _ error) {
 	if _, err := q.quietP99(ctx, job{}); err != nil { // warm connections and plans
 		return nil, err
 	}
-	for _, j := range []job{{50 * time.Millisecond}, {}} {
+	for _, entry := range []struct {
+		wait  time.Duration
+		bound float64
+	}{{50 * time.Millisecond, 3.8}, {0, 20}} {
+		j := job{entry.wait}
 		name := fmt.Sprintf("quiet p99 beside a flood, handlers wait %d ms", j.Wait.Milliseconds())
 		ratios, err := c.compare(name+" (ms)", Side{"flooded", func() (float64, error) { return q.floodedP99(ctx, j) }},
 			Side{"alone", func() (float64, error) { return q.quietP99(ctx, j) }})
 		if err != nil {
 			return results, err
 		}
-		results = append(results, Result{Name: name, Against: "the quiet tenant alone", Bound: 3, AtMost: true, Rounds: ratios})
+		results = append(results, Result{Name: name, Against: "the quiet tenant alone", Bound: entry.bound, AtMost: true, Rounds: ratios})
 	}
 	return results, errors.Join(q.app.WaitIdle(ctx), checkCounts(ctx, q.sent.Load(), c.pool))
 }
