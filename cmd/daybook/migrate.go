@@ -72,7 +72,7 @@ one.`,
 	cmd.Flags().DurationVar(&timeout, "timeout", 0, "wait for locks until the migrations have taken this long (default: wait a minute for each)")
 	cmd.Flags().IntVar(&cfg.From, "from", 0, "with --print: the current schema `VERSION`, or 0 for a new store")
 	cmd.Flags().IntVar(&cfg.Partitions, "partitions", 0, "number of log partitions in a new store; cannot be changed later (default 64)")
-	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "log positions per table partition in a new store (default 10000000)")
+	cmd.Flags().Int64Var(&cfg.RangeSize, "range-size", 0, "log positions per table partition in a new store (default 10000000, growing with the log)")
 	return cmd
 }
 

@@ -37,7 +37,8 @@ type MigrateConfig struct {
 	// Default 64.
 	Partitions int
 	// RangeSize is the number of positions in each table partition of the events and outbox tables. It is ignored after
-	// installation. Default 10,000,000.
+	// installation. Default 10,000,000. At that size only, table partitions grow with the log: a new one is as large as
+	// all before it, up to a billion positions.
 	RangeSize int64
 	// From is the installed schema version, so that [MigrationScript] returns only the later migrations. [Migrate]
 	// reads the version from the database instead. Default 0, for a new store.

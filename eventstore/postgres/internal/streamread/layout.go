@@ -24,8 +24,8 @@ const (
 	fewPartitions = 7
 	// blockPartitions is the number of table partitions per query, after the partition in which a read starts.
 	blockPartitions = 16
-	// recentPartitions is the number of table partitions that a query for recent events covers: the current one, the
-	// previous one, and the two empty ones that are created in advance.
+	// recentPartitions is the number of table partitions that a query for recent events covers. They include the current
+	// one and the previous one, because up to two empty ones are created in advance.
 	recentPartitions = 4
 )
 

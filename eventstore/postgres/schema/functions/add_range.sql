@@ -16,6 +16,10 @@ BEGIN
   EXECUTE format('CREATE TRIGGER refuse_change BEFORE UPDATE OR DELETE OR TRUNCATE ON {schema}.%I FOR EACH STATEMENT EXECUTE FUNCTION {schema}.refuse_change()', e);
   EXECUTE format('CREATE TABLE {schema}.%I (LIKE {schema}.outbox INCLUDING DEFAULTS INCLUDING CONSTRAINTS INCLUDING STORAGE)
     WITH (autovacuum_vacuum_insert_scale_factor = 0.05, autovacuum_analyze_scale_factor = 0.05)', o);
+  IF hi - lo > 10000000 THEN
+    -- It is truncated late, so vacuum must free its cleaned rows and their index entries, however long the backlog is.
+    EXECUTE format('ALTER TABLE {schema}.%I SET (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_index_cleanup = on)', o);
+  END IF;
   EXECUTE format('ALTER TABLE {schema}.%I ADD PRIMARY KEY (first_position, topic), ADD CONSTRAINT range CHECK (first_position >= %s AND first_position < %s)', o, lo, hi);
   EXECUTE format('CREATE INDEX ON {schema}.%I (partition, first_position)', o);
   EXECUTE format('CREATE TRIGGER register BEFORE INSERT ON {schema}.%I FOR EACH STATEMENT EXECUTE FUNCTION {schema}.register_position()', o);

@@ -1,5 +1,6 @@
--- Keeps `ahead` empty ranges in front of the sequence; returns how many it added. It runs with the rights of its owner,
--- so that a role without DDL rights can call it. Callers in several processes follow each other.
+-- Keeps room for `ahead` times range_size positions in front of the sequence; returns how many ranges it added. At the
+-- default size, a new range is as large as all before it, up to 100 times that size. It runs with the rights of its
+-- owner, so that a role without DDL rights can call it. Callers in several processes follow each other.
 CREATE OR REPLACE FUNCTION {schema}.ensure_ranges(ahead integer)
  RETURNS integer
  LANGUAGE plpgsql
@@ -10,6 +11,7 @@ DECLARE
   size   bigint := (SELECT s.range_size FROM {schema}.store s);
   target bigint;
   top    bigint;
+  span   bigint;
   added  int := 0;
 BEGIN
   IF {schema}.sequence_target() IS NOT NULL THEN
@@ -24,8 +26,9 @@ BEGIN
   PERFORM pg_advisory_xact_lock(hashtextextended('daybook ranges {tag}', 0));
   top := coalesce((SELECT max(r.next_position) FROM {schema}.ranges r), 1);
   WHILE top < target LOOP
-    CALL {schema}.add_range(top, top + size);
-    top := top + size;
+    span := CASE size WHEN 10000000 THEN least(greatest(top - 1, size), 100 * size) ELSE size END;
+    CALL {schema}.add_range(top, top + span);
+    top := top + span;
     added := added + 1;
   END LOOP;
   RETURN added;
