@@ -28,6 +28,9 @@ func Statements(schema string) map[string]string {
 			}
 		} else if v.Kind() == reflect.String && v.String() != "" {
 			all[name[1:]] = v.String()
+			if bounded := eventlog.Bound(v.String(), 10_000_001); bounded != v.String() {
+				all[name[1:]+" with a bound"] = bounded
+			}
 		}
 	}
 	sql := newStatements(schema)

@@ -48,10 +48,10 @@ func raise(v *atomic.Int64, to int64) {
 
 // queueHead adds the query for the safe head to p. Events must be read by a later statement, because they need a newer
 // snapshot. That statement gets the safe head from a transaction-local setting. The query searches only from the known
-// position on, so that a custom plan locks only the newest table partitions.
+// position on, so that it locks only the newest table partitions.
 func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
 	got.wakeUps = int64(s.wake.Generation())
-	p.add(s.sql.safeHead, func(rows pgx.Rows) error {
+	p.add(s.bound(p, s.sql.safeHead, known), func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()
 		}

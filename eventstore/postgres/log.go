@@ -221,16 +221,28 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 		*page, err = collectPage(rows, sizeHint)
 		return err
 	}
-	if len(f.Categories) == 0 && len(f.Types) == 0 {
-		p.addRead(s.sql.requireHistory, after, upTo, s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
-		return
+	sql := s.sql.page
+	args := []any{after, upTo, limit}
+	if len(f.Categories)+len(f.Types) > 0 {
+		sql = s.sql.pageFiltered
+		args = append(args, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories))
 	}
-	sql := s.sql.pageFiltered
 	if len(f.Types) > eventindex.FewTypes && sizeHint > 0 && !p.replan { // catching up without an index
 		sql = pgsql.Expand(pageManyTypesSQL, s.cfg.Schema)
 	}
-	p.addRead(s.sql.requireHistory, after, upTo, sql, collect, after, upTo, limit, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories), byteLimit(f.PageBytes))
+	sql = s.bound(p, sql, after+1)
+	before := s.sql.requireHistory
+	if s.prepares(p) {
+		before = s.sql.beforePage
+	}
+	p.add(before, nil, after, upTo)
+	p.add(sql, collect, append(args, byteLimit(f.PageBytes))...)
+	p.add(s.sql.requireHistory, nil, after, upTo)
 }
+
+// beforePageSQL is the first check of [pipeline.addRead], with the settings for a prepared page. The estimate of a
+// generic plan grows with the table, so the server would plan each short page of a long log anew.
+const beforePageSQL = eventlog.RequireHistorySQL + `, ` + pgsql.GenericPlansSQL + `, ` + pgsql.IndexOrderSQL
 
 // setSafeSQL stores a known safe head for the following statements.
 const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
@@ -241,7 +253,7 @@ const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
 var pageSQL = pagesize.SQL(eventlog.Columns, `
 SELECT `+eventlog.Columns+`
   FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint
+ WHERE e.position > $1::bigint AND e.position <= $2::bigint /*bound e.position*/
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
  ORDER BY e.position LIMIT $3`, "position", pagesize.EventSize, "$4::bigint")
 

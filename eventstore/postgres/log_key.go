@@ -67,7 +67,7 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after
 func (s *Store) readSequence(ctx context.Context, key, sql string, read func(pgx.Rows) error, after, upTo int64, args ...any) error {
 	p := s.newReadPipeline()
 	p.add(s.sql.sequenceSettings, nil)
-	p.addRead(s.sql.requireHistory, after, upTo, sql, read, append([]any{after, upTo}, args...)...)
+	p.addRead(s.sql.requireHistory, after, upTo, s.bound(p, sql, after+1), read, append([]any{after, upTo}, args...)...)
 	if err := s.run(ctx, p); err != nil {
 		return fmt.Errorf("postgres: read partition key %q: %w", key, err)
 	}

@@ -32,12 +32,12 @@ found AS MATERIALIZED (
        SELECT CASE WHEN x.beyond THEN y.lo ELSE y.mid END, CASE WHEN x.beyond THEN y.mid ELSE y.hi END
          FROM (SELECT b.lo, b.hi, (b.lo + b.hi) / 2 AS mid FROM b WHERE b.hi - b.lo > 1) y
         CROSS JOIN LATERAL (SELECT EXISTS (SELECT FROM {schema}.events v
-                WHERE v.stream_id = k.stream_id AND v.version = y.mid AND v.position > $1::bigint) AS beyond) x)
+                WHERE v.stream_id = k.stream_id AND v.version = y.mid AND v.position > $1::bigint /*bound v.position*/) AS beyond) x)
      SELECT min(b.hi) AS version FROM b) f
    CROSS JOIN LATERAL (
      SELECT v.position, v.type, v.headers, v.data FROM {schema}.events v
       WHERE v.stream_id = k.stream_id AND v.version >= f.version AND v.position > $1::bigint AND v.position <= $2::bigint
-        AND v.partition = $5::bigint
+        AND v.partition = $5::bigint /*bound v.position*/
       ORDER BY v.version LIMIT $8::bigint) e
    WHERE (SELECT count(*) FROM keys) <= 64),
 cut AS MATERIALIZED (
@@ -52,14 +52,14 @@ m AS MATERIALIZED (` + pagesize.SQL("e.position", `
 SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventlog.Columns + `
   FROM cut LEFT JOIN (m CROSS JOIN LATERAL (
     SELECT v.* FROM {schema}.events v
-     WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint LIMIT 1) e) ON true
+     WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint /*bound v.position*/ LIMIT 1) e) ON true
  ORDER BY e.position`
 
 	// keyScanSQL scans the log for a key that has too many streams.
 	keyScanSQL = pagesize.SQL(eventlog.Columns, `
 SELECT `+eventlog.Columns+`
   FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint
+ WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint /*bound e.position*/
    AND (e.partition_key = $4::text OR e.partition_key = '' AND e.stream_id = $4::text)
    AND `+upcast.SelectsSQL("$6::text[]")+`
    AND (cardinality($7::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($7::text[]))

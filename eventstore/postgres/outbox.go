@@ -88,7 +88,7 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	known := s.head.highest.Load()
 	var got headReading
 	p.add(s.sql.outboxSettings, nil, fmt.Sprint(r.end))
-	if !s.ranges.many() && !s.cfg.TransactionPooler {
+	if s.sql.bounds.Near(min(r.lowest(), known)) && !s.cfg.TransactionPooler {
 		p.add(outboxPlansSQL, nil)
 	}
 	if withHead {
@@ -117,10 +117,16 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	return r.page, nil
 }
 
+// firstOpen returns the lowest first position of a row that extends past the query's After.
+func (r *outboxRead) firstOpen() int64 { return max(r.openFrom, eventlog.BlockStart(r.after)) }
+
+// lowest returns the lowest position of an outbox row or event that the query reads.
+func (r *outboxRead) lowest() int64 { return min(r.firstOpen(), r.after+1) }
+
 // queue adds the query for the messages and then the query for the cleaned position. That order ensures that a message
 // missing from the page is at or below Cleaned.
 func (r *outboxRead) queue(p *pipeline, s *Store) {
-	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), max(r.openFrom, eventlog.BlockStart(r.after))}
+	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), r.firstOpen()}
 	sql := s.sql.outbox
 	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
 	case r.query.PartitionKey != "":
@@ -134,7 +140,7 @@ func (r *outboxRead) queue(p *pipeline, s *Store) {
 	case topic != "":
 		sql, args = s.sql.outboxTopic, append(args, topic)
 	}
-	p.addRead(s.sql.requireMessages, r.after, r.end, sql, r.collect, args...)
+	p.addRead(s.sql.requireMessages, r.after, r.end, s.bound(p, sql, r.lowest()), r.collect, args...)
 	cleaned := func(rows pgx.Rows) (err error) {
 		r.cleaned, err = pgx.CollectOneRow(rows, pgx.RowTo[int64])
 		return err

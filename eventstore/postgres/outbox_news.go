@@ -52,12 +52,13 @@ func (s *Store) queueRows(p *pipeline, after, upTo int64, q logtail.RowQuery, go
 	if q.Spanning {
 		from = eventlog.BlockStart(after)
 	}
-	plans := "force_generic_plan"
-	if s.ranges.many() || s.cfg.TransactionPooler {
-		plans = "auto"
+	news := s.bound(p, s.sql.news, from)
+	plans := "auto"
+	if s.prepares(p) {
+		plans = "force_generic_plan"
 	}
 	p.add(s.sql.beforeNews, nil, after, upTo, plans)
-	p.add(s.sql.news, func(rows pgx.Rows) (err error) {
+	p.add(news, func(rows pgx.Rows) (err error) {
 		got.List, err = collectRows(rows)
 		got.Complete = len(got.List) < maxNews
 		return err
@@ -102,7 +103,7 @@ const (
 SELECT ` + newsColumns + `
   FROM {schema}.outbox o, ` + newsWhole + `
  WHERE o.first_position >= $3::bigint AND o.first_position <= $2::bigint AND o.last_position > $1::bigint AND o.topic = ANY ($4::text[])
-   AND o.first_position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
+   AND o.first_position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint /*bound o.first_position*/
  ORDER BY o.first_position LIMIT $5`
 
 	// beforeNewsSQL has the settings of outboxSettingsSQL and outboxPlansSQL, for the same reasons.

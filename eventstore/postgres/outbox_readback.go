@@ -15,11 +15,11 @@ import (
 func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 	s := o.log.store
 	return func(b *pgx.Batch, ids []uuid.UUID) func() bool {
-		if len(ids) > maxPassedOn || s.ranges.many() {
+		if len(ids) > maxPassedOn {
 			return nil
 		}
 		m, ok := s.tail.Mark(topic)
-		if !ok {
+		if !ok || !s.sql.bounds.Near(m.Through+1) {
 			return nil
 		}
 		positions := make([]int64, len(ids))
@@ -27,7 +27,7 @@ func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 			positions[i] = m.Through + int64(i) + 1
 		}
 		var found []logtail.Row
-		b.Queue(s.sql.readBack, positions, topic).Query(func(rows pgx.Rows) (err error) {
+		b.Queue(s.sql.bounds.From(s.sql.readBack, m.Through+1), positions, topic).Query(func(rows pgx.Rows) (err error) {
 			found, err = collectRows(rows)
 			return err
 		})
@@ -38,8 +38,9 @@ func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 	}
 }
 
-// readBackSQL looks up each row by its primary key, so that no plan scans an index.
+// readBackSQL looks up each row by its primary key, so that no plan scans an index. The subquery hides the length of
+// the array. Otherwise the server would plan the statement for each short list.
 const readBackSQL = `
 SELECT ` + newsColumns + `
-  FROM unnest($1::bigint[]) p,
-       LATERAL (SELECT * FROM {schema}.outbox r WHERE r.first_position = p AND r.topic = $2::text LIMIT 1) o, ` + newsWhole
+  FROM unnest((SELECT $1::bigint[])) p,
+       LATERAL (SELECT * FROM {schema}.outbox r WHERE r.first_position = p AND r.topic = $2::text /*bound r.first_position*/ LIMIT 1) o, ` + newsWhole

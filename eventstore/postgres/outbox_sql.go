@@ -22,7 +22,7 @@ WITH bound AS MATERIALIZED (
   SELECT least($2::bigint, coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint) AS upto),
 beyond AS MATERIALIZED (
   SELECT ` + outboxColumns + ` FROM {schema}.outbox o
-   WHERE o.first_position > $1::bigint AND o.first_position <= $2::bigint AND o.first_position <= (SELECT b.upto FROM bound b)`
+   WHERE o.first_position > $1::bigint AND o.first_position <= $2::bigint AND o.first_position <= (SELECT b.upto FROM bound b) /*bound o.first_position*/`
 	betweenFilters = `
    ORDER BY o.first_position FETCH FIRST ($3::bigint + 1) ROWS WITH TIES),
 cut AS MATERIALIZED (
@@ -35,7 +35,7 @@ w AS MATERIALIZED (
   SELECT y.* FROM beyond y WHERE y.first_position <= (SELECT c.upto FROM cut c)
   UNION ALL
   (SELECT ` + outboxColumns + ` FROM {schema}.outbox o
-   WHERE o.first_position >= $5::bigint AND o.first_position <= $1::bigint AND o.last_position > $1::bigint`
+   WHERE o.first_position >= $5::bigint AND o.first_position <= $1::bigint AND o.last_position > $1::bigint /*bound o.first_position*/`
 	afterSecondFilter = `
    ORDER BY o.first_position)),
 m AS MATERIALIZED (
@@ -44,7 +44,7 @@ m AS MATERIALIZED (
       FROM cut, w CROSS JOIN LATERAL (
         SELECT v.* FROM {schema}.events v
          WHERE v.stream_id = w.stream_id AND v.version BETWEEN w.from_version AND w.to_version
-           AND v.position BETWEEN w.first_position AND w.last_position AND v.position > $1::bigint AND v.position <= $2::bigint
+           AND v.position BETWEEN w.first_position AND w.last_position AND v.position > $1::bigint AND v.position <= $2::bigint /*bound v.position*/
          ORDER BY v.version LIMIT w.to_version - w.from_version + 1) e
      WHERE w.stream_id IS NOT NULL AND e.position <= cut.upto
     UNION ALL

@@ -15,8 +15,8 @@ import (
 // pipeline sends statements in one round trip and one implicit transaction.
 //
 // The statements are either prepared or unnamed. A prepared statement reuses its plan, which halves the time of a small
-// read, but it locks every table partition. An unnamed statement is planned with its parameter values, so it locks only
-// the partitions that it needs. Prepared statements are used while the log has few partitions.
+// read, but it locks every table partition from its bound on; see [Store.bound]. An unnamed statement is planned with
+// its parameter values, so it locks only the partitions that it needs. That suits a reader that is far behind.
 type pipeline struct {
 	statements []statement
 	replan     bool // always send unnamed statements
@@ -50,6 +50,16 @@ func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 	p.statements = append(p.statements, statement{sql, args, read})
 }
 
+// bound returns sql for a read of p whose arguments exclude the positions below lowest; see [eventlog.Bound]. If many
+// table partitions follow that position, p is sent unnamed instead.
+func (s *Store) bound(p *pipeline, sql string, lowest int64) string {
+	p.replan = p.replan || !s.sql.bounds.Near(lowest)
+	return s.sql.bounds.From(sql, lowest)
+}
+
+// prepares reports whether p is sent as prepared statements.
+func (s *Store) prepares(p *pipeline) bool { return !p.replan && !s.cfg.TransactionPooler }
+
 // run sends p on one of the store's connections, reads every result and returns the first error.
 func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.cfg.TransactionPooler {
@@ -66,7 +76,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 }
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
-	if p.replan || s.ranges.many() || s.cfg.TransactionPooler {
+	if !s.prepares(p) {
 		return s.pool.withConn(ctx, func(conn *pgx.Conn) error { return p.sendUnnamed(ctx, conn) })
 	}
 	b := &pgx.Batch{}

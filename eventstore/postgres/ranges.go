@@ -14,30 +14,23 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 )
 
-const (
-	// rangesAhead is the number of empty table partitions to keep ahead of the log.
-	rangesAhead = 2
-	// manyRanges is the number of table partitions above which a generic plan takes too many locks.
-	manyRanges = 16
-)
+// rangesAhead is the room to keep ahead of the log, in multiples of [MigrateConfig.RangeSize].
+const rangesAhead = 2
 
 // ranges caches the layout of the table partitions.
 type ranges struct {
-	count   atomic.Int64
-	size    atomic.Int64 // positions per table partition
+	size    atomic.Int64 // positions in the smallest table partition
 	lowAt   atomic.Int64 // the position from which more partitions are needed
 	working atomic.Bool
 	layout  atomic.Pointer[streamread.Layout]
 	hints   streamread.Hints
 }
 
-func (r *ranges) many() bool { return r.count.Load() > manyRanges }
-
 func (r *ranges) low(position int64) bool { return position >= r.lowAt.Load() }
 
-// EnsureRanges adds table partitions until two empty ones are ahead of the log. [Store.Run] and [Store.Append] do this
-// automatically. Any number of processes may call it concurrently, and it needs no DDL rights. It also advances the
-// position sequence after a failover, or if the sequence is behind the log.
+// EnsureRanges adds table partitions until they have room for twice [MigrateConfig.RangeSize] positions. [Store.Run]
+// and [Store.Append] do this automatically. Any number of processes may call it concurrently, and it needs no DDL
+// rights. It also advances the position sequence after a failover, or if the sequence is behind the log.
 func (s *Store) EnsureRanges(ctx context.Context) error { return s.ensureRanges(ctx, rangesAhead) }
 
 func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
@@ -60,12 +53,13 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 
 func (s *Store) readRanges(ctx context.Context) error {
 	var starts []int64
-	var top, size int64
-	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size); err != nil {
+	var top, size, drawn int64
+	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size, &drawn); err != nil {
 		return fmt.Errorf("postgres: list table partitions: %w", markOutage(err))
 	}
 	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts, &s.ranges.hints))
-	s.ranges.count.Store(int64(len(starts)))
+	s.sql.bounds.Update(starts, drawn)
+	s.sql.tags.Bounds.Update(starts, drawn)
 	s.ranges.size.Store(size)
 	s.ranges.lowAt.Store(top - size)
 	return nil
@@ -87,7 +81,7 @@ const (
 
 	rangesTopSQL = `
 SELECT array_agg(r.first_position ORDER BY r.first_position), coalesce(max(r.next_position), 1),
-       (SELECT s.range_size FROM {schema}.store s WHERE s.singleton) FROM {schema}.ranges r`
+       (SELECT s.range_size FROM {schema}.store s WHERE s.singleton), (` + eventlog.LastDrawnSQL + `) FROM {schema}.ranges r`
 )
 
 var _ eventlog.Timeline = (*Outbox)(nil)

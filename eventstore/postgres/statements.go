@@ -18,7 +18,7 @@ type statements struct {
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify                                          string
-	requireHistory, requireMessages                                                   string
+	requireHistory, requireMessages, beforePage                                       string
 	snapshotLoad, snapshotSave, snapshotSavePersonal, snapshotTrim                    string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
@@ -26,6 +26,7 @@ type statements struct {
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
 
+	bounds  *eventlog.Bounds
 	imports importer.Statements
 	tags    *tagsql.Tags // set when the secret has been read
 }
@@ -50,7 +51,9 @@ func newStatements(schema string) statements {
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
-		imports: importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
+		beforePage: x(beforePageSQL),
+		bounds:     new(eventlog.Bounds),
+		imports:    importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}
 }
 

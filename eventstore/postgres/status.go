@@ -110,6 +110,7 @@ func (s *Store) readProgress(ctx context.Context, q progress.Query) (consumers [
 	q.Schema = s.cfg.Schema
 	sql, args := q.Statement()
 	p := newPipeline()
+	p.replan = !s.sql.bounds.Near(0)   // the statement has no bound
 	p.add(s.sql.sequenceSettings, nil) // Otherwise the planner may sort the whole outbox to find its first row.
 	p.add(sql, func(rows pgx.Rows) (err error) {
 		consumers, err = progress.Collect(rows)
@@ -175,14 +176,11 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 		return notReady("sequence behind", err.Error())
 	}
 	var drawn, top, size int64
-	if err := s.pool.QueryRow(ctx, s.sql.lastDrawn).Scan(&drawn); err != nil {
-		return notReady("unreachable", err.Error())
-	}
-	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(nil, &top, &size); err != nil {
+	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(nil, &top, &size, &drawn); err != nil {
 		return notReady("unreachable", err.Error())
 	}
 	if drawn >= top-size {
-		return notReady("ranges low", "the last table partition is in use: run Store.Run or App.Run, or call ensure_ranges")
+		return notReady("ranges low", "the last table partition is running out: run Store.Run or App.Run, or call ensure_ranges")
 	}
 	if appends := s.appends.Check(ctx); appends.Failing() {
 		h.Since = appends.FailingSince

@@ -19,8 +19,8 @@ WITH t AS MATERIALIZED (
          (` + LastDrawnSQL + `) AS drawn
     FROM {schema}.store x WHERE x.singleton),
 h AS MATERIALIZED (
-  SELECT coalesce(greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint),
-                           (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint)),
+  SELECT coalesce(greatest((SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint /*bound position*/),
+                           (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint /*bound first_position*/)),
                   CASE WHEN $1::bigint BETWEEN 1 AND t.start THEN {schema}.log_end(0) END) AS h, t.start, t.drawn
     FROM t),
 s AS MATERIALIZED (

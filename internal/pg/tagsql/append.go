@@ -289,7 +289,7 @@ func (t *Tags) queueInsert(b *pgx.Batch, members []Member) {
 			}
 		}
 	}
-	b.Queue(t.insert, append(rows.Args(), events)...)
+	b.Queue(t.Bounds.Current(t.insert), append(rows.Args(), events)...)
 }
 
 // Rows collects rows of event_tags, without their positions.

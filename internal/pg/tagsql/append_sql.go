@@ -68,15 +68,23 @@ const (
          r.kind, r.name, r.value, r.subject, r.stream_id, string_to_array(r.types, ',')`
 )
 
+// positionsSQL maps the IDs and streams of the append's events to their positions. The order selects the primary key.
+// The function runs the same query without a bound, in case the sequence has been set back.
+const positionsSQL = `
+SELECT CASE WHEN true /*bound a.lowest*/
+            THEN (SELECT jsonb_object_agg(e.id || e.stream_id, e.position)
+                    FROM (SELECT id, stream_id, position FROM {schema}.events
+                           WHERE position > current_setting('daybook.tags_after')::bigint /*bound position*/ ORDER BY position) e)
+            ELSE {schema}.event_positions(a.lowest) END
+  FROM (SELECT current_setting('daybook.tags_after')::bigint + 1 AS lowest) a`
+
 // insertSQL finds the position of each event by its ID in $8, and skips the events of rejected appends. It looks them
-// up in a JSON object, because a generic plan would make a join a nested loop. The order selects the primary key.
+// up in a JSON object, because a generic plan would make a join a nested loop.
 const insertSQL = `
 WITH inserted AS (
   INSERT INTO {schema}.event_tags (position, ` + rowNames + `)
   SELECT r.position, ` + rowColumns + `
-    FROM (SELECT u.*, ((SELECT jsonb_object_agg(e.id || e.stream_id, e.position)
-                          FROM (SELECT id, stream_id, position FROM {schema}.events
-                                 WHERE position > current_setting('daybook.tags_after')::bigint ORDER BY position) e) -> (u.id || u.stream_id))::bigint AS position
+    FROM (SELECT u.*, ((` + positionsSQL + `) -> (u.id || u.stream_id))::bigint AS position
             FROM unnest(` + rowArrays + `, $8::text[]) AS u(` + rowNames + `, id) OFFSET 0) r
    WHERE r.position IS NOT NULL
   ON CONFLICT DO NOTHING)

@@ -2,6 +2,7 @@ package tagsql
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -21,6 +22,32 @@ const chunkEvents, chunkBytes = 256, 1 << 20
 // fields that a fold needs. Read returns the error of each unchanged. each must not use db. inTx says that db is
 // a caller's transaction.
 func (t *Tags) Read(ctx context.Context, db pgsql.DB, inTx bool, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
+	statements := t.untimed
+	if q.Now != nil {
+		statements = t.timed
+	}
+	sql := statements.all
+	args := []any{t.Hash(q.Key), q.Types, q.Name}
+	var lowest int64
+	if q.Known.Stamp != 0 {
+		lowest = q.Known.Through
+		sql = statements.resume
+		args = append(args, t.tenant, inTx, q.Known.Stamp, q.Known.Through)
+	}
+	if !t.Bounds.Near(lowest) {
+		// Try the current table partition first. An older event would be the first row, so each has not been called.
+		err := readEvents(ctx, db, q.Name, t.Bounds.Current(sql), args, each, errOlder)
+		if !errors.Is(err, errOlder) {
+			return err
+		}
+	}
+	return readEvents(ctx, db, q.Name, t.Bounds.From(sql, lowest), args, each, nil)
+}
+
+var errOlder = errors.New("the first tagged event lies below the bound")
+
+// readEvents runs readSQL or resumeSQL. firstMissing, unless nil, is the error if the first event is not found.
+func readEvents(ctx context.Context, db pgsql.DB, name, sql string, args []any, each func(eventstore.RecordedEvent) error, firstMissing error) error {
 	var chunk []eventstore.RecordedEvent
 	var failed error
 	flush := func() {
@@ -29,34 +56,27 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, inTx bool, q tagging.Query
 		}
 		chunk = chunk[:0]
 	}
-	statements := t.untimed
-	if q.Now != nil {
-		statements = t.timed
-	}
-	sql := statements.all
-	args := []any{t.Hash(q.Key), q.Types, q.Name}
-	if q.Known.Stamp != 0 {
-		sql = statements.resume
-		args = append(args, t.tenant, inTx, q.Known.Stamp, q.Known.Through)
-	}
 	rows, err := db.Query(ctx, sql, args...)
 	if err != nil {
-		return readError(q.Name, err)
+		return readError(name, err)
 	}
 	defer rows.Close()
 	var d eventlog.Decoder
 	for failed == nil && rows.Next() {
 		switch state := rows.RawValues()[colState]; {
 		case string(state) == "not ready":
-			return notReady(q.Name)
+			return notReady(name)
 		case string(state) == "outdated":
 			return tagging.ErrOutdated
+		case state != nil && firstMissing != nil:
+			return firstMissing
 		case state != nil:
 			return &eventstore.HistoryError{Reason: fmt.Sprintf("the tagged event at position %s is missing", state), Remedy: "attach its table partition again"}
 		}
+		firstMissing = nil
 		e, err := decode(&d, rows)
 		if err != nil {
-			return readError(q.Name, err)
+			return readError(name, err)
 		}
 		if chunk = append(chunk, e); len(chunk) == chunkEvents || d.Bytes > chunkBytes {
 			flush()
@@ -64,7 +84,7 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, inTx bool, q tagging.Query
 		}
 	}
 	if rows.Close(); rows.Err() != nil {
-		return readError(q.Name, rows.Err())
+		return readError(name, rows.Err())
 	}
 	flush()
 	return failed
@@ -123,7 +143,7 @@ UNION ALL
 (SELECT {columns}, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
         CASE WHEN e.position IS NULL THEN t.position::text END
    FROM {schema}.event_tags t
-   LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true
+   LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position /*bound x.position*/ ORDER BY x.position LIMIT 1) e ON true
   WHERE t.key = (SELECT $1::bytea) AND t.key BETWEEN (SELECT $1::bytea) AND (SELECT $1::bytea) AND t.types && $2`
 
 // Head returns the head of a tag. Only a later statement is sure to see all events up to it. inTx is as for [Tags.Read].

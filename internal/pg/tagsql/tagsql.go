@@ -27,8 +27,11 @@ import (
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 
-// Tags gives access to the tags of one store. It is immutable.
+// Tags gives access to the tags of one store. It is safe for concurrent use.
 type Tags struct {
+	// Bounds keeps the statements from locking old table partitions. The store updates it.
+	Bounds *eventlog.Bounds
+
 	secret    []byte
 	tenant    string
 	storeLock int64
@@ -42,6 +45,7 @@ type Tags struct {
 func New(schema string, secret []byte) *Tags {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return &Tags{
+		Bounds: new(eventlog.Bounds),
 		secret: secret, storeLock: StoreLock(schema), lock: x(lockSQL), tryLock: x(tryLockSQL),
 		conditions: x(conditionsSQL), claims: x(claimsSQL), insert: x(insertSQL), holders: x(holdersSQL),
 		head: x(headSQL), untimed: newReads(schema, eventlog.FoldColumns), timed: newReads(schema, eventlog.TimedFoldColumns),

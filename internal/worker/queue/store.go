@@ -107,7 +107,7 @@ func (t Table) Add(b *pgx.Batch, by Claimant, floor int64, commands []Addition, 
 		follows = append(follows, keys[c.Key])
 		keys[c.Key] = true
 	}
-	b.Queue(t.sql(addSQL), s.args(tenants, deadlines, running, follows, by.ID.String(), by.Lease.Microseconds(), floor)...).Query(into.collect)
+	b.Queue(t.boundAdd(b, s.positions), s.args(tenants, deadlines, running, follows, by.ID.String(), by.Lease.Microseconds(), floor)...).Query(into.collect)
 }
 
 // addSQL fails with a NOT NULL violation if the outbox has lost a command.
@@ -123,7 +123,7 @@ WITH changed AS (
          u.line, k.behind, u.used_up, u.cancelled, CASE WHEN u.declined THEN ARRAY[$17::uuid] ELSE '{}' END,
          u.owner, o.key, o.type, coalesce(o.content_type, ''), o.tenant, o.correlation_id, o.causation_id, o.actor, o.headers, o.data
     FROM unnest(` + statesSQL + `, $13::text[], $14::timestamptz[], $15::boolean[], $16::boolean[]) u(` + stateColumns + `, owner, deadline, running, follows)
-    LEFT JOIN LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = u.position AND o.topic = 'commands' LIMIT 1) o ON true,
+    LEFT JOIN LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = u.position AND o.topic = 'commands' /*bound o.first_position*/ LIMIT 1) o ON true,
          LATERAL (SELECT u.follows OR coalesce((SELECT q.position < u.position FROM {schema}.queued_commands q
                                                  WHERE ` + afterSQL("o.key", "$19::bigint - 1") + ` LIMIT 1), false) AS behind OFFSET 0) k
    WHERE u.owner = '' OR ` + tenantsql.StateSQL("u.owner") + ` NOT IN ('deleting', 'deleted', 'left')

@@ -16,7 +16,7 @@ func PageSQL(selects func(types string) string) string {
 	return pagesize.SQL(eventlog.Columns, `
 SELECT `+eventlog.Columns+`
   FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint
+ WHERE e.position > $1::bigint AND e.position <= $2::bigint /*bound e.position*/
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
    AND `+selects("$4::text[]")+`
    AND (cardinality($5::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($5::text[]))
