@@ -65,7 +65,7 @@ SELECT n, gen_random_uuid(), 0, CASE n % 2000 WHEN 0 THEN 'rare-1' ELSE 'common-
 	tx := beginTx(t, store.Pool())
 	mustExec(t, tx, `SET LOCAL daybook.safe = 12001`)
 	for _, c := range cases {
-		plan := strings.Join(livetest.QueryColumn[string](t, tx, `EXPLAIN `+postgres.Statements("daybook")["pageFiltered"],
+		plan := strings.Join(livetest.QueryColumn[string](t, tx, `EXPLAIN `+postgres.Statements("daybook")["pageFiltered.Summed"],
 			0, 12001, 500, pgsql.NotNull(c.types), pgsql.NotNull(c.categories), math.MaxInt), "\n")
 		if !strings.Contains(plan, "events_1_"+c.index) {
 			t.Errorf("%+v: the plan does not use the index:\n%s", c, plan)
@@ -91,7 +91,7 @@ func TestOnlySparsePagesAreReplanned(t *testing.T) {
 			livetest.Check(t, err)
 		}
 		got := queryValue[int](t, store.Pool(), `SELECT coalesce(max(generic_plans + custom_plans), 0) FROM pg_prepared_statements WHERE statement = $1`,
-			postgres.Statements("daybook")["pageFiltered"])
+			postgres.Statements("daybook")["pageFiltered.Capped"])
 		if got != c.prepared {
 			t.Errorf("%s: %d of 3 pages used the prepared statement, want %d", c.category, got, c.prepared)
 		}

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -49,8 +49,8 @@ type Log struct {
 // Log returns a reader of the log.
 func (s *Store) Log() *Log { return &Log{store: s} }
 
-// ReadPage returns the next events after a position that match f, in one round trip. It returns at most limit events
-// and ignores f.Limit. Set f.PageBytes to limit the page's size too.
+// ReadPage returns the next events after a position that match f, usually in one round trip. It returns at most limit
+// events and ignores f.Limit. Set f.PageBytes to limit the page's size too.
 //
 // A page may be empty although more events follow. Continue from its Through until Through stops advancing. A position
 // beyond the end of the log returns an [*eventstore.HistoryError].
@@ -196,39 +196,65 @@ func beyondEndError(after, end int64) error {
 }
 
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
-	var page eventPage
-	p := s.newReadPipeline()
-	sizeHint := int(min(int64(limit), upTo-after)) // catching up: full pages are likely
-	filtered := len(f.Types)+len(f.Categories) > 0
-	if filtered && s.density.MayBeSparse(after, upTo) {
-		p.replan, sizeHint = true, min(sizeHint, sparsePage)
+	page := eventPage{capped: s.density.Small.Has(after)}
+	err := s.readUpTo(ctx, after, upTo, f, limit, more, &page)
+	if err == nil && page.tooLarge {
+		page.capped = false
+		err = s.readUpTo(ctx, after, upTo, f, limit, more, &page)
 	}
-	p.add(setSafeSQL, nil, fmt.Sprint(upTo))
-	s.queuePage(p, after, upTo, f, limit, sizeHint, &page)
-	more(p, upTo)
-	if err := s.run(ctx, p); err != nil {
+	if err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
-	result := page.upTo(upTo, limit, byteLimit(f.PageBytes))
-	if filtered {
+	maxBytes := byteLimit(f.PageBytes)
+	result := page.upTo(upTo, limit, maxBytes)
+	if isFiltered(f) {
 		s.density.Observe(after, result.Through.Ordinal(), len(result.Events))
+	}
+	if len(page.events) == limit && (page.capped || page.largest() <= maxBytes/limit) {
+		s.density.Small.Add(result.Through.Ordinal())
 	}
 	return result, nil
 }
 
+func isFiltered(f eventstore.Filter) bool { return len(f.Types)+len(f.Categories) > 0 }
+
+// readUpTo reads a page that ends at or below the known safe head.
+func (s *Store) readUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64), page *eventPage) error {
+	p := s.newReadPipeline()
+	sizeHint := int(min(int64(limit), upTo-after)) // catching up: full pages are likely
+	if isFiltered(f) && s.density.MayBeSparse(after, upTo) {
+		p.replan = true
+		sizeHint = min(sizeHint, sparsePage)
+	}
+	p.add(setSafeSQL, nil, fmt.Sprint(upTo))
+	s.queuePage(p, after, upTo, f, limit, sizeHint, page)
+	more(p, upTo)
+	return s.run(ctx, p)
+}
+
 func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, limit, sizeHint int, page *eventPage) {
 	collect := func(rows pgx.Rows) (err error) {
-		*page, err = collectPage(rows, sizeHint)
+		page.events, page.bytes, err = eventlog.Collect(rows, sizeHint)
+		page.tooLarge = errors.Is(err, eventlog.ErrCapped)
+		if page.tooLarge {
+			return nil // after an error, the driver would prepare the statements again
+		}
 		return err
 	}
-	sql := s.sql.page
+	queries := s.sql.page
 	args := []any{after, upTo, limit}
-	if len(f.Categories)+len(f.Types) > 0 {
-		sql = s.sql.pageFiltered
+	if isFiltered(f) {
+		queries = s.sql.pageFiltered
 		args = append(args, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories))
 	}
 	if len(f.Types) > eventindex.FewTypes && sizeHint > 0 && !p.replan { // catching up without an index
-		sql = pgsql.Expand(pageManyTypesSQL, s.cfg.Schema)
+		queries = s.sql.pageManyTypes
+	}
+	sql := queries.Summed
+	bytes := byteLimit(f.PageBytes)
+	if page.capped {
+		sql = queries.Capped
+		bytes /= limit
 	}
 	sql = s.bound(p, sql, after+1)
 	before := s.sql.requireHistory
@@ -236,7 +262,7 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 		before = s.sql.beforePage
 	}
 	p.add(before, nil, after, upTo)
-	p.add(sql, collect, append(args, byteLimit(f.PageBytes))...)
+	p.add(sql, collect, append(args, bytes)...)
 	p.add(s.sql.requireHistory, nil, after, upTo)
 }
 
@@ -247,21 +273,20 @@ const beforePageSQL = eventlog.RequireHistorySQL + `, ` + pgsql.GenericPlansSQL 
 // setSafeSQL stores a known safe head for the following statements.
 const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
 
-// pageSQL takes both bounds as parameters, so that a custom plan excludes the other table partitions. The preceding
-// statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the
-// connection has set it.
-var pageSQL = pagesize.SQL(eventlog.Columns, `
-SELECT `+eventlog.Columns+`
-  FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint /*bound e.position*/
-   AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
- ORDER BY e.position LIMIT $3`, "position", pagesize.EventSize, "$4::bigint")
-
-var pageFilteredSQL, pageManyTypesSQL = eventindex.PageSQL(upcast.SelectsSQL), eventindex.PageSQL(upcast.SelectsHashedSQL)
-
 type eventPage struct {
 	events []eventstore.RecordedEvent
 	bytes  int // of payloads and headers, exactly as the query counted them
+
+	capped   bool // the query gives each event an equal share of the byte limit
+	tooLarge bool // an event exceeded that share, so the page must be read again
+}
+
+// largest returns the size of the page's largest event.
+func (p eventPage) largest() (size int) {
+	for i := range p.events {
+		size = max(size, pagesize.Of(&p.events[i]))
+	}
+	return size
 }
 
 // full reports whether the page has reached one of its limits, so that more events may follow.
@@ -287,5 +312,5 @@ func byteLimit(pageBytes int) int {
 
 func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
 	events, bytes, err := eventlog.Collect(rows, sizeHint)
-	return eventPage{events, bytes}, err
+	return eventPage{events: events, bytes: bytes}, err
 }

@@ -2,8 +2,10 @@ package postgres
 
 import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
@@ -15,7 +17,8 @@ type statements struct {
 	streams                                                                           streamread.Statements
 	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
 	searchIDs, streamHead, lifecycle                                                  string
-	safeHead, page, pageFiltered, lastDrawn                                           string
+	page, pageFiltered, pageManyTypes                                                 eventindex.Page
+	safeHead, lastDrawn                                                               string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify                                          string
 	requireHistory, requireMessages, beforePage                                       string
@@ -37,7 +40,7 @@ func newStatements(schema string) statements {
 		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
 		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
 		streams: streamread.NewStatements(schema), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
-		safeHead: x(eventlog.SafeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(eventlog.LastDrawnSQL),
+		safeHead: x(eventlog.SafeHeadSQL), lastDrawn: x(eventlog.LastDrawnSQL),
 		sequence: x(keyStreamsSQL), sequenceScan: x(keyScanSQL), sequenceSettings: x(keySettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
 		blocker: x(eventlog.BlockerSQL), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		requireHistory: x(eventlog.RequireHistorySQL), requireMessages: x(eventlog.RequireMessagesSQL),
@@ -51,9 +54,12 @@ func newStatements(schema string) statements {
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
-		beforePage: x(beforePageSQL),
-		bounds:     new(eventlog.Bounds),
-		imports:    importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
+		page:          eventindex.NewPage(schema),
+		pageFiltered:  eventindex.NewFilteredPage(schema, upcast.SelectsSQL),
+		pageManyTypes: eventindex.NewFilteredPage(schema, upcast.SelectsHashedSQL),
+		beforePage:    x(beforePageSQL),
+		bounds:        new(eventlog.Bounds),
+		imports:       importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}
 }
 

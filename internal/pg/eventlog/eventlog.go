@@ -5,6 +5,7 @@ package eventlog
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -16,20 +17,26 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Collect reads and closes rows of [Columns]. It also returns the size of their payloads and headers.
+// ErrCapped reports an event that was too large for [CappedColumns].
+var ErrCapped = errors.New("an event is larger than the query allows")
+
+// Collect reads and closes rows of [Columns] or [CappedColumns]. It also returns the size of their payloads and headers.
 func Collect(rows pgx.Rows, sizeHint int) (events []eventstore.RecordedEvent, size int, err error) {
 	defer rows.Close()
 	events = make([]eventstore.RecordedEvent, 0, sizeHint)
 	var d Decoder
 	for rows.Next() {
-		e, err := d.Event(rows)
-		if err != nil {
+		if rows.RawValues()[colData] == nil {
+			return nil, 0, ErrCapped
+		}
+		events = append(events, eventstore.RecordedEvent{})
+		if err := d.decode(&events[len(events)-1], rows, nil); err != nil {
 			return nil, 0, err
 		}
-		events = append(events, e)
 	}
 	return events, d.Bytes, rows.Err()
 }
@@ -76,19 +83,24 @@ type Decoder struct {
 
 // Event decodes the current row, which ends with [Columns]. Any leading columns are scanned into before.
 func (d *Decoder) Event(rows pgx.Rows, before ...any) (e eventstore.RecordedEvent, err error) {
+	err = d.decode(&e, rows, before)
+	return e, err
+}
+
+func (d *Decoder) decode(e *eventstore.RecordedEvent, rows pgx.Rows, before []any) (err error) {
 	raw := rows.RawValues()[len(before):]
 	if !d.checked {
 		d.checked, d.binary = true, isBinary(rows.FieldDescriptions()[len(before):])
 	}
 	headers := raw[colHeaders]
-	if !d.binary || !decodeBinary(&e, raw) {
-		e, headers, err = scan(rows, before)
+	if !d.binary || !decodeBinary(e, raw) {
+		*e, headers, err = scan(rows, before)
 	} else if len(before) > 0 {
 		d.targets = append(append(d.targets[:0], before...), make([]any, columnCount)...)
 		err = rows.Scan(d.targets...)
 	}
 	if err != nil {
-		return e, err
+		return err
 	}
 	personal.Expect(e.Data)
 	d.Bytes += len(e.Data) + len(headers)
@@ -101,9 +113,9 @@ func (d *Decoder) Event(rows pgx.Rows, before ...any) (e eventstore.RecordedEven
 	e.Metadata.Tenant, e.Metadata.Actor = d.internedText(raw, colTenant), d.internedText(raw, colActor)
 	e.Metadata.CorrelationID, e.Metadata.CausationID = d.text(raw, colCorrelation), d.text(raw, colCausation)
 	if e.Metadata.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
-		return e, fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
+		return fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
 	}
-	return e, nil
+	return nil
 }
 
 func isBinary(fields []pgconn.FieldDescription) bool {
@@ -187,8 +199,16 @@ func (d *Decoder) Intern(b []byte) string {
 }
 
 // Columns selects an event from the alias e.
-const Columns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
-       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
+const Columns = smallColumns + `, e.headers, e.data`
+
+// CappedColumns is [Columns] with NULL for the headers and payload of an event that is larger than the expression bytes.
+func CappedColumns(bytes string) string {
+	fits := pagesize.EventSize + ` <= ` + bytes
+	return smallColumns + `, CASE WHEN octet_length(e.headers) > 0 AND ` + fits + ` THEN e.headers END, CASE WHEN ` + fits + ` THEN e.data END`
+}
+
+const smallColumns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
+       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor`
 
 // SQL expressions for a row of events or outbox. The optional correlation indexes store them, so they must not change.
 const (
