@@ -24,7 +24,7 @@ const (
 // bulkFold folds many pages in memory and writes each row once. It implements [consumer.Bulk] for one commit, and is
 // unusable after an error.
 type bulkFold struct {
-	buffer viewPlan // only the keys and rows are used
+	buffer viewPlan // keeps its keys and rows from page to page
 	sizes  []int    // estimated bytes, by row
 	size   int      // sum of sizes
 	empty  *bool    // whether the table had no rows at the start
@@ -32,48 +32,54 @@ type bulkFold struct {
 }
 
 func (c *compiled) newBulk() *bulkFold {
-	return &bulkFold{buffer: viewPlan{c: c, index: map[rowKey]int{}}}
+	return &bulkFold{buffer: viewPlan{c: c}}
 }
 
 // Add folds events into the buffered rows and reports whether the buffer is full.
 func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
-	buffer := &b.buffer
-	p, err := buffer.c.checkedPlan(ctx, events)
-	if err != nil {
+	p := &b.buffer
+	first := len(p.keys)
+	if err := p.setEvents(events); err != nil {
 		return false, err
 	}
-	first := len(buffer.keys)
-	indexes := make([]int, len(p.keys))
-	for i, key := range p.keys {
-		at, ok := buffer.index[key]
-		if !ok {
-			at = len(buffer.keys)
-			buffer.index[key] = at
-			buffer.keys = append(buffer.keys, key)
-			b.sizes = append(b.sizes, 0)
-		}
-		indexes[i] = at
-	}
-	buffer.rows = append(buffer.rows, buffer.c.newRows(len(buffer.keys)-first)...)
-	if err := b.load(ctx, db, b.part(first, len(buffer.keys))); err != nil {
+	if err := p.checkKeys(ctx); err != nil {
 		return false, err
 	}
-	p.rows = make([]row, len(indexes))
-	for i, at := range indexes { // each page sees the rows as if the previous page had been committed
-		r := &buffer.rows[at]
-		p.rows[i] = row{state: r.state, stored: !r.gone && (r.stored || at < first)} // folds the buffered state in place
+	added := len(p.keys) - first
+	p.rows = append(p.rows, p.c.newRows(added)...)
+	b.sizes = append(b.sizes, make([]int, added)...)
+	if err := b.load(ctx, db, b.part(first, len(p.keys))); err != nil {
+		return false, err
 	}
 	if err := p.fold(); err != nil {
 		return false, err
 	}
-	rowOverhead := int(3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + buffer.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size())
-	for i, at := range indexes {
-		buffer.rows[at].gone = p.rows[i].gone
-		size := rowOverhead + p.keys[i].heapSize() + wire.HeapSize(p.stateAt(i))
-		b.size, b.sizes[at] = b.size+size-b.sizes[at], size
-	}
-	return b.size >= bulkMemory/max(buffer.c.build.Segments, 1), nil
+	b.endPage()
+	return b.size >= bulkMemory/max(p.c.build.Segments, 1), nil
 }
+
+// endPage measures the rows that a page has changed, and releases its events. The next page sees the rows as if this one
+// had been committed.
+func (b *bulkFold) endPage() {
+	p := &b.buffer
+	rowOverhead := int(3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + p.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size())
+	for i := range p.steps {
+		at := p.steps[i].key
+		r := &p.rows[at]
+		if r.lastEvent == 0 { // an earlier step has the same row
+			continue
+		}
+		r.lastEvent = 0
+		r.folded = true
+		size := rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
+		b.size += size - b.sizes[at]
+		b.sizes[at] = size
+	}
+	clear(p.steps)
+	p.events = nil
+}
+
+func (b *bulkFold) Rows() int { return len(b.sizes) }
 
 // part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
 func (b *bulkFold) part(from, to int) *viewPlan {

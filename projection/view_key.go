@@ -34,6 +34,33 @@ func (c *compiled) newKeyBuffer() keyBuffer {
 // rowKey returns a copy of the key, so that b can be used again.
 func (b *keyBuffer) rowKey() rowKey { return rowKey{b.tenant.String(), b.own.Interface()} }
 
+// keyIndex numbers the distinct keys of a plan. The zero value is ready for use.
+type keyIndex struct {
+	sizeHint int
+	// texts has the strings without a tenant. Their lookup needs no copy of the key in an interface.
+	texts  map[string]int
+	others map[rowKey]int
+}
+
+// number returns the number of key. A new key gets next.
+func (x *keyIndex) number(key *keyBuffer, next int) int {
+	if key.own.Kind() == reflect.String && key.tenant.Len() == 0 {
+		return numberIn(&x.texts, x.sizeHint, key.own.String(), next)
+	}
+	return numberIn(&x.others, x.sizeHint, key.rowKey(), next)
+}
+
+func numberIn[K comparable](numbers *map[K]int, sizeHint int, key K, next int) int {
+	if n, known := (*numbers)[key]; known {
+		return n
+	}
+	if *numbers == nil {
+		*numbers = make(map[K]int, sizeHint)
+	}
+	(*numbers)[key] = next
+	return next
+}
+
 // mapKeys returns keys as a slice of [mapping.Key] values.
 func (c *compiled) mapKeys(keys []rowKey) reflect.Value {
 	all := reflect.MakeSlice(c.keySlice, len(keys), len(keys))

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -26,7 +26,7 @@ type viewPlan struct {
 	c      *compiled
 	events []eventstore.RecordedEvent
 	steps  []step
-	index  map[rowKey]int // into keys and rows
+	index  keyIndex // into keys and rows
 	keys   []rowKey
 	rows   []row
 	args   []any // the keys, encoded as SQL arguments
@@ -47,6 +47,7 @@ type row struct {
 	state     any            // a *S
 	stored    bool           // the table has the row
 	gone      bool           // the row is deleted as of its latest event
+	folded    bool           // an earlier page of a [bulkFold] has changed the state
 	lastEvent int            // 1 + the index of its latest event, or 0
 	steps     int            // folds still to run
 	docs      []wire.DocNode // by column
@@ -60,6 +61,14 @@ func (c *compiled) newRows(n int) []row {
 		rows[i].state = states.Index(i).Addr().Interface()
 	}
 	return rows
+}
+
+// existed reports whether the row existed before the plan's events.
+func (r *row) existed() bool {
+	if r.folded {
+		return !r.gone
+	}
+	return r.stored
 }
 
 // markNormalized records the jsonb documents of a stored row as already normalized.
@@ -100,7 +109,10 @@ func (r *row) doc(columns mapping.Columns, i int) *wire.DocNode {
 func (c *compiled) Relaxed() bool { return true }
 
 func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
-	p, err := c.checkedPlan(ctx, events)
+	p, err := c.plan(events)
+	if err == nil {
+		err = p.checkKeys(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -108,43 +120,38 @@ func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) 
 	return p, nil
 }
 
-// checkedPlan calls plan, and then checks that no other segment can write the same rows.
-func (c *compiled) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan, error) {
-	p, err := c.plan(events)
-	if err == nil && c.build.Segments > 1 {
-		err = p.checkKeys(ctx, c.background, c.build)
-	}
-	return p, err
-}
-
 // plan decodes the events and collects their keys and folds, without using the database. The caller adds the rows.
 func (c *compiled) plan(events []eventstore.RecordedEvent) (*viewPlan, error) {
 	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // the inline hook knows the store only by its events
-	p := &viewPlan{c: c, events: events, index: make(map[rowKey]int, len(events))}
-	p.steps, p.keys = make([]step, 0, len(events)), make([]rowKey, 0, len(events))
-	firstEvent := make([]int, 0, len(events)) // by key
-	scratch := c.newKeyBuffer()
+	p := &viewPlan{c: c, keys: make([]rowKey, 0, len(events)), index: keyIndex{sizeHint: len(events)}}
+	if err := p.setEvents(events); err != nil {
+		return nil, err
+	}
+	args, bad, err := c.table.Keys.Args(len(p.keys), p.keyAt)
+	if err != nil {
+		first := slices.IndexFunc(p.steps, func(s step) bool { return s.key == bad })
+		return nil, &consumer.EventError{Index: p.steps[first].index, Err: err}
+	}
+	p.args = args
+	return p, nil
+}
+
+// setEvents replaces the plan's steps by those of events, and adds the keys that it lacks.
+func (p *viewPlan) setEvents(events []eventstore.RecordedEvent) (err error) {
+	p.events = events
+	p.steps = slices.Grow(p.steps[:0], len(events))
+	scratch := p.c.newKeyBuffer()
 	var parts []decoded
-	var err error
 	for i := range events {
-		known := len(p.keys)
-		parts, err = c.decode(parts[:0], events, i)
+		parts, err = p.c.decode(parts[:0], events, i)
 		for n := 0; n < len(parts) && err == nil; n++ {
 			err = p.visit(&parts[n], n, &scratch)
 		}
 		if err != nil {
-			return nil, &consumer.EventError{Index: i, Err: err}
-		}
-		for range p.keys[known:] {
-			firstEvent = append(firstEvent, i)
+			return &consumer.EventError{Index: i, Err: err}
 		}
 	}
-	args, bad, err := c.table.Keys.Args(len(p.keys), p.keyAt)
-	if err != nil {
-		return nil, &consumer.EventError{Index: firstEvent[bad], Err: err}
-	}
-	p.args = args
-	return p, nil
+	return nil
 }
 
 // keyAt returns the value that the key columns of row i map.
@@ -203,12 +210,9 @@ func (p *viewPlan) addStep(s step, key *keyBuffer) error {
 	if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
 		return err
 	}
-	k := key.rowKey()
-	var known bool
-	if s.key, known = p.index[k]; !known {
-		s.key = len(p.keys)
-		p.index[k] = s.key
-		p.keys = append(p.keys, k)
+	s.key = p.index.number(key, len(p.keys))
+	if s.key == len(p.keys) {
+		p.keys = append(p.keys, key.rowKey())
 	}
 	p.steps = append(p.steps, s)
 	return nil
@@ -310,7 +314,7 @@ func (p *viewPlan) foldEvent(steps []step) (err error) {
 	for i := range steps {
 		s := &steps[i]
 		r := &p.rows[s.key]
-		if r.lastEvent == 0 && r.stored {
+		if r.lastEvent == 0 && r.existed() {
 			if err := r.markNormalized(p.c.table.Values); err != nil {
 				return err
 			}
@@ -347,13 +351,18 @@ func (p *viewPlan) lockKeys() []int64 {
 }
 
 // checkKeys rejects a plan whose rows another segment might also write. The supervisor then merges the segments.
-func (p *viewPlan) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+func (p *viewPlan) checkKeys(ctx context.Context) error {
+	if p.c.build.Segments <= 1 {
+		return nil
+	}
 	var rules versions.KeyRules
+	key := p.c.newKeyBuffer()
 	for _, s := range p.steps {
-		column, _ := p.c.table.OwnKeys()[0].Field(p.keyAt(s.key))
+		key.own.Set(reflect.ValueOf(p.keys[s.key].key))
+		column, _ := p.c.table.OwnKeys()[0].Field(key.mapped)
 		rules.Add(versions.WithinTenant(&p.events[s.index], p.keys[s.key].tenant), fmt.Sprint(column))
 	}
-	switch ok, err := rules.Confirm(ctx, pool, b); {
+	switch ok, err := rules.Confirm(ctx, p.c.background, p.c.build); {
 	case err != nil:
 		return errors.Join(err, consumer.ErrInterrupted) // no event is at fault
 	case !ok:

@@ -20,6 +20,8 @@ import (
 type Bulk interface {
 	// Add folds events. db is not a transaction. If full is true, Flush is called next.
 	Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error)
+	// Rows returns the number of rows that Flush would write, or 0 if that is unknown.
+	Rows() int
 	// Flush writes the result in the transaction of the checkpoint.
 	Flush(ctx context.Context, tx pgx.Tx) error
 }
@@ -28,10 +30,13 @@ type Bulk interface {
 // Further workers apply ordinary batches.
 const maxBulks = 2
 
+// rowCost is the usual time to write a row of a [Bulk], and to load it again for the next one.
+const rowCost = 10 * time.Microsecond
+
 // bulkDuration returns how long a [Bulk] may be filled. That limits the work that a crash loses, and the age of the
-// reported progress. It grows if flushes are slow.
-func bulkDuration(lastFlush time.Duration) time.Duration {
-	return min(max(2*time.Second, 20*lastFlush), 10*time.Second)
+// reported progress. It grows if the last flush was slow, or if the next one has many rows.
+func bulkDuration(lastFlush time.Duration, rows int) time.Duration {
+	return min(max(2*time.Second, 20*lastFlush, 20*time.Duration(rows)*rowCost), 10*time.Second)
 }
 
 type bulksKey struct{}
@@ -88,7 +93,7 @@ func (l *batchLoop) fill(bulk Bulk, batch Batch) (to Progress, n int, err error)
 				return to, n, err
 			}
 		}
-		if full || !batch.More || l.w.rate() > 0 || time.Since(began) > bulkDuration(l.lastFlush) {
+		if full || !batch.More || l.w.rate() > 0 || time.Since(began) > bulkDuration(l.lastFlush, bulk.Rows()) {
 			break
 		}
 	}

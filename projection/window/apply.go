@@ -228,6 +228,9 @@ func (k *bulk[S]) Add(_ context.Context, _ pgsql.DB, events []eventstore.Recorde
 	return len(k.items)*k.spec.perEvent >= chunkRows || k.bytes >= bulkBytes, err
 }
 
+// Rows implements [consumer.Bulk]. Only Flush finds the rows of the items.
+func (*bulk[S]) Rows() int { return 0 }
+
 // Flush implements [consumer.Bulk].
 func (k *bulk[S]) Flush(ctx context.Context, tx pgx.Tx) error {
 	b := &pgx.Batch{}
