@@ -16,7 +16,7 @@ import (
 // commands on its aggregate are running, and the first one is logged as a warning.
 //
 // A load reads the stream from the last event of the cached state, and uses that state only if the event is still there.
-// On a busy PostgreSQL store, a command may skip that read, and its append checks the event instead. No result
+// On PostgreSQL, a command may skip that read, and its append checks the event instead. No result
 // therefore rests on a state that is stale, was not committed, or was lost in a database restore. The caller owns the
 // returned state, as without a cache.
 //
@@ -148,7 +148,7 @@ func (r *repository) cacheLoaded(stream eventstore.StreamID, l *loaded) {
 // one, and only if it saves the next command a read.
 func (m *member) copyCommitted() (stateCopy, bool) {
 	copier := m.repository.copier
-	if !copier.plain && (!m.work.grouped || m.base.version > 0 && m.resumePoint.state.size() >= minTailStateBytes) {
+	if !copier.plain && !m.work.grouped || m.isLarge() {
 		return stateCopy{}, false
 	}
 	state, err := m.committedState()
@@ -157,6 +157,11 @@ func (m *member) copyCommitted() (stateCopy, bool) {
 	}
 	copied, err := copier.copy(state)
 	return copied, err == nil
+}
+
+// isLarge reports whether copying the member's state costs more than folding a few events again.
+func (m *member) isLarge() bool {
+	return !m.repository.copier.plain && m.base.version > 0 && m.resumePoint.state.size() >= minTailStateBytes
 }
 
 // cacheCommitted caches the state that a command has committed. Otherwise the cache keeps the state from before the
@@ -168,7 +173,7 @@ func (m *member) cacheCommitted() {
 	}
 	copied, ok := m.copyCommitted()
 	if !ok {
-		r.cache.distrust(m.id)
+		r.cache.fallBehind(m.id, m.version())
 		return
 	}
 	stream := m.id
@@ -177,6 +182,7 @@ func (m *member) cacheCommitted() {
 	after := base.stateInfo
 	after.checkable = m.work.grouped
 	after.version += eventstore.Version(len(pending))
+	after.written = after.version
 	after.lastID = pending[len(pending)-1].ID
 	if r.snapshots != nil {
 		f := r.snapshotFacts(stream, base, pending, after.version)

@@ -84,6 +84,7 @@ func (c *cache) put(stream eventstore.StreamID, point resumePoint, valid func() 
 		if existing.version > point.version {
 			return fits
 		}
+		point.written = max(point.written, existing.written)
 		point.checkable = point.checkable || existing.checkable && existing.lastID == point.lastID
 		if existing.snapshot > point.snapshot { // a snapshot was stored after point was loaded
 			point.snapshot = existing.snapshot
@@ -136,6 +137,16 @@ func (c *cache) distrust(stream eventstore.StreamID) {
 	defer c.mu.Unlock()
 	if found := c.peek(stream); found != nil {
 		found.checkable = false
+	}
+}
+
+// fallBehind records an append whose state is not cached. written is the version after it.
+func (c *cache) fallBehind(stream eventstore.StreamID, written eventstore.Version) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if found := c.peek(stream); found != nil {
+		found.checkable = false
+		found.written = written
 	}
 }
 

@@ -65,7 +65,7 @@ func (r *repository) recordTail(
 
 // pendingAsTail returns a copy of the state after the member's events, or nil if that state must be copied anew.
 func (m *member) pendingAsTail() *stateCopy {
-	if m.base.version == 0 || m.resumePoint.state.size() < minTailStateBytes {
+	if !m.isLarge() {
 		return nil
 	}
 	events, extended := m.repository.recordTail(&m.resumePoint, func(yield func(eventstore.RecordedEvent, error) bool) {

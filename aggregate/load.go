@@ -123,6 +123,8 @@ type stateInfo struct {
 	lastID  uuid.UUID // the ID of the event at version
 	// checkable is set if a group commit has stored that event. An append can then check that it is still the last one.
 	checkable bool
+	// written is the version after the repository's latest append to the stream, or 0 if that is unknown.
+	written eventstore.Version
 
 	snapshot   eventstore.Version // the version of the latest snapshot that is known to be usable, or 0
 	snapshotAt time.Time          // when that snapshot was taken, or else when the first event was recorded

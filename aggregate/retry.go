@@ -227,10 +227,14 @@ func (c *command) decideAlone(ctx context.Context, locker eventstore.StreamLocke
 		return outcome, nil, err
 	}
 	c.awaitPending(ctx)
+	kept := c.kept
+	c.kept = false
 	if locker != nil {
 		return c.decideLocked(ctx, locker)
 	}
-	refusal = c.decide(ctx)
+	if !kept || !c.work.verify(ctx, c.chains) {
+		refusal = c.decide(ctx)
+	}
 	if refusal == nil {
 		outcome, err = c.append(ctx)
 	}

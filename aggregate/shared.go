@@ -37,6 +37,7 @@ type sharing struct {
 	turns      []func() // each leaves a turn; see [chain.Table.JoinTurn]
 	rejections int      // appends that a group has rejected because a stream had changed
 	stopped    bool     // the command continues on its own for another reason
+	kept       bool     // the latest decision is appended on its own, if reads confirm its states
 	crowded    bool     // the command has met another one on its streams
 	contested  bool     // another process keeps writing one of its streams
 }
@@ -56,7 +57,7 @@ func (c *command) shares() bool {
 }
 
 // decideShared decides and appends like a plain attempt, but may take states from memory. Only the append can verify
-// such a state. A decision that leads to no append is therefore made again, on states that were read from the store.
+// such a state. A decision that leads to no append therefore reads its streams, and is made again unless they confirm it.
 func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome, refusal, err error) {
 	from := memory{chains: c.chains}
 	for range maxDecisions {
@@ -76,12 +77,16 @@ func (c *command) decideShared(ctx context.Context) (outcome eventstore.Outcome,
 		if final {
 			c.leaveStreams()
 		}
-		switch {
-		case final && w.recalled():
+		if w.recalled() && (final || !c.crowded && !w.fitsGroup()) {
 			if err := c.awaitEarlier(ctx); err != nil {
 				return outcome, nil, err
 			}
-			continue
+			if refusal == errDecideAgain || !w.verify(ctx, c.chains) {
+				from.confirming = true
+				continue
+			}
+		}
+		switch {
 		case refusal != nil:
 			return outcome, refusal, nil
 		case final || !w.chainable() && !w.recalled():
@@ -162,18 +167,19 @@ func (c *command) stopSharing() error {
 	return errDecideAgain
 }
 
-// isAlone reports whether the command has nobody to share with, and needs no check that only a group commit makes.
+// isAlone reports whether the command has nobody to share with, and gains nothing from the check that only a group commit makes.
 // waited has the queues in which it has just waited.
 func (c *command) isAlone(waited []queueKey) bool {
 	c.crowded = c.crowded || len(waited) > 0 || slices.ContainsFunc(c.heldQueues, streamQueues.hasWaiters) ||
 		slices.ContainsFunc(c.streams, func(stream eventstore.StreamID) bool { return c.chains.Last(stream) != nil })
-	return !c.crowded && !c.chains.Busy() && !c.work.recalled()
+	return !c.crowded && !c.chains.Busy() && !c.work.recalled() && !c.work.savesNextRead()
 }
 
 // handleRejection prepares the next attempt after the store has rejected the command's own append. If no stream has
 // changed, the cause may be a known key or a unique value, which only an append on its own can report.
 func (c *command) handleRejection(changed []eventstore.StreamID) error {
 	if len(changed) == 0 {
+		c.kept = !c.crowded
 		return c.stopSharing()
 	}
 	for _, stream := range changed {

@@ -71,7 +71,7 @@ func (r *repository) recall(w *Work, stream eventstore.StreamID) (state loaded, 
 	case earlier != nil && earlier.reusable() && isCurrent(earlier) && cached.version <= earlier.base.version && (from.confirming || !contested):
 		state, err = earlier.baseAgain()
 	case isCached && cached.erasures == erasures && !from.confirming &&
-		(guess || !contested && cached.checkable && from.chains.Busy() && r.misses.rare()):
+		(guess || !contested && cached.checkable && r.misses.rare()):
 		state, err = cached.restore()
 		state.origin = origin{recalled: true, guessed: guess}
 	default:
@@ -107,7 +107,11 @@ func (m *member) baseAgain() (state loaded, err error) {
 
 // noteRead learns from a read whether other processes write the streams that this one has written last.
 func (r *repository) noteRead(from *memory, stream eventstore.StreamID, state loaded) {
-	if from == nil || !state.fromCheckable {
+	if from == nil {
+		return
+	}
+	if !state.fromCheckable {
+		r.noteLoneRead(from.chains, stream, state)
 		return
 	}
 	if state.folded == 0 {

@@ -90,7 +90,8 @@ type Receipt struct {
 //
 // On PostgreSQL, the commands of a process that wait for the same aggregate share a transaction. Each is decided on the
 // state that the previous one leaves, before that is committed. If it is not, run is called again, which does not count
-// as a retry. Only a state that was read from the store can lead to an error, a panic or a result without events.
+// as a retry. The same holds for a cached state that turns out to be stale. Only a state that a read has confirmed can
+// lead to an error, a panic or a result without events.
 //
 // Besides the errors of [Repository.Load] and those of this package, Transact and Handle return:
 //
