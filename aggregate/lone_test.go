@@ -172,6 +172,12 @@ func TestStaleCacheNeverMisleadsALoneCommand(t *testing.T) {
 		t.Errorf("a stream that is only read: got %q inks and %v, want 1", receipt.Result, err)
 	}
 
+	s.restart(shelfType, "deleted")
+	livetest.Exec(t, s.pool, `SELECT daybook.start_deletion('shelf-deleted', 'ann', 'test', NULL); SELECT daybook.delete_streams('{shelf-deleted}')`)
+	if _, err := s.shelves.Handle(s.ctx, "deleted", stock("pen")); !errors.Is(err, eventstore.ErrStreamDeleted) {
+		t.Errorf("a deleted stream: got %v, want ErrStreamDeleted", err)
+	}
+
 	// A failover loses the last event, and another process takes its version.
 	s.restart(shelfType, "lost")
 	s.want("a command before a failover", "lost", stock("glue"), nil, 1, 1)
