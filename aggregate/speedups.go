@@ -105,7 +105,7 @@ func (r *repository) logger() *slog.Logger {
 	if r.snapshots != nil {
 		return r.snapshots.policy.Logger
 	}
-	return slog.Default()
+	return r.abilities.Speedups.Logger()
 }
 
 // reportUncached reports a state that the boundary cannot cache. A boundary can serve several stores, so it tells the
@@ -114,5 +114,7 @@ func (b *boundary) reportUncached(store *ability.Set, reason ability.Reason, err
 	if store.Speedups != nil {
 		store.Speedups.Add(ability.Off{Speedup: ability.Cache, Subject: fmt.Sprintf("boundary %q", b.tag), Reason: reason})
 	}
-	b.cache.warned.Do(func() { slog.Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error()) })
+	b.cache.warned.Do(func() {
+		store.Speedups.Logger().Warn("aggregate: state cannot be cached", "boundary", b.tag, "error", err.Error())
+	})
 }

@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -84,6 +85,9 @@ func TestStatesThatStayUncachedAreReported(t *testing.T) {
 			return err
 		})
 		livetest.Check(t, err)
+	}
+	if got := strings.Count(log.String(), `level=WARN msg="aggregate: state cannot be cached"`); got != 3 {
+		t.Errorf("got %d warnings, want one for each of the three states", got)
 	}
 	wantLines(t, "an aggregate with a pointer", speedupsOf(&log, `subject="aggregate`, "field currency: is a pointer"), "cache", "shared commits")
 	wantLines(t, "a boundary with a pointer", speedupsOf(&log, `subject="boundary`, "field currency: is a pointer"), "cache")
