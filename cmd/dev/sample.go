@@ -18,6 +18,12 @@ var gateSamples = samples{
 	// The gate's chain of operations has edit, rebuild and both deletions. Other tests there move, adopt and export.
 	{modulePath + "/internal/checks/operations", "TestOperation"}: {"forget", "dump_and_restore"},
 
+	// "alone" has each choice.
+	{modulePath + "/internal/checks/choices", "TestChoices"}: {
+		"alone", "inline_view_and_tenants", "declared_middleware_and_declared_pool_hook",
+		"unexported_state_and_snapshots", "tenants_and_many_partitions",
+	},
+
 	// TestConformance and TestConformanceWithGroupCommit run every topic.
 	{modulePath + "/eventstore/postgres", "TestConformanceBehindATransactionPooler"}: {"Append", "Locked", "LogConcurrent", "Once", "Pages"},
 	{modulePath + "/eventstore/postgres", "TestConformanceOfARoleWithoutDDLRights"}:  {"Append", "Locked", "LogConcurrent", "Once", "Pages"},

@@ -63,9 +63,10 @@ func quickScale() string {
 	return "DAYBOOK_TEST_SCALE=" + cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01")
 }
 
-// longPackages count as long tests as a whole. They hold only tests and are slow to compile. In the first three, nearly
+// longPackages count as long tests as a whole. They hold only tests and are slow to compile. In the first four, nearly
 // every test starts an App.
 var longPackages = []string{
+	modulePath + "/internal/checks/choices",
 	modulePath + "/internal/checks/e2e",
 	modulePath + "/internal/checks/operations",
 	modulePath + "/internal/checks/tenants",

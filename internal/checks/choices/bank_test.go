@@ -1,0 +1,260 @@
+package choices_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// program is what a choice can change. The zero value is a default App.
+type program struct {
+	daybook.Config
+	inlineView      bool // the view of balances is inline
+	unrelatedView   bool // an inline view folds events that never occur
+	inlineHandler   bool // an inline handler copies each deposit
+	poolHook        bool
+	wrappedStore    bool // the accounts have an undeclared wrapper
+	keys            bool // every command has an idempotency key
+	personalField   bool // of each withdrawal
+	unexportedState bool
+	snapshots       bool
+	broker          *apptest.Recorder // receives all events
+	addedPartitions int               // between the opening of the accounts and the workload
+}
+
+func programOf(t *testing.T, chosen ...choice) program {
+	var p program
+	for _, c := range chosen {
+		c.apply(&p)
+	}
+	if p.personalField {
+		keyset := filepath.Join(t.TempDir(), "keyset.json")
+		livetest.Check(t, privacy.AddLocalKey(keyset))
+		p.Privacy.KMS = privacy.LocalKeyset(keyset)
+	}
+	return p
+}
+
+type (
+	event     interface{ change() int64 }
+	deposited struct{ Cents int64 }
+	withdrawn struct{ Cents int64 }
+	signedFor struct {
+		Cents     int64
+		Holder    string `privacy:"subject"`
+		Signature string `privacy:"personal"`
+	}
+	branchOpened struct{}
+)
+
+func (e deposited) change() int64 { return e.Cents }
+func (e withdrawn) change() int64 { return -e.Cents }
+func (e signedFor) change() int64 { return -e.Cents }
+
+// account is a row of the view, the default state of the aggregate, and the model of both.
+type account struct{ Cents, Entries int64 }
+
+func (a account) apply(e event) account { return account{a.Cents + e.change(), a.Entries + 1} }
+
+func fold[E event](a account, e projection.Event[E]) account { return a.apply(e.Payload) }
+
+// wallet is the unexported state. Its events change the map in place.
+type wallet struct{ byCurrency map[string]account }
+
+func (w wallet) apply(e event) wallet {
+	if w.byCurrency == nil {
+		w.byCurrency = map[string]account{}
+	}
+	w.byCurrency["EUR"] = w.euros().apply(e)
+	return w
+}
+
+func (w wallet) euros() account { return w.byCurrency["EUR"] }
+
+type (
+	deposit struct{ Cents int64 }
+	// transfer is sent to the account that pays.
+	transfer struct {
+		To    string
+		Cents int64
+	}
+	// payroll is a command, its event, and the state of the saga that pays each payee in a step.
+	payroll struct {
+		Payees []string
+		Cents  int64
+	}
+)
+
+const (
+	payees = 7
+	topic  = "events"
+)
+
+var errFunds = errors.New("insufficient funds")
+
+// bank is the App of a program.
+type bank struct {
+	program
+	app      *daybook.App
+	balances projection.View[string, account]
+	load     func(ctx context.Context, id string) (account, error)
+	flush    func(context.Context) error // waits for the queued snapshots
+	// decided holds a func() by payer, which each decision of a transfer calls at its end.
+	decided sync.Map
+}
+
+func newBank(pool *pgxpool.Pool, p program) *bank {
+	b := &bank{program: p, app: daybook.New(pool, p.Config)}
+	events := eventstore.NewCatalog(eventstore.TypeOf[deposited]("account.deposited"), eventstore.TypeOf[withdrawn]("account.withdrawn"))
+	folds := []projection.Fold[string, account]{
+		projection.On(projection.ByStream, fold[deposited]),
+		projection.On(projection.ByStream, fold[withdrawn]),
+	}
+	if p.personalField {
+		events = eventstore.Join(events, eventstore.NewCatalog(eventstore.TypeOf[signedFor]("account.signed_for")))
+		folds = append(folds, projection.On(projection.ByStream, fold[signedFor]))
+	}
+	if p.unexportedState {
+		registerAccounts(b, aggregate.Define("account", wallet.apply, events), wallet.euros)
+	} else {
+		registerAccounts(b, aggregate.Define("account", account.apply, events), func(a account) account { return a })
+	}
+	registerPayroll(b.app)
+	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, Events: events, Folds: folds}
+	b.app.Project(b.balances)
+	if p.unrelatedView {
+		b.app.Project(branches())
+	}
+	if p.inlineHandler {
+		b.app.Project(receipts(events))
+	}
+	if p.broker != nil {
+		b.app.Publish(topic, p.broker)
+	}
+	return b
+}
+
+func registerAccounts[S any](b *bank, typ *aggregate.Type[S, event], accountOf func(S) account) {
+	var options []aggregate.Option
+	if b.snapshots {
+		options = append(options, b.app.Snapshots(snapshot.Every(20)))
+	}
+	credit := func(c deposit, _ S) ([]event, error) { return []event{deposited(c)}, nil }
+	store := b.app.Store()
+	var accounts *aggregate.Repository[S, event]
+	if b.wrappedStore {
+		store = &wrapper{store, b.app}
+		accounts = aggregate.NewRepository(store, typ, options...)
+		bus.HandleAddressed(b.app.Bus(), bus.TypeOf[deposit]("account.deposit"), accounts, credit)
+	} else {
+		accounts = daybook.Aggregate(b.app, typ, options...)
+		daybook.Command(b.app, "account.deposit", accounts, credit)
+	}
+	daybook.Handle(b.app, "account.transfer", func(ctx context.Context, payer string, c transfer) (bus.Reply, error) {
+		receipt, err := aggregate.Transact(ctx, store, func(w *aggregate.Work) error {
+			if meet, ok := b.decided.Load(payer); ok {
+				defer meet.(func())()
+			}
+			if err := accounts.In(w, payer).Decide(func(s S) ([]event, error) { return b.withdraw(payer, accountOf(s), c.Cents) }); err != nil {
+				return err
+			}
+			return accounts.In(w, c.To).Decide(func(s S) ([]event, error) { return credit(deposit{c.Cents}, s) })
+		}, aggregate.Refuses("insufficient_funds", errFunds))
+		return bus.Reply{Token: receipt.Token}, err
+	})
+	b.flush = accounts.Snapshots().Drain
+	b.load = func(ctx context.Context, id string) (account, error) {
+		loaded, err := accounts.Load(ctx, id)
+		return accountOf(loaded.State), err
+	}
+}
+
+func (b *bank) withdraw(payer string, a account, cents int64) ([]event, error) {
+	switch {
+	case a.Cents < cents:
+		return nil, errFunds
+	case b.personalField:
+		return []event{signedFor{Cents: cents, Holder: "holder-" + payer, Signature: "A. Lovelace"}}, nil
+	}
+	return []event{withdrawn{cents}}, nil
+}
+
+func registerPayroll(app *daybook.App) {
+	events := eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"))
+	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ payroll) int { return n + 1 }, events))
+	daybook.Command(app, "payroll.order", payrolls, func(c payroll, _ int) ([]payroll, error) { return []payroll{c}, nil })
+	process := saga.Process[payroll]{
+		Name: "payout", Version: 1, Events: events,
+		Start: saga.StartOn(func(e saga.Event[payroll]) payroll { return e.Payload }),
+	}
+	for n := range payees {
+		process.Steps = append(process.Steps, saga.Step[payroll]{
+			Name: fmt.Sprint("pay-", n), NothingToUndo: "no deposit is refused",
+			Do: saga.Send(func(p payroll) (string, deposit) { return p.Payees[n], deposit{p.Cents} }),
+		})
+	}
+	app.Sagas(saga.Define(process))
+}
+
+func branches() projection.Definition {
+	return projection.View[string, account]{
+		Name: "branches", Version: 1, Inline: true,
+		Events: eventstore.NewCatalog(eventstore.TypeOf[branchOpened]("branch.opened")),
+		Folds: []projection.Fold[string, account]{
+			projection.On(projection.ByStream, func(a account, _ projection.Event[branchOpened]) account { return a }),
+		},
+	}
+}
+
+func receipts(events *eventstore.Catalog) projection.Definition {
+	return projection.Projection{
+		Name: "receipts", Version: 1, Inline: true, Events: events, Tables: []string{"receipts"},
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "CREATE TABLE receipts (cents bigint NOT NULL)")
+			return err
+		},
+		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[deposited]) error {
+			_, err := tx.Exec(ctx, "INSERT INTO receipts VALUES ($1)", e.Payload.Cents)
+			return err
+		})},
+	}
+}
+
+// wrapper does not declare that it only observes. It forwards what tenants and personal fields need.
+type wrapper struct {
+	daybook.Store
+	app *daybook.App
+}
+
+func (w *wrapper) Tenant(ctx context.Context) (string, error) {
+	store, err := w.app.Open(ctx)
+	if err != nil {
+		return "", err
+	}
+	return store.Tenant(ctx)
+}
+
+func (w *wrapper) Erasures(ctx context.Context) (uint64, error) {
+	store, err := w.app.Open(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return store.Erasures(ctx)
+}
