@@ -186,9 +186,9 @@ func TestTypesThatSomePlacesRefuse(t *testing.T) {
 	check(f, "struct keys", field[map[Base]int]{map[Base]int{{1}: 2}}, everywhere, nil)
 	check(f, "any", field[any]{"text"}, everywhere&^outcome, nil)
 	check(f, "loss inside any", field[any]{unexported{1}}, everywhere, nil)
-	check(f, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome),
-		map[places]field[[]skipped]{everywhere: {[]skipped{{}}}})
-	check(f, "omitempty", omitted{[]int{}}, stateCopies, map[places]omitted{everywhere &^ column: {}})
+	check(f, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome|cache),
+		map[places]field[[]skipped]{everywhere &^ cache: {[]skipped{{}}}})
+	check(f, "omitempty", omitted{[]int{}}, stateCopies&^cache, map[places]omitted{everywhere &^ (column | cache): {}})
 	check(f, "Valuer", field[cents]{cents{sql.NullInt64{Int64: 5, Valid: true}}}, everywhere&^column, nil)
 	check(f, "null Valuer", field[cents]{}, everywhere&^(column|outcome), nil)
 	check(f, "URL", field[url.URL]{url.URL{Scheme: "https", User: url.User("ada"), Host: "example.com", Path: "/a b"}}, inJSON, nil)
