@@ -167,7 +167,7 @@ func (s *Store) commitOn(ctx context.Context, conn *pgxpool.Conn, plans []*plan)
 
 func (s *Store) groupBatch(plans []*plan) (*pgx.Batch, *appendsql.Group) {
 	b, g := s.newAppendBatch(false), groupOf(plans)
-	if p := plans[0]; p.tags == nil && s.sql.appends.QueueSmallGroup(b, g, &p.rows, p.at) {
+	if p := plans[0]; len(plans) == 1 && p.tags == nil && s.sql.appends.QueueSmallGroup(b, g, &p.rows, p.at) {
 		return b, g
 	}
 	members := make([]tagsql.Member, len(plans))

@@ -80,13 +80,15 @@ func TestOwnCommitsReachFollowersWithoutAQuery(t *testing.T) {
 	// Each statement must return the partition key that the stream was created with.
 	keyed := eventstore.To(newStream("keyed"), eventstore.NoStream, plain)
 	keyed.PartitionKey = "customer-2"
+	earlier := newStream("a")
 	for i, writes := range [][]eventstore.Write{
 		{keyed},
 		{eventstore.To(keyed.Stream, eventstore.Exactly(1), full, full)},
 		{eventstore.To(keyed.Stream, eventstore.Exactly(3), plain, full)},
-		{eventstore.To(newStream("other"), eventstore.NoStream, full), eventstore.To(keyed.Stream, eventstore.AnyVersion, plain)},
+		{eventstore.To(earlier, eventstore.NoStream, full), eventstore.To(keyed.Stream, eventstore.AnyVersion, plain)},
 		{eventstore.To(keyed.Stream, eventstore.Exactly(6), full, full)},
 		{eventstore.To(newStream("other"), eventstore.NoStream, full), eventstore.To(keyed.Stream, eventstore.AnyVersion, plain)},
+		{eventstore.To(keyed.Stream, eventstore.Exactly(9), full), eventstore.To(earlier, eventstore.Exactly(1), full)},
 	} {
 		if i == 4 {
 			store.GroupAlways()

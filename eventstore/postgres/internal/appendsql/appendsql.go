@@ -20,6 +20,7 @@ type Statements struct {
 	existing, create, many variants
 	small, smallGroup      smallStatements
 	group                  groupStatements
+	lone                   loneStatements
 	outcome                outcomeStatements
 }
 
@@ -37,6 +38,7 @@ func New(schema string) Statements {
 		smallGroup: newSmallStatements(x(headSmallGroupSQL("$15", "$16")+plainSmallSQL), x(headSmallGroupSQL("$16", "$17")+wholeSmallSQL)),
 		many:       variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
 		group:      newGroupStatements(schema),
+		lone:       loneStatements{x(loneLockSQL), x(loneUnkeyedSQL + loneInsertSQL), x(loneKeyedSQL + loneInsertSQL)},
 		outcome:    outcomeStatements{x(storeOutcomeAloneSQL), x(storeOutcomeOneSQL), x(storeOutcomeManySQL)},
 	}
 }

@@ -1,6 +1,7 @@
 package appendsql
 
 import (
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -20,29 +21,39 @@ WITH h AS (
 }
 
 // QueueSmallGroup is a faster [Statements.QueueGroup] for a group of one append, without tags and with the rows r. It
-// reports false and queues nothing if the append has a key, or if [Statements.Small] does not cover it.
+// covers a few events with equal metadata, for existing streams at exact versions. Otherwise it reports false, and queues
+// nothing.
 func (s *Statements) QueueSmallGroup(b *pgx.Batch, g *Group, r *Rows, at *time.Time) bool {
-	if len(g.streams) != 1 || len(g.outcomes.keys) > 0 || g.minVersions[0] != g.maxVersions[0] {
+	if len(g.newStreams) > 0 || !slices.Equal(g.minVersions, g.maxVersions) {
 		return false
+	}
+	if len(g.streams) > 1 || len(g.outcomes.keys) > 0 {
+		return s.queueLone(b, g, r, at)
 	}
 	expected := eventstore.Version(g.minVersions[0])
 	sql, args, ok := s.smallGroup.choose(r, at, expected)
 	if !ok {
 		return false
 	}
+	g.Results = []WriteResult{{Changed: true}} // unless the statement returns events
 	b.Queue(groupSettingsSQL)
-	b.Queue(sql, append(args, g.lastBefore[0], g.lastAfter[0])...).Query(func(rows pgx.Rows) error {
-		g.Results = make([]WriteResult, 1)
-		w := &g.Results[0]
-		_, err := pgx.ForEachRow(rows, []any{&w.Last, &w.Partition, &w.PartitionKey, &w.RecordedAt}, func() error {
-			w.Accepted = true
-			w.Version = expected + eventstore.Version(g.counts[0])
-			w.Positions = append(w.Positions, w.Last)
-			w.RecordedAt = w.RecordedAt.UTC()
-			return nil
-		})
-		w.Changed = !w.Accepted
-		return err
-	})
+	b.Queue(sql, append(args, g.lastBefore[0], g.lastAfter[0])...).Query(g.scanEvents)
 	return true
+}
+
+// scanEvents reads one row for each event of an accepted append.
+func (g *Group) scanEvents(rows pgx.Rows) error {
+	for i := 0; rows.Next(); i++ {
+		write := g.eventWrites[i] - 1
+		w := &g.Results[write]
+		if err := rows.Scan(&w.Last, &w.Partition, &w.PartitionKey, &w.RecordedAt); err != nil {
+			return err
+		}
+		w.Accepted = true
+		w.Changed = false
+		w.Version = eventstore.Version(g.minVersions[write] + int64(g.counts[write]))
+		w.Positions = append(w.Positions, w.Last)
+		w.RecordedAt = w.RecordedAt.UTC()
+	}
+	return rows.Err()
 }

@@ -74,7 +74,7 @@ func (s *smallStatements) choose(r *Rows, at *time.Time, expected eventstore.Ver
 		}
 		args = append(args, c.streams[0], versions, at, c.ids, c.types, c.data)
 	}
-	args = append(args, c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0])
+	args = c.appendSharedMetadata(args)
 	if r.isSingleRun() {
 		return v.whole, append(args, r.runs.topics[0]), true
 	}
@@ -84,6 +84,11 @@ func (s *smallStatements) choose(r *Rows, at *time.Time, expected eventstore.Ver
 // isSingleRun reports whether a single outbox row publishes all events.
 func (r *Rows) isSingleRun() bool {
 	return len(r.runs.topics) == 1 && r.runs.first[0] == 1 && int(r.runs.last[0]) == len(r.events.ids)
+}
+
+// appendSharedMetadata appends one value for each column that equalMetadata compares.
+func (c *columns) appendSharedMetadata(args []any) []any {
+	return append(args, c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0])
 }
 
 func (c *columns) equalMetadata() bool {
