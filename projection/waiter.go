@@ -188,6 +188,7 @@ type tokenWait struct {
 	reading        bool            // the wait is part of a read, which uses servingBuild
 	awaitRetries   bool            // wait for retrying keys instead of failing
 	checkedBlocked bool            // blocked keys have been checked at least once
+	triedInline    bool            // pollInline has been called
 
 	server *polledServer // shared with copies, as is replay
 	replay *standby.Replay

@@ -31,6 +31,9 @@ type laggard struct {
 
 // poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
 func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
+	if reached, err := q.pollInline(ctx, db); reached || err != nil {
+		return nil, err
+	}
 	rows, err := db.Query(ctx, pgsql.Expand(waitProgressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
@@ -68,6 +71,25 @@ func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
 	}
 	q.checkedBlocked = true
 	return farthest, nil
+}
+
+// pollInline tries [waitInlineSQL], at most once in a wait.
+func (q *tokenWait) pollInline(ctx context.Context, db Querier) (reached bool, _ error) {
+	if q.triedInline || len(q.projections) != 1 {
+		return false, nil
+	}
+	q.triedInline = true
+	if view, ok := q.projections[0].(anyView); !ok || !view.untyped().inline {
+		return false, nil
+	}
+	var server string
+	err := query(ctx, db, scanInto(&server), pgsql.Expand(waitInlineSQL, q.store),
+		q.names[0], q.versions[0], q.token.Epoch().String(), slices.Min(q.positions), q.want)
+	if err != nil {
+		return false, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
+	}
+	q.server.id = server
+	return server != "", nil
 }
 
 func farther(a, b *laggard) *laggard {

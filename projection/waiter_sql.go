@@ -40,6 +40,16 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
       LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
+// waitInlineSQL is a cheap form of [waitProgressSQL] for the usual wait for an inline view ($1, $2). It returns a
+// row if that version is active and has no queued event up to position $5, on a primary of the epoch $3 that has had
+// no failover since position $4.
+const waitInlineSQL = `
+SELECT ` + standby.ServerSQL + ` FROM {schema}.store s
+ WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND NOT pg_is_in_recovery() AND {schema}.wal_timeline() IN (0, s.timeline)
+   AND EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = 'inline')
+   AND EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active' AND backfilled >= target)
+   AND (SELECT min(position) <= $5 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) IS NOT TRUE`
+
 // waitHeadSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
 // because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
 // scan a table that was never analyzed.
