@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 const (
@@ -81,12 +83,40 @@ type linkedAppender struct {
 	link  *chain.Link
 }
 
-func (l linkedAppender) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+func (l linkedAppender) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
+	if l.needsPlace(writes, nil) {
+		defer leavePlace(l.store.group.Reserve(l.link), &err)
+	}
 	return l.store.append(ctx, l.link, writes)
 }
 
-func (l linkedAppender) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+func (l linkedAppender) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
+	if l.needsPlace(writes, claim.Request) {
+		defer leavePlace(l.store.group.Reserve(l.link), &err)
+	}
 	return l.store.appendOnceObserved(ctx, l.link, claim, outcome, writes)
+}
+
+// needsPlace reports whether other commands would wait while the append reads the keys of its personal values. With a
+// reserved place in the group, they decide meanwhile, and their reads of keys share a round trip.
+func (l linkedAppender) needsPlace(writes []eventstore.Write, request []byte) bool {
+	if !l.link.More || l.link.Independent {
+		return false
+	}
+	readsKeys := personal.IsEnvelope(personal.ParseRequest(request, nil).Data)
+	for _, w := range writes {
+		readsKeys = readsKeys || slices.ContainsFunc(w.Events, func(e eventstore.EventData) bool { return personal.IsMarked(e.Data) })
+	}
+	inline := l.store.cfg.Inline
+	return readsKeys && (inline == nil || !inline.Demand(writes).Handlers)
+}
+
+// leavePlace must be deferred. If the append has failed or panicked before it reached its place, nothing has verified the
+// states of its decision. The command then decides again on its own.
+func leavePlace(release func() (unused bool), err *error) {
+	if release() && !mustDecideAgain(*err) && (recover() != nil || *err != nil) {
+		*err = &chain.Rejection{}
+	}
 }
 
 // mustDecideAgain reports whether err only tells a command to decide again. Observers see that command's next append.

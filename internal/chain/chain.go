@@ -36,7 +36,7 @@ type Link struct {
 	Independent bool
 	// More is set if another command waits to follow this one, so that a group need not start yet.
 	More bool
-	// Queued is called by the appending goroutine when later appends can follow this one.
+	// Queued is called by the appending goroutine when later appends can follow this one. It may be called twice.
 	Queued func()
 }
 

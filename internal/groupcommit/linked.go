@@ -24,24 +24,7 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 	locks := slices.Concat(streams, keys)
 	q.enter(locks)
 	defer q.leave(locks)
-	c := &call[T]{item: item, weight: weight, link: link, done: make(chan struct{})}
-	solo := false
-	q.mu.Lock()
-	if ctx.Err() != nil || slices.ContainsFunc(keys, func(key uint64) bool { return q.locks[key] > 1 }) {
-		q.finish(c, false, nil)
-	} else if solo = q.isSolo(link); solo {
-		q.linked[link.Fate] = c
-		c.batch = &batch{}
-	} else {
-		q.linked[link.Fate] = c
-		q.place(c)
-		if link.More {
-			q.startWorkerSoon()
-		} else {
-			q.startWorker()
-		}
-	}
-	q.mu.Unlock()
+	c, solo := q.join(ctx, link, keys, weight, item)
 	if link.Fate.Pending() || link.Fate.Committed() {
 		link.Queued()
 	}
@@ -57,6 +40,42 @@ func (q *Queue[T]) Follow(ctx context.Context, link *chain.Link, streams, keys [
 		}
 	}
 	return c.committed, c.overtaken, c.err
+}
+
+// join queues an item, in its reserved place if it has one. If solo is set, the caller must run the call itself.
+func (q *Queue[T]) join(ctx context.Context, link *chain.Link, keys []uint64, weight int, item T) (c *call[T], solo bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	c, reserved := q.linked[link.Fate]
+	if !reserved {
+		c = &call[T]{link: link, done: make(chan struct{})}
+		q.linked[link.Fate] = c
+	}
+	c.item = item
+	c.weight = weight
+	c.reserved = false
+	switch {
+	case link.Fate.Failed(): // it has lost its reserved place
+		c.overtaken = slices.ContainsFunc(link.After, (*chain.Fate).Failed)
+		q.finish(c, false, nil)
+		return c, false
+	case ctx.Err() != nil || slices.ContainsFunc(keys, func(key uint64) bool { return q.locks[key] > 1 }):
+		q.withdraw(c)
+		return c, false
+	case reserved:
+		q.review()
+	case q.isSolo(link):
+		c.batch = &batch{}
+		return c, true
+	default:
+		q.place(c)
+	}
+	if link.More {
+		q.startWorkerSoon()
+	} else {
+		q.startWorker()
+	}
+	return c, false
 }
 
 // isSolo reports whether a call has nobody to wait for or to share with. The caller must hold mu.
@@ -96,7 +115,7 @@ func (q *Queue[T]) startWorkerSoon() {
 // place adds c to the calls that the next batch can take, or to those that must wait for a running batch. It finishes c
 // if c builds on a call that has failed or is not queued. The caller must hold mu.
 func (q *Queue[T]) place(c *call[T]) {
-	c.blocked = false
+	c.blocked = c.reserved
 	if c.link != nil {
 		for _, fate := range c.link.After {
 			switch earlier := q.linked[fate]; {

@@ -48,7 +48,7 @@ type Queue[T any] struct {
 	active    int            // the number of Do calls in progress
 	locks     map[uint64]int // the number of active calls that need each lock
 	waiting   []*call[T]
-	blocked   []*call[T]               // calls that build on a running batch
+	blocked   []*call[T]               // calls that are reserved, or build on such a call or a running batch
 	linked    map[*chain.Fate]*call[T] // the unfinished calls of Follow
 	workers   int
 	gathering bool // the timer of startWorkerSoon runs
@@ -60,6 +60,7 @@ type call[T any] struct {
 	weight    int
 	link      *chain.Link // nil for a call of Do
 	batch     *batch      // nil while waiting
+	reserved  bool        // the call has no item yet
 	blocked   bool
 	overtaken bool
 	done      chan struct{}
@@ -108,13 +109,18 @@ func (q *Queue[T]) Waiting() int {
 	return len(q.waiting) + len(q.blocked)
 }
 
-func (q *Queue[T]) enter(locks []uint64) (join bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+// makeMaps prepares a new queue. The caller must hold mu.
+func (q *Queue[T]) makeMaps() {
 	if q.locks == nil {
 		q.locks = map[uint64]int{}
 		q.linked = map[*chain.Fate]*call[T]{}
 	}
+}
+
+func (q *Queue[T]) enter(locks []uint64) (join bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.makeMaps()
 	q.active++
 	join = q.active > q.Threshold
 	for _, lock := range locks {
@@ -145,16 +151,21 @@ func (q *Queue[T]) abandon(c *call[T]) (running bool) {
 	default:
 	}
 	if c.batch == nil {
-		q.waiting = slices.DeleteFunc(q.waiting, func(other *call[T]) bool { return other == c })
-		q.blocked = slices.DeleteFunc(q.blocked, func(other *call[T]) bool { return other == c })
-		q.finish(c, false, nil)
-		q.review()
+		q.withdraw(c)
 		return false
 	}
 	if c.batch.callers--; c.batch.callers == 0 {
 		c.batch.cancel()
 	}
 	return true
+}
+
+// withdraw ends a call that is in no batch, and those that build on it. The caller must hold mu.
+func (q *Queue[T]) withdraw(c *call[T]) {
+	q.waiting = slices.DeleteFunc(q.waiting, func(other *call[T]) bool { return other == c })
+	q.blocked = slices.DeleteFunc(q.blocked, func(other *call[T]) bool { return other == c })
+	q.finish(c, false, nil)
+	q.review()
 }
 
 // startWorker starts a worker if enough calls are waiting and the limit allows it. The caller must hold mu.
