@@ -28,8 +28,6 @@ type choice struct {
 	// others.
 	off   speedups
 	cause string
-	// gap names a phase that the choice slows although the App does not say so. Its counts are not checked.
-	gap string
 	// overrides names an earlier choice that this one undoes, so that they make no pair.
 	overrides string
 	// refuses names an earlier choice beside which the App must not start. Its error must contain cause.
@@ -57,8 +55,7 @@ var choices = []choice{
 	{name: "declared wrapped store", apply: func(p *program) { p.ObserveStore = observe }},
 	{name: "tenants", apply: func(p *program) { p.Tenants = true }},
 	{name: "keys", apply: func(p *program) { p.keys = true }},
-	// Each append reads its subject's key while it holds the hot stream's queue, so few commands wait for one commit.
-	{name: "personal field", apply: func(p *program) { p.personalField = true }, gap: "hot transfers"},
+	{name: "personal field", apply: func(p *program) { p.personalField = true }},
 	{name: "unexported state", apply: func(p *program) { p.unexportedState = true }},
 	{name: "snapshots", apply: func(p *program) { p.snapshots = true }, refuses: "unexported state", cause: "byCurrency"},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
@@ -154,7 +151,7 @@ func check(t *testing.T, limits map[string]counts, chosen ...choice) {
 }
 
 func (p phase) isSlowedBy(c choice) bool {
-	return c.gap == p.name || slices.ContainsFunc(p.needs, func(s ability.Speedup) bool { return slices.Contains(c.off, s) })
+	return slices.ContainsFunc(p.needs, func(s ability.Speedup) bool { return slices.Contains(c.off, s) })
 }
 
 // wantWithin repeats a phase until each count has been within its limit.
