@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
@@ -50,8 +51,8 @@ func TestQueueAndClosingLockNoOldTablePartition(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 	defer cancel()
-	pool := smallRanges(t)
-	table := queue.NewTable("daybook")
+	pool := pgtest.New(t)
+	table := queue.Table{Schema: "daybook"}
 	enqueue := func() int64 {
 		mustExec(t, pool, insertMessageSQL, "commands", "k", []byte("x"))
 		return queryValue[int64](t, pool, `SELECT daybook.last_drawn()`)
@@ -63,7 +64,7 @@ func TestQueueAndClosingLockNoOldTablePartition(t *testing.T) {
 		livetest.Check(t, pool.SendBatch(ctx, b).Close())
 	}
 	old := enqueue()
-	mustExec(t, pool, `SELECT setval('daybook.log_position', 150), daybook.ensure_ranges(2)`)
+	mustExec(t, pool, `SELECT setval('daybook.log_position', 15000000), daybook.ensure_ranges(2)`)
 	add(enqueue())
 	store := openStore(t, pool, postgres.Config{})
 

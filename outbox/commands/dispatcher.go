@@ -156,7 +156,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	countsEveryCall := cfg.Attempts > 0
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
-		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b, table: queue.NewTable(source.Schema()),
+		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b, table: queue.Table{Schema: source.Schema()},
 		slots: make(chan struct{}, cfg.Workers+maxHung),
 		clock: newRetryClock(cfg), retryLoggedAt: map[string]time.Time{}, countsEveryCall: countsEveryCall,
 		timeline: timelineWatch{asking: make(chan struct{}, 1)},

@@ -54,7 +54,7 @@ var tableRules = map[string]tableRule{
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcome_turn outcomes ranges shapes store streams"},
+	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcome_turn outcomes shapes store streams"},
 	"internal/flow":                 {reads: "saga_commands"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},

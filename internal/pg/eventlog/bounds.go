@@ -25,10 +25,6 @@ func Bound(sql string, start int64) string {
 	return boundPlaceholder.ReplaceAllString(sql, fmt.Sprint("AND $1 >= ", start))
 }
 
-// TablePartitionSQL selects the first position of the table partition that holds position $1, and that of the next one.
-const TablePartitionSQL = `
-SELECT r.first_position, r.next_position FROM {schema}.ranges r WHERE r.first_position <= $1::bigint ORDER BY r.first_position DESC LIMIT 1`
-
 // Bounds chooses the start for [Bound] from a store's table partitions. An outdated list only gives lower bounds. The
 // zero value gives none. It is safe for concurrent use.
 type Bounds struct{ list atomic.Pointer[boundList] }

@@ -22,14 +22,7 @@ import (
 )
 
 // Table is the queue of one store.
-type Table struct {
-	Schema string
-
-	adding *addStatement // nil unless the Table comes from NewTable
-}
-
-// NewTable returns a Table for a dispatcher. Its [Table.Add] locks no old table partitions of the outbox.
-func NewTable(schema string) Table { return Table{Schema: schema, adding: new(addStatement)} }
+type Table struct{ Schema string }
 
 func (t Table) sql(sql string) string { return pgsql.Expand(sql, t.Schema) }
 

@@ -107,7 +107,7 @@ func (t Table) Add(b *pgx.Batch, by Claimant, floor int64, commands []Addition, 
 		follows = append(follows, keys[c.Key])
 		keys[c.Key] = true
 	}
-	b.Queue(t.boundAdd(b, s.positions), s.args(tenants, deadlines, running, follows, by.ID.String(), by.Lease.Microseconds(), floor)...).Query(into.collect)
+	b.Queue(t.boundAdd(s.positions), s.args(tenants, deadlines, running, follows, by.ID.String(), by.Lease.Microseconds(), floor)...).Query(into.collect)
 }
 
 // addSQL fails with a NOT NULL violation if the outbox has lost a command.
