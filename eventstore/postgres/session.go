@@ -104,20 +104,24 @@ func inspectSession(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, 
 }
 
 // restoreSessionAfterHooks keeps the store's settings when a hook of the application resets the session (RESET ALL).
+// A hook that sends nothing costs no round trip.
 func restoreSessionAfterHooks(cfg *pgxpool.Config) {
 	if prepare := pgsql.PrepareHook(cfg); prepare != nil {
 		cfg.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
-			if ok, err := prepare(ctx, conn); !ok || err != nil {
+			used := pgsql.UsedSince(conn.PgConn())
+			if ok, err := prepare(ctx, conn); !ok || err != nil || !used() {
 				return ok, err
 			}
 			err := setSession(ctx, conn)
 			return err == nil, err
 		}
-	} else if release := cfg.AfterRelease; release != nil {
+	}
+	if release := cfg.AfterRelease; release != nil {
 		cfg.AfterRelease = func(conn *pgx.Conn) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
 			defer cancel()
-			return release(conn) && setSession(ctx, conn) == nil
+			used := pgsql.UsedSince(conn.PgConn())
+			return release(conn) && (!used() || setSession(ctx, conn) == nil)
 		}
 	}
 }

@@ -87,6 +87,10 @@ func TestSettingsSurviveAHookThatResetsTheSession(t *testing.T) {
 	}
 	for name, hook := range map[string]func(*pgxpool.Config){
 		"PrepareConn": func(c *pgxpool.Config) { c.PrepareConn = reset },
+		"AfterRelease beside an idle PrepareConn": func(c *pgxpool.Config) {
+			idleHook(c)
+			c.AfterRelease = func(conn *pgx.Conn) bool { ok, _ := reset(context.Background(), conn); return ok }
+		},
 		"AfterRelease": func(c *pgxpool.Config) {
 			c.AfterRelease = func(conn *pgx.Conn) bool { ok, _ := reset(context.Background(), conn); return ok }
 		},
@@ -161,5 +165,18 @@ func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
 		if got := queryValue[string](t, pool, sessionSettingsSQL); got != "on, serializable" {
 			t.Errorf("%v: the next client has settings %s, want on, serializable", mode, got)
 		}
+	}
+}
+
+func idleHook(c *pgxpool.Config) {
+	c.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
+}
+
+func TestHookThatSendsNothingCostsNoRoundTrip(t *testing.T) {
+	t.Parallel()
+	store := openStore(t, pgtest.New(t, pgtest.WithPoolConfig(idleHook)), postgres.Config{MaxConns: 1})
+	mustExec(t, store.Pool(), "SET jit = on")
+	if got := queryValue[string](t, store.Pool(), "SHOW jit"); got != "on" {
+		t.Error("the store has sent its settings again")
 	}
 }

@@ -65,6 +65,16 @@ func watchedOf(conn *pgconn.PgConn) *watchedConn {
 	return c
 }
 
+// UsedSince returns a function that reports whether conn may have sent anything since this call.
+func UsedSince(conn *pgconn.PgConn) func() bool {
+	c := watchedOf(conn)
+	if c == nil {
+		return func() bool { return true }
+	}
+	before := c.transfers.Load()
+	return func() bool { return c.transfers.Load() != before }
+}
+
 // WaitForNotification waits for a notification on conn, which must have a [Watchdog]. After a lease without one, it
 // returns [context.DeadlineExceeded]. The caller must then ping, so that the watchdog can tell whether conn is silent.
 func WaitForNotification(ctx context.Context, conn *pgconn.PgConn) error {
