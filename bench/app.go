@@ -203,5 +203,5 @@ func appReadFigure(ctx context.Context, c *appContest) ([]figure, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []figure{newFigure("app", name, "×", againstPgx+" with an upsert", 7.3, false, divide(times[0], times[1]))}, nil
+	return []figure{newFigure("app", name, "×", againstPgx+" with an upsert", 4, false, divide(times[0], times[1]))}, nil
 }
