@@ -14,7 +14,7 @@ import (
 func TestWaitMissesNoWakeUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := new(Store)
+		s := &Store{sql: newStatements("daybook")}
 		readHead := func(head int64, meanwhile func()) {
 			got := headReading{highest: &head, safe: &head}
 			s.queueHead(newPipeline(), 0, &got)

@@ -114,9 +114,13 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 	f.start(Config{})
 	f.waitForAllCheckpoints(f.append("first", "v"))
 	_, before, _ := f.count("bytes_before")
+	reader := f.store
+	f.store = livetest.Store(t, f.pool, postgres.Config{}) // the reader's own commits would need no read
 	for range 5 {
 		f.append("a", "1", "2", "3")
-		f.waitForAllCheckpoints(f.append("b", "4"))
+		last := f.append("b", "4")
+		reader.Wake()
+		f.waitForAllCheckpoints(last)
 	}
 	if _, rows, _ := f.count("bytes_before"); rows-before != 5*4 {
 		t.Errorf("got %d rows read, want 20", rows-before)
