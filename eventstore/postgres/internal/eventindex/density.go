@@ -45,4 +45,6 @@ func (e *PageEnds) slot(position int64) *atomic.Int64 {
 func (e *PageEnds) Add(position int64) { e.slot(position).Store(position) }
 
 // Has reports whether a read after a position continues a recorded page.
-func (e *PageEnds) Has(position int64) bool { return position > 0 && e.slot(position).Load() == position }
+func (e *PageEnds) Has(position int64) bool {
+	return position > 0 && e.slot(position).Load() == position
+}
