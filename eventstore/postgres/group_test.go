@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"reflect"
 	"slices"
 	"strings"
@@ -211,18 +210,14 @@ func TestGroupOutlivesACancelledMember(t *testing.T) {
 
 func TestUnconfirmedGroupIsNotRetried(t *testing.T) {
 	t.Parallel()
-	var armed atomic.Bool
-	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
-		c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
-		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) {
-			return &commitCutConn{Conn: conn, armed: &armed}, nil
-		}
-	}))
+	var cutter commitCutter
+	pool := cutter.newPool(t)
 	g := openGated(t, pool, postgres.Config{MaxConns: 1})
 	mustAppend(t, g, firstWrite("prepared"))
-	a := g.joinAppend(t.Context(), eventstore.To(newStream("s"), eventstore.AnyVersion, newEvent("a")))
+	marked := newStream("s")
+	a := g.joinAppend(t.Context(), eventstore.To(marked, eventstore.AnyVersion, newEvent("a")))
 	b := g.joinAppend(t.Context(), firstWrite("b"))
-	armed.Store(true)
+	cutter.arm([]byte(marked.ID))
 	g.release()
 	g.want(eventstore.ErrUnconfirmed, a, b)
 	wantPayloads(t, pool, "a b prepared")

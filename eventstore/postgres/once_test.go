@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -75,12 +74,8 @@ func TestIdempotencyKeyHoldsAcrossStores(t *testing.T) {
 // The response to the commit is lost. A retry with the same call ID gets its own outcome, which is not marked Repeated.
 func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 	t.Parallel()
-	var armed atomic.Bool
-	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
-		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
-			return &commitCutConn{Conn: conn, armed: &armed}, nil
-		}
-	}))
+	var cutter commitCutter
+	pool := cutter.newPool(t)
 	for name, streams := range map[string]int{"one stream": 1, "several": 2, "no events": 0} {
 		store := openStore(t, pool, postgres.Config{MaxConns: 1})
 		newWrites := func() (writes []eventstore.Write) {
@@ -91,7 +86,7 @@ func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 		}
 		mustAppendOnce(t, store, newKey(), eventstore.Outcome{}, newWrites()...) // Prepares the statements.
 		c, writes := newKey(), newWrites()
-		armed.Store(true)
+		cutter.arm([]byte("mine"))
 		if _, err := store.AppendOnce(t.Context(), c, eventstore.Outcome{Text: "mine"}, writes...); !errors.Is(err, eventstore.ErrUnconfirmed) || eventstore.IsRetryable(err) {
 			t.Fatalf("%s: got %v, want ErrUnconfirmed", name, err)
 		}
@@ -104,7 +99,6 @@ func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 		if got := mustAppendOnce(t, store, withNewCallID(c), eventstore.Outcome{}, writes...); !got.Repeated || got.Text != "mine" {
 			t.Errorf("%s: another call: got %+v, want the first outcome, marked Repeated", name, got)
 		}
-		store.Close() // its probe of the database would take the next cut
 	}
 }
 

@@ -22,16 +22,39 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// commitCutConn, once armed, closes the connection instead of delivering the next idle ReadyForQuery message. The
-// server has then committed, but the client does not know.
+// commitCutter loses the response to one transaction. The server has then committed, but the client does not know.
+type commitCutter struct{ marker atomic.Pointer[[]byte] }
+
+// arm selects the next transaction that sends marker. The store's maintenance and probes can run at any time, and must
+// not take the cut.
+func (c *commitCutter) arm(marker []byte) { c.marker.Store(&marker) }
+
+func (c *commitCutter) newPool(t *testing.T) *pgxpool.Pool {
+	t.Helper()
+	return pgtest.New(t, pgtest.WithPoolConfig(func(cfg *pgxpool.Config) {
+		cfg.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
+			return &commitCutConn{Conn: conn, cutter: c}, nil
+		}
+	}))
+}
+
+// commitCutConn closes the connection instead of delivering the first idle ReadyForQuery message after the marker.
 type commitCutConn struct {
 	net.Conn
-	armed *atomic.Bool
+	cutter *commitCutter
+	marked atomic.Bool
+}
+
+func (c *commitCutConn) Write(p []byte) (int, error) {
+	if marker := c.cutter.marker.Load(); marker != nil && bytes.Contains(p, *marker) && c.cutter.marker.CompareAndSwap(marker, nil) {
+		c.marked.Store(true)
+	}
+	return c.Conn.Write(p)
 }
 
 func (c *commitCutConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if err == nil && bytes.HasSuffix(p[:n], []byte("Z\x00\x00\x00\x05I")) && c.armed.CompareAndSwap(true, false) {
+	if err == nil && c.marked.Load() && bytes.HasSuffix(p[:n], []byte("Z\x00\x00\x00\x05I")) {
 		return 0, errors.Join(io.ErrUnexpectedEOF, c.Conn.Close())
 	}
 	return n, err
@@ -39,12 +62,8 @@ func (c *commitCutConn) Read(p []byte) (int, error) {
 
 func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 	t.Parallel()
-	var armed atomic.Bool
-	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
-		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
-			return &commitCutConn{Conn: conn, armed: &armed}, nil
-		}
-	}))
+	var cutter commitCutter
+	pool := cutter.newPool(t)
 	for name, writes := range map[string]func() []eventstore.Write{
 		"one stream": func() []eventstore.Write {
 			return []eventstore.Write{eventstore.To(newStream("s"), eventstore.NoStream, eventWithID("1"), eventWithID("2"))}
@@ -57,7 +76,7 @@ func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 		mustAppend(t, store, writes()...) // Prepares the statements.
 		again := writes()
 		before := len(logEvents(t, store, eventstore.Position{}))
-		armed.Store(true)
+		cutter.arm([]byte(again[0].Stream.ID))
 		_, err := store.Append(t.Context(), again...)
 		if !errors.Is(err, eventstore.ErrUnconfirmed) || eventstore.IsRetryable(err) {
 			t.Fatalf("%s: got %v, want ErrUnconfirmed", name, err)
@@ -69,7 +88,6 @@ func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 		if got := len(logEvents(t, store, eventstore.Position{})); got != before+2 {
 			t.Errorf("%s: %d events, want %d", name, got, before+2)
 		}
-		store.Close() // its probe of the database would take the next cut
 	}
 }
 
