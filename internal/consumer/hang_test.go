@@ -22,8 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// hangTimeout is the Config.Timeout of tests that count hung handlers. It must be long enough for a batch to apply the
-// healthy events before the hanging one.
+// hangTimeout is the Config.Timeout of tests that count hung handlers.
 const hangTimeout = time.Second
 
 // hangingHandler blocks on certain payloads until it is released, and ignores its context.
@@ -35,6 +34,7 @@ type hangingHandler struct {
 
 func (w *world) hangOn(values ...string) *hangingHandler {
 	h := &hangingHandler{released: make(chan struct{})}
+	w.untimedInserts = true
 	w.handle = func(_ context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
 		for _, v := range values {
 			if string(e.Data) == v {

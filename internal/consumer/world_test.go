@@ -54,6 +54,8 @@ type world struct {
 	store *postgres.Store
 	// handle, if set, is called for each event after its row is inserted.
 	handle func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error
+	// untimedInserts keeps a slow database from using up Config.Timeout before handle is called.
+	untimedInserts bool
 }
 
 func newWorld(t testing.TB) *world {
@@ -87,7 +89,7 @@ func (p *worldPlan) Load(*pgx.Batch) {}
 // Apply implements [Plan].
 func (p *worldPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 	for i, e := range p.events {
-		_, err := tx.Exec(ctx, "INSERT INTO seen (position, key, value) VALUES ($1, $2, $3)", e.Position.Ordinal(), e.PartitionKey, string(e.Data))
+		err := p.w.insert(ctx, tx, e)
 		if err == nil && p.w.handle != nil {
 			err = p.w.handle(ctx, Guard(tx), e)
 		}
@@ -99,6 +101,14 @@ func (p *worldPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 		}
 	}
 	return nil
+}
+
+func (w *world) insert(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
+	if w.untimedInserts {
+		defer service.PauseTimeout(ctx)()
+	}
+	_, err := tx.Exec(ctx, "INSERT INTO seen (position, key, value) VALUES ($1, $2, $3)", e.Position.Ordinal(), e.PartitionKey, string(e.Data))
+	return err
 }
 
 // append appends one event per payload to the stream of key, and returns the last position.
