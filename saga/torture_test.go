@@ -43,8 +43,8 @@ type tortureFixture struct {
 	rand         *rand.Rand
 	nextKill     time.Time
 	nextStop     time.Time
-	killInterval time.Duration // mean time between kills
-	shares       int           // see ordersAllowed
+	startup      atomic.Int64 // the nanoseconds that the latest worker took to start
+	shares       int          // see ordersAllowed
 }
 
 // workerProcess is a worker in a child process.
@@ -68,10 +68,12 @@ func newTortureFixture(t testing.TB) *tortureFixture {
 func (w *tortureFixture) spawn(env ...string) *workerProcess {
 	w.t.Helper()
 	p := new(workerProcess)
+	began := time.Now()
 	p.Process = livetest.Spawn(w.t, livetest.Child{
 		DB: w.pool, Env: slices.Concat(w.env, env),
 		OnLine: func(line string) bool {
 			if line == readyLine {
+				w.startup.Store(int64(time.Since(began)))
 				p.up.Store(true)
 			}
 			_, _ = fmt.Fprintln(&w.logs, line)
@@ -163,6 +165,20 @@ func (w *tortureFixture) randomTimeAround(mean time.Duration) time.Time {
 	return time.Now().Add(mean/2 + time.Duration(w.rand.Int64N(int64(mean))))
 }
 
+// killInterval returns the mean time between kills. In a small test it follows the machine's current speed, because other
+// tests run beside it. If a start takes as long as the interval, each new worker dies before it can take over a lease
+// and commit.
+func (w *tortureFixture) killInterval() time.Duration {
+	if w.shares == 0 {
+		return meanKillInterval
+	}
+	return min(max(3*time.Duration(w.startup.Load()), meanKillInterval/2), 2*meanKillInterval)
+}
+
+func (w *tortureFixture) stopInterval() time.Duration {
+	return w.killInterval() * (meanStopInterval / meanKillInterval)
+}
+
 // disturb kills about one worker per second, and occasionally suspends one for longer than its lease. It spares workers
 // that are still starting, or else none would make progress on an overloaded machine.
 func (w *tortureFixture) disturb() {
@@ -185,14 +201,14 @@ func (w *tortureFixture) disturb() {
 		w.alive[i] = w.spawn()
 		w.kills++
 		active = nil
-		w.nextKill = w.randomTimeAround(w.killInterval)
+		w.nextKill = w.randomTimeAround(w.killInterval())
 	}
 	if now.After(w.nextStop) && len(active) > 1 {
 		p := w.alive[active[w.rand.IntN(len(active))]]
 		p.Suspend()
 		p.resumeAt = now.Add(stopDuration)
 		w.stops++
-		w.nextStop = w.randomTimeAround(w.killInterval * meanStopInterval / meanKillInterval)
+		w.nextStop = w.randomTimeAround(w.stopInterval())
 	}
 }
 
@@ -241,19 +257,20 @@ const (
 // so the work of a killed worker is taken over at about the rate of the kills.
 func TestTorture(t *testing.T) {
 	testscale.Long(t)
-	n, killInterval, shares := testscale.N(10_000), meanKillInterval, 0
+	n, shares := testscale.N(10_000), 0
 	if testscale.Factor() < 1 { // startup and leases do not scale down, and the run must last long enough to be disturbed
-		n, killInterval, shares = testscale.N(1_500), meanKillInterval/2, 6
+		n, shares = testscale.N(1_500), 12
 	}
 	run := func(limit time.Duration, shares int, tick func(*tortureFixture)) (w *tortureFixture, took, slowest time.Duration) {
 		t.Helper()
 		w = newTortureFixture(t)
-		w.killInterval, w.shares = killInterval, shares
+		w.shares = shares
 		for range workers {
 			w.alive = append(w.alive, w.spawn())
 		}
 		w.awaitWorkers()
-		w.nextKill, w.nextStop = w.randomTimeAround(w.killInterval), w.randomTimeAround(w.killInterval*meanStopInterval/meanKillInterval)
+		w.nextKill = w.randomTimeAround(w.killInterval())
+		w.nextStop = w.randomTimeAround(w.stopInterval())
 		took, ended := w.processOrders(n, limit, func() { tick(w) })
 		w.killAll()
 		if !ended {
@@ -264,9 +281,6 @@ func TestTorture(t *testing.T) {
 	_, baseline, baselineSlowest := run(undisturbedTimeout, 0, (*tortureFixture).checkAlive)
 	if t.Failed() {
 		return
-	}
-	if shares > 0 { // a worker must live long enough to commit a batch, which takes longer on a slow machine
-		killInterval = min(max(killInterval, baseline/6), 2*meanKillInterval)
 	}
 	w, took, slowest := run(maxSlowdown*max(baseline, minBaseline), shares, (*tortureFixture).disturb)
 	t.Logf("%d sagas: undisturbed in %v, the slowest in %v; with %d kills and %d stops in %v (%.1f times), the slowest in %v (%.1f times)", n,
