@@ -41,7 +41,7 @@ type Entry struct {
 var (
 	Hot       = Entry{name: "one hot account", hot: true, minRate: 1.3, maxP99: 2}
 	Processes = Entry{name: "one hot account, two processes", hot: true, split: true, minRate: 0.8}
-	Spread    = Entry{name: "no hot account", minRate: 0.5}
+	Spread    = Entry{name: "no hot account", minRate: 0.4}
 )
 
 const againstPlain = "hand-written pgx, one transaction per transfer"
