@@ -50,6 +50,7 @@ func (a *App) setUpStore(*wiring.Program) error {
 	a.abilities.SnapshotStores = new(ability.SnapshotStores)
 	a.abilities.Cache = ability.On(defaultCacheBytes)
 	a.abilities.Chains = ability.On(store.chains)
+	a.abilities.AwaitFinal = store.awaitFinal
 	// The bus needs the store, and the checks need the bus, so neither exists yet.
 	a.abilities.App = ability.On(ability.App{
 		Hooks:                    a.hooks,
@@ -85,6 +86,14 @@ func (l lazyStore) chains() *chain.Table {
 		return r.store.Abilities().ChainTable()
 	}
 	return nil
+}
+
+func (l lazyStore) awaitFinal(ctx context.Context, p eventstore.Position) (reached bool, _ error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return false, err
+	}
+	return s.Abilities().AwaitFinal(ctx, p)
 }
 
 type eventSeq = iter.Seq2[eventstore.RecordedEvent, error]

@@ -64,15 +64,22 @@ func (r *repository) countErasures(ctx context.Context, stream eventstore.Stream
 	if err != nil {
 		return 0, err
 	}
-	if replace(&r.erasures.removed, counts.Removed) && r.cache != nil {
-		r.cache.clear() // the removed tenant has no count any more
+	if replace(&r.erasures.removed, counts.Removed) {
+		r.evictIf(func(eventstore.StreamID, stateInfo) bool { return true }) // the removed tenant has no count any more
 	}
-	if replace(&r.erasures.last, counts.Total) && r.cache != nil {
-		r.cache.removeIf(func(stream eventstore.StreamID, state stateInfo) bool {
+	if replace(&r.erasures.last, counts.Total) {
+		r.evictIf(func(stream eventstore.StreamID, state stateInfo) bool {
 			return state.erasures != erasuresOf(counts, stream)
 		})
 	}
 	return erasuresOf(counts, stream), nil
+}
+
+func (r *repository) evictIf(stale func(eventstore.StreamID, stateInfo) bool) {
+	r.past.removeIf(stale)
+	if r.cache != nil {
+		r.cache.removeIf(stale)
+	}
 }
 
 func erasuresOf(counts personal.Erasures, stream eventstore.StreamID) uint64 {

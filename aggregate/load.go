@@ -30,9 +30,10 @@ func (l Loaded[S]) Exists() bool { return l.Version > 0 }
 type LoadOption func(*loadConfig)
 
 type loadConfig struct {
-	at     *eventstore.Version
-	asOf   *time.Time
-	replay bool
+	at       *eventstore.Version
+	asOf     *time.Time
+	position *eventstore.Position
+	replay   bool
 }
 
 // AtVersion loads the state after the event with version v, without using snapshots. Version 0 is the state before the
@@ -84,6 +85,8 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	ctx, noteLoad := r.traceForHandler(ctx)
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {
 		switch {
+		case config.position != nil:
+			return r.loadAtPosition(ctx, stream, config)
 		case config.asOf != nil:
 			return r.loadAsOf(ctx, stream, config)
 		case config.at != nil:

@@ -33,6 +33,7 @@ type repository struct {
 	periods     *periods     // nil without StartsOverAt
 	copier      *stateCopier // nil if states of this type cannot be copied; retries then reload them
 	cache       *cache       // nil without a cache
+	past        *pastStates  // nil if loads with AtPosition keep no states
 	warnOfType  func()       // nil unless the type of the state rules out the default cache
 	misses      missRate
 	generations cacheGenerations
@@ -123,6 +124,7 @@ func (r *repository) setUp(store Store, typ *definition, opts []Option) {
 	if err := r.setUpCache(config.cacheBytes, uncopyable); err != nil {
 		panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
 	}
+	r.past = r.newPastStates(config.cacheBytes)
 	if config.snapshotStore != nil {
 		var err error
 		if r.snapshots, err = newSnapshots(config.snapshotStore, r.abilities, config.policy, typ, r.storeSnapshot); err != nil {

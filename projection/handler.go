@@ -224,6 +224,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	tables := handlertx.Qualify(p.h.schema, p.h.tables)
 	for _, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
+		session.Handle(part.event, p.h.inline)
 		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&part.event.EventData), Tables: tables})
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {

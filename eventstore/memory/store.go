@@ -84,6 +84,7 @@ func New(config Config) *Store {
 		s.clock = time.Now
 	}
 	s.abilities = ability.New(s)
+	s.abilities.AwaitFinal = s.awaitFinal
 	return s
 }
 
@@ -112,4 +113,9 @@ func (s *Store) Abilities() *ability.Set {
 		return nil
 	}
 	return s.abilities
+}
+
+// awaitFinal never waits, because events become visible in the order of their positions.
+func (s *Store) awaitFinal(_ context.Context, p eventstore.Position) (reached bool, _ error) {
+	return len(s.eventsAfter(eventstore.PositionAt(p.Ordinal()-1))) > 0, nil
 }

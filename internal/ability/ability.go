@@ -49,6 +49,9 @@ type Set struct {
 	// MarkSnapshots records that a category has snapshots which no App cleans, so that erasures name them. Only a
 	// PostgreSQL store has it.
 	MarkSnapshots func(ctx context.Context, category string, personal bool) error
+	// AwaitFinal waits until no more events can appear at or before p. reached is false if the log ends before p. Only
+	// Daybook's own stores have it.
+	AwaitFinal func(ctx context.Context, p eventstore.Position) (reached bool, err error)
 
 	detours  *detours
 	observer eventstore.Appender // nil unless a wrapper observes Store

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -92,7 +93,8 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 		}
 	}
 	defer consumer.Recover(&err, "inbox: the handler of ", p.in.ref.Name)
-	err = p.in.handler(tenancy.AsWorker(p.EventContext(ctx, i), tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic})
+	ctx = copies.InInbox(p.EventContext(ctx, i), p.events[i].Position)
+	err = p.in.handler(tenancy.AsWorker(ctx, tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic})
 	if errors.Is(err, sentinel.ErrDeletedElsewhere) {
 		p.in.state.dropDeleted(tenant)
 	} else if err != nil {

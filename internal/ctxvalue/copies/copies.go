@@ -5,6 +5,9 @@ package copies
 import (
 	"context"
 	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 // Recorder receives the reads of a projection's handlers. It must be safe for concurrent use.
@@ -13,7 +16,38 @@ type Recorder interface {
 	NoteStream(category string, personal bool)
 	// NoteUntraced records a read that a rebuild would not repeat, or that a wrapper may answer from its own memory.
 	NoteUntraced()
+	// Handling describes the event that is being handled.
+	Handling() Handling
 }
+
+// Handling describes the event of a handler. It is zero for a callback without an event.
+type Handling struct {
+	Position   eventstore.Position
+	RecordedAt time.Time
+	// Inline is set if the handler runs in the transaction of the event's append.
+	Inline bool
+	// Inbox is set if Position belongs to the log of a publisher.
+	Inbox bool
+}
+
+// HandlingOf returns the zero value outside a handler.
+func HandlingOf(ctx context.Context) Handling {
+	if r := From(ctx); r != nil {
+		return r.Handling()
+	}
+	return Handling{}
+}
+
+// InInbox returns the context for an inbox's handler of the message at p. Its reads are not recorded.
+func InInbox(ctx context.Context, p eventstore.Position) context.Context {
+	return With(ctx, inboxMessage{p})
+}
+
+type inboxMessage struct{ position eventstore.Position }
+
+func (inboxMessage) NoteStream(string, bool) {}
+func (inboxMessage) NoteUntraced()           {}
+func (m inboxMessage) Handling() Handling    { return Handling{Position: m.position, Inbox: true} }
 
 type key struct{}
 

@@ -6,10 +6,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -34,6 +36,9 @@ type Session struct {
 	batch  pgx.Batch
 	events []int // the event index of each queued statement
 	err    error
+
+	mu       sync.Mutex // a handler may pass its context to other goroutines
+	handling copies.Handling
 }
 
 type sessionKey struct{}
@@ -57,6 +62,20 @@ func Open(ctx context.Context, tx pgx.Tx, tag string) (*Session, context.Context
 func From(ctx context.Context) *Session {
 	s, _ := ctx.Value(sessionKey{}).(*Session)
 	return s
+}
+
+// Handle announces the event whose handlers run next.
+func (s *Session) Handle(e *eventstore.RecordedEvent, inline bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.handling = copies.Handling{Position: e.Position, RecordedAt: e.RecordedAt, Inline: inline}
+}
+
+// Handling implements [copies.Recorder].
+func (s *Session) Handling() copies.Handling {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.handling
 }
 
 // Queue adds a statement to the next round trip.
