@@ -62,7 +62,7 @@ func devCommand(s *settings) *cobra.Command {
 
 func develop(ctx context.Context, s settings, f consoleFlags, program []string) error {
 	own := s.hasExplicitDatabase()
-	url, err := s.prepareDevDatabase(ctx)
+	url, err := s.prepareDevDatabase(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -79,8 +79,9 @@ func develop(ctx context.Context, s settings, f consoleFlags, program []string) 
 	return f.open(ctx, &s, "")
 }
 
-// prepareDevDatabase returns the URL of a development database that has a store.
-func (s settings) prepareDevDatabase(ctx context.Context) (url string, err error) {
+// prepareDevDatabase returns the URL of a development database that has a store. An empty module stands for that of the
+// working directory.
+func (s settings) prepareDevDatabase(ctx context.Context, module string) (url string, err error) {
 	if len(s.shards) > 0 {
 		return "", fmt.Errorf("dev works on one database: unset %s, and run `daybook dev url --database URL` for each shard before you migrate it", shardsVariable)
 	}
@@ -89,7 +90,7 @@ func (s settings) prepareDevDatabase(ctx context.Context) (url string, err error
 		s.url = os.Getenv(pgserver.RunVariable)
 	}
 	if s.url == "" {
-		s.url, err = createModuleDatabase(ctx, s.errOut)
+		s.url, err = createModuleDatabase(ctx, s.errOut, module)
 		if err != nil {
 			return "", err
 		}
@@ -115,7 +116,7 @@ func (s settings) prepareDevDatabase(ctx context.Context) (url string, err error
 	})
 }
 
-func createModuleDatabase(ctx context.Context, out io.Writer) (string, error) {
+func createModuleDatabase(ctx context.Context, out io.Writer, module string) (string, error) {
 	install := pgserver.SystemPackages(out, pgserver.Persistent(pgserver.PersistentOptions{}))
 	server, err := pgserver.Find(ctx, append(pgserver.RunSources(), install)...)
 	if err != nil {
@@ -123,6 +124,9 @@ func createModuleDatabase(ctx context.Context, out io.Writer) (string, error) {
 	}
 	defer server.Close()
 	printLine(out, server)
+	if module != "" {
+		return pgserver.CreateDatabase(ctx, server.URL(), pgserver.DatabaseOf(module))
+	}
 	return pgserver.CreateDatabase(ctx, server.URL(), pgserver.ModuleDatabase(ctx))
 }
 
@@ -145,19 +149,46 @@ func findLocalDatabase(ctx context.Context, out io.Writer) (url string, release 
 }
 
 func devURLCommand(s *settings) *cobra.Command {
-	return withHelp(&cobra.Command{
+	var module string
+	var shared bool
+	cmd := &cobra.Command{
 		Use:   "url",
 		Short: "Print the URL of the development database",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			url, err := s.prepareDevDatabase(cmd.Context())
+			switch {
+			case cmd.Flags().Changed("module") && module == "":
+				return errors.New("--module is empty: give a module path such as example.com/shop, or leave the flag out")
+			case shared && module != "":
+				return errors.New("--module and --shared name different databases: give one of them")
+			case (shared || module != "") && (s.url != "" || os.Getenv(pgserver.RunVariable) != ""):
+				return fmt.Errorf("--module and --shared name a database of the local server: leave out --database, and unset %s", pgserver.RunVariable)
+			case shared:
+				return s.printSharedURL(cmd.Context())
+			}
+			url, err := s.prepareDevDatabase(cmd.Context(), module)
 			if err != nil {
 				return err
 			}
 			return printLine(s.out, url)
 		},
-	}, `Prepare the development database as "daybook dev" does, print its URL with the
-password, and exit. Use it for a debugger, for psql, or for DAYBOOK_DATABASE_URL.`, "dev url")
+	}
+	cmd.Flags().StringVar(&module, "module", "", "`PATH` of the Go module (default: that of the working directory)")
+	cmd.Flags().BoolVar(&shared, "shared", false, "print the local server's default database instead")
+	return withHelp(cmd, `Prepare the development database as "daybook dev" does, print its URL with the
+password, and exit. Use it for a debugger, for psql, or for DAYBOOK_DATABASE_URL.
+
+Daybook's own examples store their data in the database of --shared. The command
+neither migrates that database nor marks it for development.`, "dev url", "dev url --module example.com/shop")
+}
+
+func (s settings) printSharedURL(ctx context.Context) error {
+	url, release, err := pgserver.ForRun(ctx, s.errOut)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return printLine(s.out, url)
 }
 
 func devStopCommand(s *settings) *cobra.Command {

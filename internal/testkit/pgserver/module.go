@@ -23,14 +23,15 @@ func ModuleDatabase(ctx context.Context) string {
 	var file struct{ Module struct{ Path string } }
 	out, err := exec.CommandContext(ctx, "go", "mod", "edit", "-json").Output()
 	if err != nil || json.Unmarshal(out, &file) != nil || file.Module.Path == "" {
-		return databaseOf(persistentDatabase)
+		return DatabaseOf(persistentDatabase)
 	}
-	return databaseOf(file.Module.Path)
+	return DatabaseOf(file.Module.Path)
 }
 
 var notInName = regexp.MustCompile(`[^a-z0-9]+`)
 
-func databaseOf(module string) string {
+// DatabaseOf returns the name of the development database of the module with the given path.
+func DatabaseOf(module string) string {
 	name := notInName.ReplaceAllString(strings.ToLower(module), "_")
 	if slices.Contains([]string{persistentDatabase, "postgres", "template0", "template1"}, name) {
 		return name + "_dev"
