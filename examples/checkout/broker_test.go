@@ -7,16 +7,16 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // Orders have the same outcomes whether the dispatcher reads commands from the outbox or from the broker. The second
 // run subscribes in the middle of the topic, where the first run stopped.
 func TestOutcomesAreTheSameOverTheBroker(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s := newCLI(t)
-	rows := slices.Repeat([]string{"ann,cup,1,895,visa,DE", "bob,lamp,2,17880,visa,FR"}, 2+testscale.N(4))
+	rows := slices.Repeat([]string{"ann,cup,1,895,visa,DE", "bob,lamp,2,17880,visa,FR"}, 2+exampletest.N(4))
 	rows = append(rows, "cem,cup,1,895,declined,DE", "dan,sold-out,1,895,visa,DE", "eva,tray,1,1990,silent,DE", "fay,jar,3,3450,visa,AQ")
 	file := writeOrders(t, rows...)
 	s.mustRun(t, file)

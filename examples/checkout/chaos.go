@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 )
 
 const (
@@ -60,7 +60,7 @@ func (c *chaos) run(ctx context.Context) error {
 // runWorker runs one worker process until its lifetime has passed or ctx ends.
 func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Duration) error {
 	cmd := exec.Command(path, workCommand, c.providerURL, c.reviewWithin.String())
-	cmd.Env = append(os.Environ(), pgserver.RunVariable+"="+c.databaseURL)
+	cmd.Env = append(os.Environ(), database.Variable+"="+c.databaseURL)
 	if c.verbose {
 		cmd.Env = append(cmd.Env, verboseVariable+"=1")
 	}

@@ -14,14 +14,13 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/saga"
 )
 
 // orderCount returns the number of orders that a test places: 2,000 at full size.
 func orderCount() int {
-	if testscale.Factor() >= 1 {
+	if exampletest.Factor() >= 1 {
 		return 2000
 	}
 	return 30
@@ -63,10 +62,10 @@ func (s cli) byPosition(t *testing.T, run int) map[string]string {
 // Every order finishes, and the audit passes, whether or not workers are killed and the provider goes down. Orders in
 // which nobody races with the saga have the same outcomes.
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
-	pool := pgtest.Empty(t) // the program runs the migrations
-	s := cli{url: pgtest.URL(pool), pool: pool}
+	pool := exampletest.EmptyDatabase(t) // the program runs the migrations
+	s := cli{url: exampletest.URL(pool), pool: pool}
 	orders := orderCount()
 	first := s.mustRun(t, "-review", "2s", "-orders", strconv.Itoa(orders))
 	second := s.mustRun(t, "-chaos", "-outage", "3s", "-review", "2s", "-orders", strconv.Itoa(orders))
@@ -144,7 +143,7 @@ func checkTimeline(t *testing.T, timeline string) {
 // The next run finishes the orders of an interrupted run. Its audit finds a cent that was refunded at the provider
 // only.
 func TestResumesAfterInterrupt(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s := newCLI(t)
 	const placed = 8

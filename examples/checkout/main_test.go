@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/examples/shared/database"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // runAsProgramVariable makes the test binary run as the checkout program, so that tests can start and kill processes.
@@ -39,8 +39,8 @@ type cli struct {
 // newCLI returns a cli on a new, migrated database.
 func newCLI(t *testing.T) cli {
 	t.Helper()
-	pool := pgtest.New(t)
-	return cli{url: pgtest.URL(pool), pool: pool}
+	pool := exampletest.Database(t)
+	return cli{url: exampletest.URL(pool), pool: pool}
 }
 
 // result is the exit code and output of a run.
@@ -52,7 +52,7 @@ type result struct {
 func (s cli) command(ctx context.Context, args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
 	stdout, stderr = new(bytes.Buffer), new(bytes.Buffer)
 	cmd = exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), runAsProgramVariable+"=1", pgserver.RunVariable+"="+s.url)
+	cmd.Env = append(os.Environ(), runAsProgramVariable+"=1", database.Variable+"="+s.url)
 	// By default, a program built with the race detector sleeps for a second before it exits.
 	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	cmd.Stdout, cmd.Stderr = stdout, stderr

@@ -22,8 +22,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 )
 
 const (
@@ -40,11 +39,10 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	if err != nil {
 		return err
 	}
-	url, release, err := pgserver.ForRun(ctx, p.stderr)
+	url, err := database.Find(ctx, p.stderr)
 	if err != nil {
 		return err
 	}
-	defer release()
 	pool, err := database.Connect(ctx, url, func(c *pgxpool.Config) { c.MaxConns = max(c.MaxConns, connections) })
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -86,7 +86,7 @@ func (p *instantProvider) decide(t *testing.T, id string, decide func(order.Orde
 
 // Each fault in the saga spoils another order. The saga itself ends every instance normally, and only the audit notices.
 func TestAuditFindsASabotagedSaga(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	nothing := saga.Call(func(context.Context, checkout.Order, saga.Invocation) (struct{}, error) { return struct{}{}, nil }, nil)
 	app, p := startShop(t, func(process *saga.Process[checkout.Order]) {

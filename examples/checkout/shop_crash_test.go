@@ -23,7 +23,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
@@ -218,7 +218,7 @@ func applyTakeOut(books *audit.Books) error {
 
 // An order has the same outcome wherever a crash occurs, and stock and money balance afterwards.
 func TestCrashEverywhere(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	submitted := func(change func(*order.Basket)) order.Event {
 		b := basketOf(cups, samovar)
@@ -233,7 +233,7 @@ func TestCrashEverywhere(t *testing.T) {
 	scenarios := map[string]scenario{
 		"no carrier": {events: []order.Event{submitted(func(b *order.Basket) { b.Country = shipping.NoCarrier }), order.Approved{}}},
 	}
-	if testscale.Factor() >= 1 {
+	if exampletest.Factor() >= 1 {
 		scenarios["confirmed"] = scenario{events: []order.Event{submitted(func(*order.Basket) {})}, withPeople: true}
 		scenarios["declined"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Card = provider.CardDeclined }), order.Approved{}}}
 		scenarios["partial"] = scenario{withPeople: true, events: []order.Event{submitted(func(b *order.Basket) {

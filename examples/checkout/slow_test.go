@@ -6,12 +6,12 @@ import (
 
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // The outcomes stay the same if every charge takes longer than gatewayTimeout, as it may on a busy machine.
 func TestSlowProviderChangesNoOutcome(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s := newCLI(t)
 	if _, err := provider.Open(t.Context(), s.pool, provider.Config{}); err != nil {

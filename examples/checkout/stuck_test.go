@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/examples/checkout/provider"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // writeOrders writes a CSV file with the given rows and returns its path.
@@ -23,7 +23,7 @@ func writeOrders(t *testing.T, rows ...string) (path string) {
 
 // A stuck order has its own row in the outcome table. The program fails and explains the order.
 func TestStuckIsCounted(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s := newCLI(t)
 	if _, err := provider.Open(t.Context(), s.pool, provider.Config{}); err != nil {

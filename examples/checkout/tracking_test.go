@@ -10,12 +10,12 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/saga"
 )
 
 func TestWhereIsMyOrder(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	app, p := startShop(t, func(*saga.Process[checkout.Order]) {})
 	check := func(answers map[string]string) {

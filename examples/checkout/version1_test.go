@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -59,7 +59,7 @@ func (s cli) leaveOrder(t *testing.T, id string, earlier func(checkout.Provider)
 
 // A run finishes the orders that versions 1 to 3 of the saga left at their payments. New orders use version 4.
 func TestFinishesOrdersOfEarlierVersions(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s := newCLI(t)
 	s.leaveOrder(t, "0-0001", func(checkout.Provider) []saga.Definition { return checkout.All() })

@@ -14,8 +14,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -87,7 +86,7 @@ func (p *program) work(ctx context.Context, providerURL, review string) error {
 		_, _ = io.Copy(io.Discard, os.Stdin) // a read error also stops the worker
 		stop()
 	}()
-	pool, err := database.Connect(ctx, os.Getenv(pgserver.RunVariable), nil)
+	pool, err := database.Connect(ctx, os.Getenv(database.Variable), nil)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/internal/database"
+	"github.com/daybook-go/daybook/examples/shared/database"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/telemetry"

@@ -9,12 +9,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 func TestAccentsMayChangeTheirFormBetweenRows(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	decomposed := norm.NFD.String
@@ -32,9 +31,11 @@ func TestAccentsMayChangeTheirFormBetweenRows(t *testing.T) {
 	// An earlier release has stored the first entry with decomposed accents.
 	old := respell(readEntries(t, journalFile(t, rows[:2]...))[0], decomposed)
 	old.Description = decomposed(old.Description)
-	store := livetest.Store(t, pool, postgres.Config{})
-	_, err := book.New(store, store.Snapshots(), nil).Post(t.Context(), journal.NewKeyer().Key(old), old, book.OpeningAccounts())
-	livetest.Check(t, err)
+	store, err := postgres.New(t.Context(), pool, postgres.Config{})
+	exampletest.Check(t, err)
+	defer store.Close()
+	_, err = book.New(store, store.Snapshots(), nil).Post(t.Context(), journal.NewKeyer().Key(old), old, book.OpeningAccounts())
+	exampletest.Check(t, err)
 
 	path := journalFile(t, rows...)
 	for _, want := range []string{"3 new, 1 already imported", "already imported: 0 new"} {

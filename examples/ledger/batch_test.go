@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // oneByOne makes an import commit after each entry, for tests that interrupt it.
@@ -166,7 +166,7 @@ func TestBatchMustBePositive(t *testing.T) {
 }
 
 func TestKillInABatch(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	for point, nth := range map[string]int{atWritten: 2, atStored: 2, atCheckpointSent: 1, atBatchPartResult: 1} {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -96,10 +96,10 @@ func (h *hostilePublisher) Publish(topic string, messages ...*message.Message) e
 
 // Despite lost, duplicated and reordered messages, each entry counts once and no consumer restarts.
 func TestHostileBroker(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	path := longJournal(t)
-	for seed := range testscale.N(20) {
+	for seed := range exampletest.N(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			s, pool := newShell(t)
@@ -146,7 +146,7 @@ func (c *headCounter) Publish(topic string, messages ...*message.Message) error 
 // The relay sends at most one head message per event, however often a busy machine pauses the import.
 // outbox.TestHeadCounts checks the limits at fixed rates.
 func TestImportSendsFewHeads(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	counter, stderr := &headCounter{}, newOutput()

@@ -19,7 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // checkingTransport is an http.RoundTripper that validates each request and response against the OpenAPI document. It
@@ -185,7 +185,7 @@ func (s shell) serveChecked(t *testing.T, seen *checkingTransport) (*daemon, che
 
 // TestClientSession exercises the whole API over real HTTP, with a server process and a worker process.
 func TestClientSession(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newCheckingTransport(t)
@@ -263,7 +263,7 @@ func TestClientSession(t *testing.T) {
 
 // The server accepts asynchronous commands while no worker runs. A worker executes them when it starts.
 func TestAsyncCommands(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newCheckingTransport(t)
@@ -407,7 +407,7 @@ func waitForBlockedAppends(t *testing.T, pool *pgxpool.Pool, n int) {
 
 // While a command is running, a request with the same idempotency key gets 409 from any server process.
 func TestConcurrentDuplicateGetsInProgress(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	seen := newCheckingTransport(t)

@@ -9,13 +9,12 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
 func TestCloseKeepsBalances(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	for _, want := range samples(t) {
 		t.Run(filepath.Base(want.journal), func(t *testing.T) {
@@ -28,7 +27,7 @@ func TestCloseKeepsBalances(t *testing.T) {
 			}
 			s.mustRun(t, "import", want.journal)
 			s.mustRun(t, "close", want.before[:4])
-			if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.streams WHERE stream_id LIKE 'account-%' AND truncated_before <> version"); n > 0 {
+			if n := exampletest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.streams WHERE stream_id LIKE 'account-%' AND truncated_before <> version"); n > 0 {
 				t.Errorf("%d accounts have not started a new period", n)
 			}
 			if out := s.mustRun(t, "import", want.journal); !strings.Contains(out, "already imported: 0 new") {
@@ -36,7 +35,7 @@ func TestCloseKeepsBalances(t *testing.T) {
 			}
 			check()
 			p := program{stderr: io.Discard, databaseURL: s.url}
-			livetest.Check(t, p.withLedger(t.Context(), mode{reports: fromStream}, func(ctx context.Context, _ *ledger) error {
+			exampletest.Check(t, p.withLedger(t.Context(), mode{reports: fromStream}, func(ctx context.Context, _ *ledger) error {
 				ops := admin.New(pool, "")
 				for _, name := range []string{reports.Balances.Name, reports.Movements.Name} {
 					if err := ops.Rebuild(ctx, name); err != nil {
@@ -54,7 +53,7 @@ func TestCloseKeepsBalances(t *testing.T) {
 }
 
 func TestClosedYearRefusesPostings(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	entry := func(date, from, to string) string {
@@ -63,11 +62,11 @@ func TestClosedYearRefusesPostings(t *testing.T) {
 	s.mustRun(t, "import", entry("2020-12-31", "a", "b"))
 
 	// The first run stops at the second account.
-	livetest.Exec(t, pool, "ALTER TABLE daybook.streams ADD CONSTRAINT broken CHECK (stream_id <> 'account-b' OR truncated_before = 0)")
+	exampletest.Exec(t, pool, "ALTER TABLE daybook.streams ADD CONSTRAINT broken CHECK (stream_id <> 'account-b' OR truncated_before = 0)")
 	if r := s.run(t, "close", "2020"); r.code != 1 || !strings.Contains(r.stderr, "run the same command again") {
 		t.Errorf("got exit code %d:\n%s", r.code, r.stderr)
 	}
-	livetest.Exec(t, pool, "ALTER TABLE daybook.streams DROP CONSTRAINT broken")
+	exampletest.Exec(t, pool, "ALTER TABLE daybook.streams DROP CONSTRAINT broken")
 	for _, want := range []string{"1 accounts carried forward, 1 already closed", "0 accounts carried forward, 2 already closed"} {
 		if out := s.mustRun(t, "close", "2020"); !strings.Contains(out, want) {
 			t.Errorf("got %q, want %q", out, want)

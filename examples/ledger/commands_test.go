@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // countEvents returns the number of stored events.
@@ -20,7 +20,7 @@ func countEvents(t *testing.T, pool *pgxpool.Pool) int {
 }
 
 func TestReverse(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	path := journalFile(t,
@@ -75,7 +75,7 @@ func entryKeyPrefix(t *testing.T, s shell, account, description string) string {
 }
 
 func TestHistory(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	s.mustRun(t, "open", "--never-below-zero", "assets:cash")
@@ -101,7 +101,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestBalancesValidatesArguments(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	if out := s.mustRun(t, "balances", "-o", "csv"); out != "\"account\",\"commodity\",\"balance\"\n" {
@@ -144,7 +144,7 @@ func TestHelp(t *testing.T) {
 
 // A zero posting is accepted, and leaves no row.
 func TestZeroLeavesNoRow(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	s.mustRun(t, "import", journalFile(t,

@@ -13,12 +13,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 func TestKillAtEveryPoint(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	path := bundledSample(t).journal
 	for point, nths := range map[string][]int{
@@ -26,7 +25,7 @@ func TestKillAtEveryPoint(t *testing.T) {
 		atPublished: {3, 1, 8}, atCheckpointSent: {3, 1, 8}, atCheckpointSaved: {3, 1, 8},
 		atBatchSent: {5, 1, 20}, atBatchPartResult: {5, 1, 20}, atBatchCommitted: {5, 1, 20}, atReport: {1, 3},
 	} {
-		for _, nth := range nths[:testscale.N(len(nths))] {
+		for _, nth := range nths[:exampletest.N(len(nths))] {
 			t.Run(fmt.Sprintf("%s %d", point, nth), func(t *testing.T) {
 				t.Parallel()
 				s, pool := newShell(t)
@@ -47,12 +46,12 @@ func TestKillAtEveryPoint(t *testing.T) {
 // The kills are spread over the whole import. Each waits until a further share of the events is stored (a twentieth at
 // full scale), and then for a random delay. Some kills hit the program's start-up.
 func TestKillAtRandomPoints(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	random := newSeededRand(t)
 	path := longJournal(t)
 	total := minEventCount(t, path)
-	kills := 4 + testscale.N(16)
+	kills := 4 + exampletest.N(16)
 	s, pool := newEmptyShell(t)
 	midImport := 0
 	for killed, killsOnDatabase := 0, 0; killed < kills; {
@@ -146,27 +145,19 @@ func (s shell) runAndInterrupt(
 
 // PostgreSQL is killed at points spread over the import. The import fails each time, and resumes when it is run again.
 func TestKillPostgres(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	random := newSeededRand(t)
 	path := longJournal(t)
 	total := minEventCount(t, path)
-	server, err := pgserver.Start(t.Context(), pgserver.Options{Fsync: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	server := exampletest.StartServer(t)
 	pool, err := pgxpool.New(t.Context(), server.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pool.Close()
 	s := shell{url: server.URL()}
-	times := testscale.N(40)
+	times := exampletest.N(40)
 	for i := range times {
 		// Exclude the last twentieth, so that the import is still running at the last kill.
 		part := total * 19 / 20 / times
@@ -217,11 +208,11 @@ func newSeededRand(t *testing.T) *rand.Rand {
 // Otherwise it is the bundled journal repeated several times, so equal entries occur and must all be posted.
 func longJournal(t *testing.T) string {
 	t.Helper()
-	if os.Getenv("DAYBOOK_ACCEPTANCE_DATA") != "" && testscale.Factor() >= 1 {
+	if os.Getenv("DAYBOOK_ACCEPTANCE_DATA") != "" && exampletest.Factor() >= 1 {
 		return samples(t)[1].journal
 	}
 	rounds := 10
-	if testscale.Factor() < 1 {
+	if exampletest.Factor() < 1 {
 		rounds = 5
 	}
 	var text strings.Builder

@@ -9,12 +9,12 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // The expected values come from "hledger balance" (version 1.25) on testdata/features.journal.
 func TestImportMatchesHledger(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	const want = `account,commodity,balance
 bank,EUR,1980.50
@@ -46,7 +46,7 @@ func canonical(balances string) string {
 }
 
 func TestImportAsIs(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	split := journalFile(t, "1,2025-01-01,Split,shares,-10,ACME", "1,2025-01-01,Split,shares,30,ACME")

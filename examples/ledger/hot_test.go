@@ -7,14 +7,13 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // Two servers pay from one account until it is empty, and one of them is killed just after a commit. Its clients retry
 // on the other. Each euro is spent once.
 func TestHotAccountIsSpentExactly(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	const funds, clients, payments = 40, 8, 7 // payments per client
 	s, pool := newShell(t)
@@ -64,7 +63,7 @@ func TestHotAccountIsSpentExactly(t *testing.T) {
 
 	// No hook, inline view or wrapper of the example may keep entries from sharing a transaction.
 	round := 0
-	livetest.Eventually(t, "two entries on one account share a transaction", func() bool {
+	exampletest.Eventually(t, "two entries on one account share a transaction", func() bool {
 		round++
 		for i := range clients {
 			all.Go(func() {
@@ -72,7 +71,7 @@ func TestHotAccountIsSpentExactly(t *testing.T) {
 			})
 		}
 		all.Wait()
-		return livetest.QueryValue[bool](t, pool, `
+		return exampletest.QueryValue[bool](t, pool, `
 SELECT count(DISTINCT xmin::text) < count(*) FROM daybook.events WHERE stream_id = 'account-assets:bank' AND type = 'account.posted'`)
 	})
 }

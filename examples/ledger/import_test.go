@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // An import produces the expected balances, and a second import changes nothing. At a small scale, only the bundled
@@ -47,7 +47,7 @@ func checkImport(t *testing.T, want sample) {
 		t.Errorf("the import's output does not end with the balances\n%s", table)
 	}
 
-	if want.ordered && testscale.Factor() < 1 { // skip the slow second import of the long journal
+	if want.ordered && exampletest.Factor() < 1 { // skip the slow second import of the long journal
 		return
 	}
 	stored := countEvents(t, pool)
@@ -63,7 +63,7 @@ func checkImport(t *testing.T, want sample) {
 
 // Two processes migrate an empty database and import the same file concurrently. Each entry is posted by one of them.
 func TestConcurrentImports(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	want := bundledSample(t)
 	s, pool := newEmptyShell(t)
@@ -86,7 +86,7 @@ func TestConcurrentImports(t *testing.T) {
 }
 
 func TestStrictImportNeedsOpenAccounts(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	path := journalFile(t,
@@ -117,7 +117,7 @@ func TestStrictImportNeedsOpenAccounts(t *testing.T) {
 }
 
 func TestNeverBelowZero(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	s.mustRun(t, "open", "--never-below-zero", "assets:cash")
@@ -150,7 +150,7 @@ type badInput struct {
 }
 
 func TestBadInput(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	good := "1,2025-01-01,Start,assets:cash,10.00,EUR\n1,2025-01-01,Start,equity,-10.00,EUR\n"
 	row := "2,2025-01-02,Lunch,expenses:food,4.00,EUR\n"
@@ -204,7 +204,7 @@ func TestBadInput(t *testing.T) {
 
 // Changes of encoding or formatting do not make entries new.
 func TestReformattedJournalIsDuplicate(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	plain := readFile(t, "testdata", "journal.csv")
 	s, pool := newShell(t)

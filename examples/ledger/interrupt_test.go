@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // Ctrl-C stops an import with advice to run it again, and the next import resumes.
 func TestInterrupt(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	s, pool := newShell(t)

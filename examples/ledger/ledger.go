@@ -11,13 +11,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/internal/database"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/entry"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -78,11 +77,10 @@ func (p *program) withLedger(ctx context.Context, m mode, do func(context.Contex
 func (p *program) withApp(ctx context.Context, m mode, do func(*ledger) error) error {
 	url := p.databaseURL
 	if url == "" {
-		found, release, err := pgserver.ForRun(ctx, p.stderr)
+		found, err := database.Find(ctx, p.stderr)
 		if err != nil {
 			return err
 		}
-		defer release()
 		url = found
 	}
 	pool, err := database.Connect(ctx, url, p.configurePool)

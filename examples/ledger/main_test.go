@@ -16,8 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/examples/ledger/journal"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/examples/shared/database"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // runProgramEnv is the environment variable that makes the test binary run as the ledger program, so that tests can
@@ -51,15 +51,15 @@ type shell struct {
 // newShell returns a shell on a new database in which the event store is installed.
 func newShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
-	pool := pgtest.New(t)
-	return shell{url: pgtest.URL(pool)}, pool
+	pool := exampletest.Database(t)
+	return shell{url: exampletest.URL(pool)}, pool
 }
 
 // newEmptyShell returns a shell on a new, empty database.
 func newEmptyShell(t *testing.T) (shell, *pgxpool.Pool) {
 	t.Helper()
-	pool := pgtest.Empty(t)
-	return shell{url: pgtest.URL(pool)}, pool
+	pool := exampletest.EmptyDatabase(t)
+	return shell{url: exampletest.URL(pool)}, pool
 }
 
 // result is the exit code and output of one run. The code is -1 if a signal killed the process.
@@ -71,7 +71,7 @@ type result struct {
 func (s shell) command(ctx context.Context, args ...string) (cmd *exec.Cmd, out, stderr *bytes.Buffer) {
 	out, stderr = new(bytes.Buffer), new(bytes.Buffer)
 	cmd = exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), runProgramEnv+"=1", pgserver.RunVariable+"="+s.url)
+	cmd.Env = append(os.Environ(), runProgramEnv+"=1", database.Variable+"="+s.url)
 	// By default, the race detector sleeps for a second at exit.
 	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	cmd.Env = append(cmd.Env, s.env...)

@@ -16,8 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // entryJSON returns the JSON of an entry that moves an amount between two accounts.
@@ -28,13 +27,13 @@ func entryJSON(key, to, from, amount string) string {
 
 // One process serves requests while another updates the read models. A read always includes the write of its token.
 func TestServeAndWork(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	worker := s.work(t)
 	serving, c := s.serve(t)
 	const writers = 4
-	rounds := 3 + testscale.N(22)
+	rounds := 3 + exampletest.N(22)
 	sum, sumWithExtra := fmt.Sprintf("%d.00", rounds), fmt.Sprintf("%d.50", rounds) // each writer's total, and writer 0's after its extra post
 	first, last := make([]string, writers), make([]string, writers)
 	var all sync.WaitGroup
@@ -109,7 +108,7 @@ func TestServeAndWork(t *testing.T) {
 
 // A waiting read does not delay shutdown, and gets 503 with Retry-After.
 func TestServeStopsDuringWaitingRead(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, _ := newShell(t)
 	serving, c := s.serve(t)
@@ -127,7 +126,7 @@ func TestServeStopsDuringWaitingRead(t *testing.T) {
 
 // A post that is blocked in the database does not delay shutdown.
 func TestServeStopsDuringBlockedPost(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	serving, c := s.serve(t)
@@ -182,10 +181,10 @@ func journalFor(t *testing.T, nth int) string {
 
 // The worker is killed during an import, and the importing process takes over the relay and the projections.
 func TestKillWorker(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	for point, nths := range pipelineCrashPoints {
-		for _, nth := range nths[:testscale.N(len(nths))] {
+		for _, nth := range nths[:exampletest.N(len(nths))] {
 			t.Run(fmt.Sprintf("%s %d", point, nth), func(t *testing.T) {
 				t.Parallel()
 				path := journalFor(t, nth)
@@ -203,10 +202,10 @@ func TestKillWorker(t *testing.T) {
 
 // PostgreSQL is killed when the worker reaches each crash point. The worker survives.
 func TestKillPostgresAtEveryPoint(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	for point, nths := range pipelineCrashPoints {
-		for _, nth := range nths[:testscale.N(len(nths))] {
+		for _, nth := range nths[:exampletest.N(len(nths))] {
 			t.Run(fmt.Sprintf("%s %d", point, nth), func(t *testing.T) {
 				t.Parallel()
 				path := journalFor(t, nth)
@@ -234,17 +233,9 @@ func TestKillPostgresAtEveryPoint(t *testing.T) {
 }
 
 // newDurableServer starts a private PostgreSQL server with fsync on, for tests that kill it.
-func newDurableServer(t *testing.T) (*pgserver.Server, shell, *pgxpool.Pool) {
+func newDurableServer(t *testing.T) (*exampletest.Server, shell, *pgxpool.Pool) {
 	t.Helper()
-	server, err := pgserver.Start(t.Context(), pgserver.Options{Fsync: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	server := exampletest.StartServer(t)
 	pool, err := pgxpool.New(t.Context(), server.URL())
 	if err != nil {
 		t.Fatal(err)
@@ -255,7 +246,7 @@ func newDurableServer(t *testing.T) (*pgserver.Server, shell, *pgxpool.Pool) {
 
 // killOnRequest waits until requestFile exists and kills the server. It then removes the file, which releases the
 // requesting process, and restarts the server.
-func killOnRequest(t *testing.T, server *pgserver.Server, requestFile string) error {
+func killOnRequest(t *testing.T, server *exampletest.Server, requestFile string) error {
 	t.Helper()
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
@@ -274,7 +265,7 @@ func killOnRequest(t *testing.T, server *pgserver.Server, requestFile string) er
 }
 
 // restart restarts a killed server. It retries, because the old server's processes may linger briefly.
-func restart(t *testing.T, server *pgserver.Server) error {
+func restart(t *testing.T, server *exampletest.Server) error {
 	t.Helper()
 	ticker := time.NewTicker(200 * time.Millisecond)
 	defer ticker.Stop()
@@ -298,7 +289,7 @@ var consumerStatePattern = regexp.MustCompile(`msg="consumer (\w+)" consumer=(\S
 
 // During a database outage, the server and the worker log each state change once. Both recover afterwards.
 func TestDatabaseOutage(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	server, s, _ := newDurableServer(t)
 	worker := s.work(t)

@@ -14,13 +14,12 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/projection"
 )
 
 func TestRehearse(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	all := samples(t)
 	sample := all[len(all)-1]
@@ -64,12 +63,12 @@ func TestRehearse(t *testing.T) {
 	app := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})
 	app.Project(changed)
 	report, err := app.Rehearse(t.Context())
-	livetest.Check(t, err)
+	exampletest.Check(t, err)
 	got := map[string]bool{}
 	for _, part := range report.Parts {
 		for _, key := range part.Keys {
 			var columns []string
-			livetest.Check(t, json.Unmarshal([]byte(key), &columns))
+			exampletest.Check(t, json.Unmarshal([]byte(key), &columns))
 			got[columns[0]] = true
 		}
 	}

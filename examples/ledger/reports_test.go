@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -37,7 +37,7 @@ func TestCompare(t *testing.T) {
 
 func TestFindEntry(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t)
+	pool := exampletest.Database(t)
 	if err := projection.Install(t.Context(), pool, reports.All()...); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // longQueueWaitEnv is the environment variable that lets requests wait long in the admission queue. With the default
@@ -21,7 +21,7 @@ const longQueueWaitEnv = "LEDGER_TEST_PATIENT_QUEUE"
 // Under overload, rejected requests get Retry-After and are not executed, and health checks still succeed. A caller
 // with one request is admitted although another caller floods the server.
 func TestOverloadShedsFairly(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	s.env = []string{longQueueWaitEnv + "=1"}
@@ -97,7 +97,7 @@ func (c checkedClient) postUntilCreated(t *testing.T, key, name string) (statuse
 // The server is killed during a request, before or after the commit. The client retries on another process, and the
 // entry is stored once.
 func TestRetryAfterServeCrash(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	for _, point := range []string{atWritten, atStored} {
 		t.Run(point, func(t *testing.T) {
@@ -135,7 +135,7 @@ func TestRetryAfterServeCrash(t *testing.T) {
 
 // A worker is killed while it executes a command. Another worker finishes the operation without a second entry.
 func TestAsyncCommandSurvivesWorkerCrash(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	s, pool := newShell(t)
 	_, c := s.serveChecked(t, newCheckingTransport(t))

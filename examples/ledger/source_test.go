@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 // dumpReadModels returns the sorted rows of all read model tables as text.
@@ -61,10 +61,10 @@ func wantReadModels(t *testing.T, got, want string) {
 }
 
 func TestSourcesBuildSameReadModels(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	journals := samples(t)
-	if testscale.Factor() < 1 {
+	if exampletest.Factor() < 1 {
 		journals = journals[:1]
 	}
 	for _, want := range journals {
@@ -100,7 +100,7 @@ func TestUnknownSource(t *testing.T) {
 
 // An import is stopped repeatedly, by SIGINT or SIGKILL, and resumed with the other source each time.
 func TestSwitchSourceDuringImport(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	path := longJournal(t)
 	total := minEventCount(t, path)
@@ -110,7 +110,7 @@ func TestSwitchSourceDuringImport(t *testing.T) {
 
 	s, pool := newShell(t)
 	sources := []string{"stream", "log"}
-	changes := 4 + testscale.N(8)
+	changes := 4 + exampletest.N(8)
 	midImport := 0
 	for i := range changes {
 		end := func(p *os.Process) error { return p.Signal(os.Interrupt) }

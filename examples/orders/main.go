@@ -25,8 +25,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 )
 
 func main() {
@@ -71,11 +70,10 @@ func (p *program) command() *cobra.Command {
 func (p *program) run(cmd *cobra.Command, task func(context.Context, *shop) error) error {
 	ctx := cmd.Context()
 	if p.url == "" {
-		url, release, err := pgserver.ForRun(ctx, cmd.ErrOrStderr())
+		url, err := database.Find(ctx, cmd.ErrOrStderr())
 		if err != nil {
 			return err
 		}
-		defer release()
 		p.url = url
 	}
 	pool, err := database.Connect(ctx, p.url, nil)

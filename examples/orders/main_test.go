@@ -5,28 +5,50 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/database"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const sample = "testdata/orders.csv"
 
+// killAtVariable makes the test binary run as the program. With the value "append:2", the program kills itself at its
+// second append.
+const killAtVariable = "ORDERS_TEST_KILL_AT"
+
 func TestMain(m *testing.M) {
-	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
-		cmd := (&program{url: w.Pool.Config().ConnString(), observer: crashPoints{reach: livetest.SignalAt(w.At)}}).command()
-		cmd.SetArgs(strings.SplitN(w.Role, " ", 2))
-		return cmd.ExecuteContext(ctx)
-	})
-	os.Exit(m.Run())
+	at := os.Getenv(killAtVariable)
+	if at == "" {
+		os.Exit(m.Run())
+	}
+	cmd := (&program{observer: crashPoints{reach: killSelfAt(at)}}).command()
+	cmd.SetArgs(os.Args[1:])
+	fmt.Println("the program ended before its crash point:", cmd.Execute())
+}
+
+func killSelfAt(at string) func(point string) {
+	target, count, _ := strings.Cut(at, ":")
+	fatalVisit, _ := strconv.ParseInt(count, 10, 64)
+	var visits atomic.Int64
+	return func(point string) {
+		if point != target || visits.Add(1) < fatalVisit {
+			return
+		}
+		fmt.Println("killed at", at)
+		self, _ := os.FindProcess(os.Getpid()) // cannot fail on Unix
+		_ = self.Kill()
+		select {} // no goroutine may pass the point before the signal takes effect
+	}
 }
 
 type crashPoints struct {
@@ -50,7 +72,7 @@ type cli struct {
 
 func (c cli) try(args ...string) (string, error) {
 	var out strings.Builder
-	cmd := (&program{url: pgtest.URL(c.pool)}).command()
+	cmd := (&program{url: exampletest.URL(c.pool)}).command()
 	cmd.SetArgs(args)
 	cmd.SetOut(&out)
 	err := cmd.ExecuteContext(c.t.Context())
@@ -60,24 +82,26 @@ func (c cli) try(args ...string) (string, error) {
 func (c cli) run(args ...string) string {
 	c.t.Helper()
 	out, err := c.try(args...)
-	livetest.Check(c.t, err)
+	exampletest.Check(c.t, err)
 	return out
 }
 
-func (c cli) killAt(point, command string) {
+func (c cli) killAt(point string, args ...string) {
 	c.t.Helper()
-	p := livetest.Spawn(c.t, livetest.Child{DB: c.pool, Role: command, At: point + ":kill"})
-	p.WaitForLine("at ")
-	p.Wait()
+	cmd := exec.CommandContext(c.t.Context(), os.Args[0], args...)
+	cmd.Env = append(os.Environ(), killAtVariable+"="+point, database.Variable+"="+exampletest.URL(c.pool))
+	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "killed at "+point) {
+		c.t.Fatalf("orders %v: got %v, want a kill at %s:\n%s", args, err, point, out)
+	}
 }
 
 // checkReports compares the reports with those in the log's -expected.json file, except the entries named in omit.
 func (c cli) checkReports(log string, omit ...string) {
 	c.t.Helper()
 	data, err := os.ReadFile(strings.TrimSuffix(log, ".csv") + "-expected.json")
-	livetest.Check(c.t, err)
+	exampletest.Check(c.t, err)
 	var want map[string]any
-	livetest.Check(c.t, json.Unmarshal(data, &want))
+	exampletest.Check(c.t, json.Unmarshal(data, &want))
 	for _, state := range omit {
 		delete(want, state)
 	}
@@ -87,7 +111,7 @@ func (c cli) checkReports(log string, omit ...string) {
 			args = append(args, "--before", limit)
 		}
 		var got any
-		livetest.Check(c.t, json.Unmarshal([]byte(c.run(args...)), &got))
+		exampletest.Check(c.t, json.Unmarshal([]byte(c.run(args...)), &got))
 		if diff := cmp.Diff(want[state], got); diff != "" {
 			c.t.Errorf("%s (-want +got):\n%s", state, diff)
 		}
@@ -96,7 +120,7 @@ func (c cli) checkReports(log string, omit ...string) {
 
 func writeLog(t *testing.T, rows string) string {
 	path := filepath.Join(t.TempDir(), "log.csv")
-	livetest.Check(t, os.WriteFile(path, []byte(header+rows), 0o600))
+	exampletest.Check(t, os.WriteFile(path, []byte(header+rows), 0o600))
 	return path
 }
 
@@ -108,18 +132,18 @@ func wantText(t *testing.T, got any, want string) {
 }
 
 func TestImportIsIdempotent(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
-	c := cli{t, pgtest.New(t)}
+	c := cli{t, exampletest.Database(t)}
 	wantText(t, c.run("import", sample), "200 rows imported, 0 already present")
 	wantText(t, c.run("import", sample), "0 rows imported, 200 already present")
 	c.checkReports(sample)
 }
 
 func TestSecondFileWithTheSameEventIDs(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
-	c := cli{t, pgtest.New(t)}
+	c := cli{t, exampletest.Database(t)}
 	c.run("import", writeLog(t, placed+"2,payment reminder,2025-03-02 09:00:00Z,,7,,\n"))
 	otherPrice := strings.Replace(placed, "1250.5", "3", 1)
 	for row, want := range map[string]string{
@@ -141,23 +165,23 @@ func TestSecondFileWithTheSameEventIDs(t *testing.T) {
 }
 
 func TestReportsSurviveKillsAndRebuild(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	log := sample
-	if testscale.Factor() >= 1 {
+	if exampletest.Factor() >= 1 {
 		log = largestLog()
 	}
 	t.Log("importing", log)
-	c := cli{t, pgtest.New(t)}
-	c.killAt("append:2", "import "+log)
+	c := cli{t, exampletest.Database(t)}
+	c.killAt("append:2", "import", log)
 	wantText(t, c.run("import", log), fmt.Sprintf(", %d already present", 2*batchSize))
 	c.checkReports(log)
 	revenue, _ := sumByDay(t, log)
 	c.checkRevenue(revenue)
 	c.killAt("replay:1", "rebuild")
 	c.checkReports(log)
-	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_orders_v1 SET price = 0; DELETE FROM readmodels.sales_activity_v1")
-	livetest.Exec(t, c.pool, "UPDATE readmodels.sales_revenue SET value = 0")
+	exampletest.Exec(t, c.pool, "UPDATE readmodels.sales_orders_v1 SET price = 0; DELETE FROM readmodels.sales_activity_v1")
+	exampletest.Exec(t, c.pool, "UPDATE readmodels.sales_revenue SET value = 0")
 	c.run("rebuild")
 	c.checkReports(log)
 	c.checkRevenue(revenue)
@@ -173,18 +197,18 @@ func largestLog() string {
 // Importing the whole acceptance log is slow under the race detector. Its first quarter is enough for the expected
 // report that uses --before.
 func TestReportOnTheStartOfTheLog(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	file, err := os.Open(largestLog())
-	livetest.Check(t, err)
+	exampletest.Check(t, err)
 	defer file.Close()
 	commands, err := readLog(file)
-	livetest.Check(t, err)
-	c := cli{t, pgtest.New(t)}
-	p := program{url: pgtest.URL(c.pool)}
+	exampletest.Check(t, err)
+	c := cli{t, exampletest.Database(t)}
+	p := program{url: exampletest.URL(c.pool)}
 	cmd := p.command()
 	cmd.SetContext(t.Context())
-	livetest.Check(t, p.run(cmd, func(ctx context.Context, s *shop) error {
+	exampletest.Check(t, p.run(cmd, func(ctx context.Context, s *shop) error {
 		_, err := s.replay(ctx, commands[:min(len(commands), 5500)])
 		return err
 	}))

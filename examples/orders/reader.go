@@ -13,7 +13,7 @@ import (
 	"github.com/govalues/decimal"
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 const (

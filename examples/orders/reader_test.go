@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const (
@@ -22,7 +22,7 @@ func TestEquivalentRowsHaveSameDigest(t *testing.T) {
 		"2,pay order,2025-03-02 09:00:00Z,,7,,\n" + placed, // newest first
 	} {
 		commands, err := readLog(strings.NewReader(header + row))
-		livetest.Check(t, err)
+		exampletest.Check(t, err)
 		// Digests are stored, so this value must not change.
 		if got := commands[0]; got.Digest != "da3e8d3a7412d0eab766b0fe185d912d" {
 			t.Errorf("%s: got %+v, which has the wrong digest", row, got)

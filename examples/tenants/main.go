@@ -18,17 +18,15 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/examples/internal/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/examples/shared/database"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	slog.SetLogLoggerLevel(slog.LevelWarn)
-	url, release, err := pgserver.ForRun(ctx, os.Stderr)
+	url, err := database.Find(ctx, os.Stderr)
 	if err == nil {
 		err = runOn(ctx, url, os.Stdout)
-		release()
 	}
 	if stop(); err != nil {
 		fmt.Fprintln(os.Stderr, "tenants:", err)

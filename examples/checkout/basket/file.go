@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 func (f *orderFile) readJSON(r io.Reader) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 // record is one line of an order in a CSV or JSON file.

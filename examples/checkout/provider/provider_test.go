@@ -13,8 +13,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/examples/checkout/provider"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const (
@@ -41,7 +40,7 @@ func newFixture(t *testing.T) *fixture {
 	shop := httptest.NewServer(http.HandlerFunc(w.receiveWebhook))
 	t.Cleanup(shop.Close)
 	var err error
-	w.Provider, err = provider.Open(t.Context(), pgtest.Empty(t), provider.Config{Webhook: shop.URL, Secret: secret, Seed: 1})
+	w.Provider, err = provider.Open(t.Context(), exampletest.EmptyDatabase(t), provider.Config{Webhook: shop.URL, Secret: secret, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +272,7 @@ func TestWebhookIsRetried(t *testing.T) {
 // A client that times out does not learn the outcome of its charge. A retry returns the outcome, unless the card is
 // silent.
 func TestNoAnswer(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	shortTimeoutClient := provider.NewClient(w.url, 50*time.Millisecond)

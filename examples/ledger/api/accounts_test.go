@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const (
@@ -16,7 +16,7 @@ const (
 )
 
 func TestAccounts(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	const body = `{"name":"assets:box a/b","neverBelowZero":true}`
@@ -49,7 +49,7 @@ func TestAccounts(t *testing.T) {
 }
 
 func TestChangeTerms(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	w.post(t, lunch).expect(t, http.StatusCreated, nil)
@@ -87,7 +87,7 @@ func TestChangeTerms(t *testing.T) {
 }
 
 func TestReversal(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	first := w.post(t, lunch)
@@ -118,7 +118,7 @@ func TestReversal(t *testing.T) {
 }
 
 func TestCallerBecomesActor(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	for _, name := range []string{"a b", "ä", strings.Repeat("a", 101)} {

@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/api"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 func TestMethodsAndPaths(t *testing.T) {
@@ -91,7 +91,7 @@ func (b brokenStore) Health(context.Context) eventstore.Health {
 
 // Internal errors are logged but not returned. Neither the log nor the response contains posted data.
 func TestFaultsHidePrivateData(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		err    error
@@ -152,7 +152,7 @@ func TestFaultsHidePrivateData(t *testing.T) {
 
 // A client aborts a real connection while it is sending the body.
 func TestTruncatedBodyStoresNothing(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	server := httptest.NewServer(w)

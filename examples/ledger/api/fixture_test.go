@@ -24,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
 	"github.com/daybook-go/daybook/examples/ledger/reports"
-	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	later "github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -43,7 +43,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &fixture{pool: pgtest.New(t), log: new(safeBuffer)}
+	w := &fixture{pool: exampletest.Database(t), log: new(safeBuffer)}
 	if err := projection.Install(t.Context(), w.pool, reports.All()...); err != nil {
 		t.Fatal(err)
 	}

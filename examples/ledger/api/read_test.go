@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
 const (
@@ -62,7 +62,7 @@ func TestAccountNamesAreEscapedInPaths(t *testing.T) {
 }
 
 func TestStaleReads(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	first := w.post(t, lunch)
@@ -96,7 +96,7 @@ func TestStaleReads(t *testing.T) {
 
 // The default wait is two seconds. The wait parameter overrides the Prefer header.
 func TestReadWaitDuration(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	posted := w.post(t, lunch)
@@ -206,7 +206,7 @@ func TestReadWithParkedKey(t *testing.T) {
 }
 
 func TestReadSeesEachPost(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	for i := range 3 {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/api"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/examples/shared/exampletest"
 	later "github.com/daybook-go/daybook/outbox/commands"
 )
 
@@ -36,7 +36,7 @@ func (w *fixture) startDispatcher(t *testing.T) {
 
 // A refusal is the same problem whether it is returned directly, replayed, or reported by an operation.
 func TestRefusalIsSameSyncAndAsync(t *testing.T) {
-	testscale.Long(t)
+	exampletest.Long(t)
 	t.Parallel()
 	w := newFixture(t)
 	w.startDispatcher(t)

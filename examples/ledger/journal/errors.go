@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 var (

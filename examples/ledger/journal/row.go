@@ -8,7 +8,7 @@ import (
 	"github.com/govalues/decimal"
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 // parseTxnidx parses a row's txnidx, which hledger always prints as a number. Requiring a number keeps the set of seen

@@ -3,7 +3,7 @@ package journal
 import (
 	"hash/maphash"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 // Limits of the rows that are buffered to resolve an ambiguous date or amount.

@@ -75,7 +75,7 @@ func TestImports(t *testing.T) {
 // checkImports returns a message for each import of p that rules.go forbids.
 func checkImports(p listedPackage) []string {
 	name := p.name()
-	faults := checkLayers(p)
+	faults := append(checkLayers(p), checkCopyable(p)...)
 	fault := func(parts ...string) {
 		faults = append(faults, display(name)+" "+strings.Join(parts, ""))
 	}
@@ -176,7 +176,7 @@ func TestCheckFindsFaults(t *testing.T) {
 	for _, p := range []listedPackage{
 		{ImportPath: strings.TrimSuffix(module, "/"), Imports: []string{"fmt"}},
 		{ImportPath: module + "eventstore", Imports: []string{"context", "github.com/google/uuid"}},
-		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/testkit/pgserver", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
+		{ImportPath: module + "examples/ledger", Imports: []string{module + "examples/shared/database", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
 		{ImportPath: module + "saga/schedule", Deps: []string{module + "saga", module + "eventstore", "github.com/adhocore/gronx"}},
 		{ImportPath: module + "eventstore", Deps: []string{module + "internal/novelty"}},
 		{ImportPath: module + "internal/novelty", Deps: []string{module + "outbox", module + "internal/backoff"}},

@@ -39,6 +39,9 @@ const shared = "shared"
 // their tests must not import it either.
 var testedWithoutApp = []string{"internal/ability", "internal/preflight", "internal/speedups", "internal/wiring"}
 
+// referenceApplications lists the examples that users copy into a module of their own, with their tests.
+var referenceApplications = []string{"examples/checkout", "examples/ledger", "examples/orders"}
+
 // neverReach lists the dependencies that a package must not have, directly or indirectly.
 var neverReach = []struct{ pkg, prefix, why string }{
 	{"eventstore", pgx, "the core is independent of PostgreSQL"},
@@ -57,6 +60,7 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
 	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
 	{"outbox", module + "eventstore/postgres", "the relay takes the log as an interface"},
+	{"examples/shared/database", module + "internal/testkit", "a copied application asks the CLI for a server, and links no launcher"},
 	{"examples/ledger/journal", pgx, "a domain compiles without PostgreSQL"},
 	{"examples/ledger/account", pgx, "a domain compiles without PostgreSQL"},
 	{"examples/ledger/entry", pgx, "a domain compiles without PostgreSQL"},

@@ -1,4 +1,4 @@
-// Package database connects the examples to PostgreSQL, directly or through a pooler such as PgBouncer.
+// Package database finds the database of an example and connects to it, directly or through a pooler such as PgBouncer.
 package database
 
 import (

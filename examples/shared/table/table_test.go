@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
-	"github.com/daybook-go/daybook/examples/internal/table"
+	"github.com/daybook-go/daybook/examples/shared/table"
 )
 
 // read returns the fields of all rows, and the line of the last row.
