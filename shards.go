@@ -14,10 +14,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/ops/history"
 	"github.com/daybook-go/daybook/internal/ops/mover"
 	"github.com/daybook-go/daybook/internal/ops/mover/carrier"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -268,6 +270,23 @@ func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) er
 		}
 	}
 	return nil
+}
+
+// ExportHistory calls [App.ExportHistory] on one shard after the other, with a directory dir/SHARD for each. If a shard
+// fails, the others are still exported, and the error names it.
+//
+// A tenant whose move is unfinished can be in the files of both shards. Rows with the same stream_id, version and part
+// are copies of each other.
+func (s *Shards) ExportHistory(ctx context.Context, dir string, version int, more ...*eventstore.Catalog) (written int, err error) {
+	if err := s.checkWiring(); err != nil {
+		return 0, err
+	}
+	if err := history.CheckArguments(dir, version, tenancy.From(ctx)); err != nil {
+		return 0, fmt.Errorf("daybook: export history: %w", err)
+	}
+	return history.EachShard(ctx, s.cluster, dir, func(shard, dir string) (int, error) {
+		return s.apps[shard].ExportHistory(ctx, dir, version, more...)
+	})
 }
 
 // Close is [App.Close] for all shards.

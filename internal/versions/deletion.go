@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -19,7 +20,7 @@ func StreamSource(category string) string { return "(" + category + " streams)" 
 
 // SawDeletedSQL is true if build v, whose row in consumers is c, may have applied an event that deletion e has removed.
 // A route may have changed the type of the messages that a build reads from a topic.
-var SawDeletedSQL = `EXISTS (SELECT FROM {schema}.deleted_events x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
+var SawDeletedSQL = `EXISTS (SELECT FROM ` + eventlog.DeletedSQL + ` x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
    AND (coalesce(v.types, '{}') = '{}' OR x.types && v.types OR ` + registry.ReadsTopicSQL("c.source") + `))`
 
 // purgedSQL is true if e removes a tenant, and [PurgeTenant] finds all its rows in the tables of a build.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ops/eventtable"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/projection"
@@ -41,6 +42,17 @@ func (w *Program) Tags(pool *pgxpool.Pool, schema string) tagadmin.Admin {
 		admin.Writers = append(admin.Writers, tagadmin.Writer{Category: r.Category, Events: r.Events})
 	}
 	return admin
+}
+
+// EventSources returns the catalogs of all aggregates, followed by more.
+func (w *Program) EventSources(more []*eventstore.Catalog) (sources []eventtable.Source) {
+	for _, r := range w.Aggregates {
+		sources = append(sources, eventtable.Source{Category: r.Category, Events: r.Events})
+	}
+	for _, events := range more {
+		sources = append(sources, eventtable.Source{Events: events})
+	}
+	return sources
 }
 
 // OpenKeys opens the privacy keys. It returns nil if they are neither needed nor configured.

@@ -54,7 +54,7 @@ var tableRules = map[string]tableRule{
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards
 	},
 	"telemetry":                     {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
-	"internal/pg/eventlog":          {reads: "events outbox outbox_topics outcome_turn outcomes shapes store streams"},
+	"internal/pg/eventlog":          {reads: "deleted_events events outbox outbox_topics outcome_turn outcomes shapes store streams"},
 	"internal/flow":                 {reads: "saga_commands"},
 	"internal/pg/tagsql":            {reads: "events store tagged_types"},
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
@@ -67,7 +67,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/livetest":     {reads: "members segments"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers deleted_events erasures outbox parked projection_checks segments subject_keys"},
+	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys"},
 	"internal/ops/rehearsal":        {reads: "stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},

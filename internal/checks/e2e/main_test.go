@@ -14,6 +14,8 @@ func TestMain(m *testing.M) {
 		switch w.Role {
 		case campusRole:
 			return runCampusChild(ctx, w)
+		case historyRole:
+			return runHistoryChild(ctx, w)
 		case "deleter":
 			return runDeleter(ctx, w)
 		}

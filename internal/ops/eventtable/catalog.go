@@ -33,13 +33,13 @@ type catalog struct {
 
 func newCatalog(sources []Source) (*catalog, error) {
 	if len(sources) == 0 {
-		return nil, errors.New("App.EventTable: there are no event types: register an aggregate, or pass a catalog")
+		return nil, errors.New("there are no event types: register an aggregate, or pass a catalog")
 	}
 	c := &catalog{types: map[string]map[string]*upcast.Type{}}
 	forms := map[string]map[string]string{} // indexed like types
 	for _, s := range sources {
 		if s.Events == nil {
-			return nil, errors.New("App.EventTable: a catalog is nil: pass the result of eventstore.NewCatalog")
+			return nil, errors.New("a catalog is nil: pass the result of eventstore.NewCatalog")
 		}
 		c.current = append(c.current, s.Events.Types()...)
 		for name, t := range upcast.Of(s.Events) {
@@ -48,7 +48,7 @@ func newCatalog(sources []Source) (*catalog, error) {
 			}
 			form := t.Name + upcast.Of(s.Events).Fingerprint(name) + describeChain(t.Chain)
 			if other, ok := forms[name][s.Category]; ok && other != form {
-				return nil, fmt.Errorf("App.EventTable: two catalogs declare event type %q differently: pass only one of them", name)
+				return nil, fmt.Errorf("two catalogs declare event type %q differently: pass only one of them", name)
 			}
 			forms[name][s.Category], c.types[name][s.Category] = form, t
 		}

@@ -40,6 +40,8 @@ var jsonbNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]{0,999})(\.[0-9]{1,1000})?
 type renderer struct {
 	fields map[reflect.Type][]field // a cache of fieldsOf
 	size   int                      // of the current event
+	// quoteLong renders a number as a string if a reader with 64-bit numbers would round it.
+	quoteLong bool
 }
 
 func newRenderer() *renderer { return &renderer{fields: map[reflect.Type][]field{}} }
@@ -62,7 +64,7 @@ func (r *renderer) render(v reflect.Value, depth int) any {
 		return r.render(reflect.ValueOf(own), depth)
 	}
 	switch kind := v.Kind(); {
-	case v.Type() == reflect.TypeFor[json.Number]() && jsonbNumber.MatchString(v.String()):
+	case v.Type() == reflect.TypeFor[json.Number]() && jsonbNumber.MatchString(v.String()) && (!r.quoteLong || fits64Bits(v.String())):
 		return json.Number(v.String())
 	case kind == reflect.String:
 		return cleanText(v.String())

@@ -1,4 +1,5 @@
-// Package eventtable implements App.EventTable, the projection that stores every event as jsonb.
+// Package eventtable implements App.EventTable, the projection that stores every event as jsonb. It also renders the
+// same rows for App.ExportHistory.
 //
 // It never decrypts, and erases personal values before it calls an upcaster. Every event gets a row, with the reason if
 // it has no payload. One version of a table writes each event type in one form, whose digest is in the table _forms.
@@ -48,7 +49,7 @@ func (t *Table) Catalog() *eventstore.Catalog { return nil }
 func (t *Table) Types() ([]string, error) {
 	c, err := t.catalog()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("App.EventTable: %w", err)
 	}
 	return c.names, nil
 }
