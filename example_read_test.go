@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // The examples for the guides on reading: views, live views and events in SQL.
@@ -167,4 +169,41 @@ func ExampleApp_EventTable() {
 	}
 	// Output:
 	// permit-17 {"Fee": 250, "District": "Harbour"}
+}
+
+// A job keeps the history files up to date. A program can also export them without running the App.
+func ExampleApp_ExportHistory() {
+	ctx := context.Background()
+	pool, drop := newDatabase() // in an application: pgxpool.New
+	defer drop()
+	dir, err := os.MkdirTemp("", "lake")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	app := daybook.New(pool, daybook.Config{})
+	defer app.Close()
+	daybook.Aggregate(app, OrderType)
+	// region nightly-history
+	app.Schedule(schedule.Job{
+		Name: "history", Cron: "30 2 * * *",
+		Run: func(ctx context.Context, _ schedule.Firing) error {
+			_, err := app.ExportHistory(ctx, dir, 1)
+			return err
+		},
+	})
+	// endregion
+	if err := app.Migrate(ctx); err != nil {
+		log.Fatal(err)
+	}
+
+	// region export-history
+	written, err := app.ExportHistory(ctx, dir, 1) // directory, version
+	// endregion
+	fmt.Println(written, err)
+	fmt.Println(app.ExportHistory(ctx, dir, 1))
+	// Output:
+	// 1 <nil>
+	// 0 <nil>
 }
