@@ -226,6 +226,9 @@ func crashInbox(s *site) (repair func()) {
 		limit = 10
 		s.awaitWarning(`Consumer stock.* has 1 dead letter.*order\.placed.*redrive`, `crash loop|no worker`)
 		s.end(inboxExits)
+		// Without a deployment, the warning about the deaths lasts for twice their interval, which the machine decides.
+		s.workers.stop()
+		s.workers = s.spawn(daybook.Workers)
 		s.run("deadletter redrive --consumer stock --yes")
 	}
 }
