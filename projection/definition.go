@@ -36,7 +36,7 @@ type Definition interface {
 	Named
 	// IsInline reports whether the projection runs in the [Inline] hook instead of a [Runner].
 	IsInline() bool
-	// Catalog returns the projection's Events field.
+	// Catalog returns the projection's Events field, joined with the catalogs that [StateOf] and [OnAll] bring.
 	Catalog() *eventstore.Catalog
 	define() (*definition, error)
 }

@@ -31,8 +31,9 @@ type Event[E any] = eventstore.Event[E]
 // maxKeys limits the rows that one event may change in one view. This bounds the memory and the locks of a batch.
 const maxKeys = 1000
 
-// Fold applies the events of one Go type to the rows of a [View]. Create one with [On] or [OnEach]. Its functions must
-// be pure, because they run again when a batch is retried or the log is replayed.
+// Fold applies the events of one Go type to the rows of a [View]. Create one with [On] or [OnEach], or those of an
+// aggregate with [StateOf] or [OnAll]. Its functions must be pure, because they run again when a batch is retried or
+// the log is replayed.
 type Fold[K comparable, S any] struct {
 	_       [0]func(K, S) // forbids comparisons, and conversions to a Fold of other types
 	untyped *untypedFold
@@ -47,6 +48,12 @@ type untypedFold struct {
 	keys func(d *decoded) any
 	// apply folds an event into a *S. key is the K that keys has returned, or nil.
 	apply func(d *decoded, key, state any)
+
+	// Only [StateOf] and [OnAll] set the remaining fields.
+	category string // the fold skips the streams of other categories
+	catalog  *eventstore.Catalog
+	isState  bool  // apply is the aggregate's evolve function
+	err      error // an argument was invalid, and no other field is set
 }
 
 // newFold returns the core of [On]. nilEvent is a nil *E, and keyFunc is the application's key function.

@@ -66,6 +66,9 @@ func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	if slices.Contains(d.types, e.Type) {
 		return nil
 	}
+	if view, ok := d.applier.(*compiled); ok && !view.filter.passes(&e) {
+		return nil
+	}
 	return upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 }
 

@@ -49,9 +49,13 @@ func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) vie
 		t.Values = append(t.Values, viewcheck.Column{Name: p.Name, Type: p.SQL, Document: p.IsDocument(), Wire: p.Transport, Cast: p.Cast})
 	}
 	seed := maphash.MakeSeed()
+	expected := c
+	if src != nil { // a rehearsal has no source, and predicts the rows that this code would store
+		expected = c.asAggregate()
+	}
 	return viewcheck.Worker{
 		Pool: pool, Source: src, Build: b, Types: c.names, Keys: c.keyKinds(), Table: t, Memory: verifyMemory,
-		NewRows: func() viewcheck.Rows { return &replayedRows{c: c, seed: seed, rows: map[rowKey]any{}} },
+		NewRows: func() viewcheck.Rows { return &replayedRows{c: expected, seed: seed, rows: map[rowKey]any{}} },
 		NewPart: func(from, to uint64, memory int) viewcheck.Part { return c.newPart(seed, from, to, memory) },
 	}
 }
@@ -113,6 +117,7 @@ func (r *replayedRows) Fold(events []eventstore.RecordedEvent) error {
 func (r *replayedRows) Len() int { return max(len(r.rows), len(r.origins)) }
 
 func (r *replayedRows) Encode(size int, f func(viewcheck.Chunk) error) error {
+	r.c.settle(r.rows)
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
 		p := viewPlan{c: r.c, keys: keys, rows: make([]row, len(keys))}
 		for i, k := range keys {
@@ -201,6 +206,10 @@ func (c *compiled) subject() viewcheck.Subject {
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {
 		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.replay, Same: c.sameState}
+		if own := c.asAggregate(); own.exact {
+			sample.ReplayExactly = own.replay
+			sample.Settle = own.settle
+		}
 		sample.Text = func(k rowKey) string { return s.Keys.Stored(k.tenant, k.key) }
 		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {
 			tenants, err := tenantsql.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
@@ -222,7 +231,7 @@ func (c *compiled) keyKinds() viewcheck.Keys {
 			kind = viewcheck.OtherKey
 		}
 		name, _ := c.catalog.TypeName(f.event)
-		keys.Add(kind, c.catalog.StoredTypes(name)...)
+		keys.AddIn(f.category, kind, c.catalog.StoredTypes(name)...)
 	}
 	return keys
 }

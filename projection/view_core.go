@@ -63,6 +63,9 @@ func (v *untypedView) table() (*mapping.Table, error) {
 	if err == nil {
 		t.Global = v.global
 	}
+	if err == nil && v.followsAggregate() {
+		err = t.KeepNanoseconds()
+	}
 	return t, err
 }
 
@@ -89,7 +92,10 @@ type compiled struct {
 	withTenants *compiled
 	decoder
 	folds  map[reflect.Type][]*untypedFold
+	filter categoryFilter
 	merges *viewcheck.MergeWatch
+	// exact leaves states unnormalized, and keepsGone ignores Gone; see [compiled.asAggregate].
+	exact, keepsGone bool
 	// keySlice and stateSlice are the types of a slice of [mapping.Key] values, and of a slice of S.
 	keySlice, stateSlice reflect.Type
 
@@ -123,12 +129,24 @@ func (v *untypedView) compile() (*compiled, error) {
 			errs = append(errs, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
 			continue
 		}
+		if f.err != nil {
+			return nil, fmt.Errorf("field Folds[%d]: %w", i, f.err)
+		}
 		c.folds[f.event] = append(c.folds[f.event], f)
 	}
-	var err error
-	c.decoder, err = newDecoder(v.events, c.folds, "Folds")
+	catalog, err := v.joinCatalogs()
+	if err == nil {
+		c.decoder, err = newDecoder(catalog, c.folds, "Folds")
+	}
 	errs = append(errs, err)
-	if c.table, err = v.table(); err == nil {
+	if errors.Join(errs...) == nil && v.followsAggregate() {
+		c.filter = newCategoryFilter(v.folds, catalog)
+	}
+	c.table, err = v.table()
+	if err == nil && v.holdsState() {
+		err = c.table.Lossy()
+	}
+	if err = v.explainState(err); err == nil {
 		_, err = c.table.Indexes(v.indexes)
 		c.storedIDs = v.global
 		c.withTenants = new(*c)
@@ -152,7 +170,7 @@ func (v *untypedView) replay(events iter.Seq2[eventstore.RecordedEvent, error], 
 		if err != nil {
 			return fmt.Errorf("projection: replay %q version %d: %w", v.name, v.version, err)
 		}
-		if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
+		if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) || !c.filter.passes(&e) {
 			continue
 		}
 		if tenant = cmp.Or(tenant, tenancy.Of(&e.EventData)); tenant != tenancy.Of(&e.EventData) && !v.global {

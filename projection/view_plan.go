@@ -143,6 +143,9 @@ func (p *viewPlan) setEvents(events []eventstore.RecordedEvent) (err error) {
 	scratch := p.c.newKeyBuffer()
 	var parts []decoded
 	for i := range events {
+		if !p.c.filter.passes(&events[i]) {
+			continue
+		}
 		parts, err = p.c.decode(parts[:0], events, i)
 		for n := 0; n < len(parts) && err == nil; n++ {
 			err = p.visit(&parts[n], n, &scratch)
@@ -166,6 +169,9 @@ func (p *viewPlan) keyAt(i int) reflect.Value {
 func (p *viewPlan) visit(d *decoded, part int, scratch *keyBuffer) (err error) {
 	defer consumer.Recover(&err, "projection: a key function of view ", p.c.view.name)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
+		if f.category != "" && f.category != d.event.Stream.Category {
+			continue
+		}
 		if f.kind == viewcheck.StreamID {
 			p.c.merges.See(d.event.Stream.Category)
 		}
@@ -314,7 +320,7 @@ func (p *viewPlan) foldEvent(steps []step) (err error) {
 	for i := range steps {
 		s := &steps[i]
 		r := &p.rows[s.key]
-		if r.lastEvent == 0 && r.existed() {
+		if r.lastEvent == 0 && r.existed() && !p.c.exact {
 			if err := r.markNormalized(p.c.table.Values); err != nil {
 				return err
 			}
@@ -322,18 +328,22 @@ func (p *viewPlan) foldEvent(steps []step) (err error) {
 		s.fold.apply(&s.decoded, s.given, r.state)
 		r.lastEvent = s.index + 1
 	}
+	// Several rows may now share the memory of the event, which only normalizing separates.
+	normalize := !p.c.exact || slices.ContainsFunc(steps, func(s step) bool { return s.key != steps[0].key })
 	for _, s := range steps {
 		r := &p.rows[s.key]
 		if r.lastEvent != s.index+1 {
 			continue
 		}
-		if err := r.normalize(p.c.table.Values); err != nil {
-			return err
+		if normalize {
+			if err := r.normalize(p.c.table.Values); err != nil {
+				return err
+			}
 		}
 		if r.steps--; r.steps == 0 {
 			r.docs = nil
 		}
-		r.gone = p.c.view.gone != nil && p.c.view.gone(r.state)
+		r.gone = p.c.view.gone != nil && !p.c.keepsGone && p.c.view.gone(r.state)
 		if r.gone {
 			valueAt(r.state).SetZero()
 		}

@@ -36,9 +36,12 @@ func In(stream string, events ...any) Events { return Events{stream, events} }
 // Fold applies the events to v in memory and returns the resulting rows.
 func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...Events) map[K]S {
 	t.Helper()
+	if _, err := projection.Inspect(v); err != nil {
+		t.Fatal(err)
+	}
 	var h history
 	for _, e := range events {
-		h.add(t, v.Events, e)
+		h.add(t, v.Catalog(), e)
 	}
 	rows, err := v.Replay(func(yield func(eventstore.RecordedEvent, error) bool) {
 		for _, e := range h.all {
@@ -77,7 +80,7 @@ func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.Vie
 // Given adds events to a stream, such as "account-ada". It accepts the same events as [In].
 func (s *Scenario[K, S]) Given(stream string, events ...any) *Scenario[K, S] {
 	s.t.Helper()
-	s.h.add(s.t, s.view.Events, In(stream, events...))
+	s.h.add(s.t, s.view.Catalog(), In(stream, events...))
 	return s
 }
 
@@ -175,9 +178,6 @@ func (h *history) add(t testing.TB, catalog *eventstore.Catalog, events Events) 
 	stream, err := eventstore.ParseStreamID(events.stream)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if catalog == nil {
-		t.Fatal("projectiontest: the view has no catalog: set Events")
 	}
 	if h.versions == nil {
 		h.versions = map[eventstore.StreamID]eventstore.Version{}

@@ -50,8 +50,8 @@ type audit struct {
 	stamp  viewStamp
 	replay *replay // nil unless one is unfinished
 	done   bool    // an expensive replay found no difference
-	// compared and different count the rows of the last finished replay.
-	compared, different int
+	// compared and different count the rows of the last finished replay. lossy counts those with Comparison.Lossy.
+	compared, different, lossy int
 	// corrections is the result of [countCorrections]. recheck is set if it has changed since a difference was found.
 	corrections int64
 	recheck     bool
@@ -167,7 +167,7 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 	}
 	a.replay = nil
 	a.recheck = false
-	a.compared, a.different = r.count()
+	a.compared, a.different, a.lossy = r.count()
 	a.done = a.different == 0 && r.read > cheapEvents
 	return nil
 }
@@ -197,10 +197,17 @@ func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool
 }
 
 func (a *audit) finding(s Subject) finding.Finding {
-	return finding.Finding{
+	f := finding.Finding{
 		Code: "view-differs-from-replay", Subject: s.Ref.Name,
 		Cause: fmt.Sprintf("projection %s: %d of %d sampled rows differ from a replay: a fold has changed or is not pure, or rows were changed by SQL",
 			s.Ref, a.different, a.compared),
 		Remedy: "raise its Version, or run `" + safetext.Command("daybook projection rebuild %s", s.Ref.Name) + "` once no older code runs",
 	}
+	if a.lossy == a.different {
+		f.Cause = fmt.Sprintf("projection %s: %d of %d sampled rows differ from the fold of their aggregate, which depends on something that a row loses "+
+			"between events: a time zone, the scale of a decimal, nil versus empty, or a state that Gone has deleted", s.Ref, a.different, a.compared)
+		f.Remedy = "run `" + safetext.Command("daybook projection verify %s", s.Ref.Name) + "` to find the columns; " +
+			"keep that detail in a field of its own or change Gone, and raise its Version"
+	}
+	return f
 }

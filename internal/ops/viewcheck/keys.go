@@ -45,18 +45,28 @@ func KindOf(key any, pkg string) KeyKind {
 }
 
 // Keys lists the kinds of keys of each stored event type.
-type Keys map[string][]KeyKind
+type Keys map[string][]foldKey
+
+// foldKey describes the key of one fold. category is empty unless the fold skips all other categories.
+type foldKey struct {
+	kind     KeyKind
+	category string
+}
 
 // Add records a kind for some stored types.
-func (k Keys) Add(kind KeyKind, types ...string) {
+func (k Keys) Add(kind KeyKind, types ...string) { k.AddIn("", kind, types...) }
+
+// AddIn is [Keys.Add] for a fold that reads only one category. An empty category means all.
+func (k Keys) AddIn(category string, kind KeyKind, types ...string) {
 	for _, t := range types {
-		k[t] = append(k[t], kind)
+		k[t] = append(k[t], foldKey{kind, category})
 	}
 }
 
 // all reports whether there are keys, and all have this kind.
 func (k Keys) all(kind KeyKind) bool {
-	return slices.Equal(slices.Compact(slices.Concat(slices.Collect(maps.Values(k))...)), []KeyKind{kind})
+	keys := slices.Concat(slices.Collect(maps.Values(k))...)
+	return len(keys) > 0 && !slices.ContainsFunc(keys, func(key foldKey) bool { return key.kind != kind })
 }
 
 // Stored returns the ID or name under which the store holds the stream that a tenant's key names.
@@ -84,13 +94,17 @@ type Sources map[string][]string
 func (k Keys) Merged(sources Sources) []string {
 	var builtIn, merged []string
 	distinct := func(categories []string) []string { return slices.Compact(slices.Sorted(slices.Values(categories))) }
-	for eventType, kinds := range k {
+	for eventType, keys := range k {
 		categories := distinct(sources[eventType])
-		if slices.Contains(kinds, StreamID) || slices.Contains(kinds, LikelyID) {
-			builtIn = append(builtIn, categories...)
-		}
-		if slices.Contains(kinds, OwnID) && len(categories) > 1 {
-			merged = append(merged, categories...)
+		for _, key := range keys {
+			switch {
+			case key.category != "":
+				builtIn = append(builtIn, key.category)
+			case key.kind == StreamID || key.kind == LikelyID:
+				builtIn = append(builtIn, categories...)
+			case key.kind == OwnID && len(categories) > 1:
+				merged = append(merged, categories...)
+			}
 		}
 	}
 	if len(distinct(builtIn)) > 1 {

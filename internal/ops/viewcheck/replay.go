@@ -220,7 +220,7 @@ func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.Rec
 }
 
 // count compares the rows of a finished replay.
-func (r *replay) count() (compared, different int) {
+func (r *replay) count() (compared, different, lossy int) {
 	for _, c := range r.sample.Compare() {
 		if c.Shared && r.reordered || slices.Contains(r.omitted, c.Key) {
 			continue
@@ -228,6 +228,9 @@ func (r *replay) count() (compared, different int) {
 		if compared++; c.Different {
 			different++
 		}
+		if c.Lossy {
+			lossy++
+		}
 	}
-	return compared, different
+	return compared, different, lossy
 }
