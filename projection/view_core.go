@@ -57,14 +57,15 @@ func valueAt(pointer any) reflect.Value { return reflect.ValueOf(pointer).Elem()
 func (v *untypedView) table() (*mapping.Table, error) {
 	state := v.stateType()
 	if state.Kind() == reflect.Pointer {
-		return nil, fmt.Errorf("state %s: is a pointer: use the value type", state)
+		return nil, v.explainState(fmt.Errorf("state %s: is a pointer: use the value type", state))
 	}
 	t, err := mapping.NewTable(cmp.Or(v.schema, defaultSchema), v.name, v.version, v.keyType(), state)
-	if err == nil {
-		t.Global = v.global
-	}
+	err = v.explainState(err)
 	if err == nil && v.followsAggregate() {
 		err = t.KeepNanoseconds()
+	}
+	if err == nil {
+		t.Global = v.global
 	}
 	return t, err
 }
@@ -144,9 +145,9 @@ func (v *untypedView) compile() (*compiled, error) {
 	}
 	c.table, err = v.table()
 	if err == nil && v.holdsState() {
-		err = c.table.Lossy()
+		err = v.explainState(c.table.Lossy())
 	}
-	if err = v.explainState(err); err == nil {
+	if err == nil {
 		_, err = c.table.Indexes(v.indexes)
 		c.storedIDs = v.global
 		c.withTenants = new(*c)
