@@ -48,8 +48,8 @@ import (
 // `db:"state,text"` declares that the stored text is the order for [View.Find].
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
-// nanoseconds. Only the changed elements of lists and maps are encoded for this. The whole row is encoded once per
-// batch.
+// nanoseconds, except with [StateOf] and [OnAll]. Only the changed elements of lists and maps are encoded for this. The
+// whole row is encoded once per batch.
 //
 // [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next
 // to an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its
@@ -63,7 +63,7 @@ type View[K comparable, S any] struct {
 	// If a fold changes and Version does not, existing rows keep the results of the old fold. An App compares a sample
 	// of the rows with a replay and reports any difference as a finding.
 	Version int
-	// Events is the catalog that contains the event types of the folds.
+	// Events is the catalog that contains the event types of the folds. [StateOf] and [OnAll] bring their own.
 	Events *eventstore.Catalog
 	// Folds lists the functions that apply events to rows. Events of other types are skipped.
 	Folds []Fold[K, S]
@@ -100,7 +100,7 @@ func (v View[K, S]) ConsumerRef() consumer.Ref { return refFor(v.StoreSchema, v.
 func (v View[K, S]) IsInline() bool { return v.Inline }
 
 // Catalog implements [Definition].
-func (v View[K, S]) Catalog() *eventstore.Catalog { return v.Events }
+func (v View[K, S]) Catalog() *eventstore.Catalog { return v.untyped().catalog() }
 
 func (v View[K, S]) define() (*definition, error) { return v.untyped().define() }
 

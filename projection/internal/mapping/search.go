@@ -110,6 +110,9 @@ func (t *Table) Columns() Columns { return slices.Concat(t.Keys, t.Values) }
 func (t *Table) column(field, name string) (int, error) {
 	var names []string
 	for i, p := range t.Columns() {
+		if p.holdsNanoseconds() {
+			continue
+		}
 		if p.Name == name {
 			return i, nil
 		}
