@@ -27,6 +27,11 @@ type Query struct {
 	After string
 	// Limit is the page size. Default 100, at most 10,000.
 	Limit int
+	// Search is text as a user has typed it. Each of its words must start a word in one of the columns of [View.Search],
+	// whatever their case and accents. Punctuation separates words, and no character is an operator. There is no ranking
+	// or stemming, and text inside a word is not found. Blank text matches every row, and other text without a word
+	// matches none. The limits are 1,000 bytes of UTF-8 without a zero byte, and 500 characters in a word.
+	Search string
 }
 
 // Range is a condition for [Query.Where] that matches the values within all of its bounds, in the order of
@@ -72,7 +77,7 @@ type Page[K comparable, S any] struct {
 // chooses a version as [View.Get] does.
 func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (_ Page[K, S], err error) {
 	var page Page[K, S]
-	page.Next, err = v.untyped().find(ctx, db, q, &page.Rows, opts)
+	page.Next, err = v.untyped().forQuery(q, v.Search).find(ctx, db, q, &page.Rows, opts)
 	return page, err
 }
 
@@ -105,24 +110,33 @@ func (v *untypedView) find(ctx context.Context, db Querier, q Query, into any, o
 		}
 		return true
 	}
-	if err := r.run(ctx, v, opts, func() (bool, error) { return v.scanRows(ctx, r, s, collect) }); err != nil {
+	read := func() (bool, error) {
+		if s.Walk != nil {
+			if found, err := v.scanRows(ctx, r, s.Walk, collect); err != nil || next != "" {
+				return found, err
+			}
+			rows.SetLen(0)
+		}
+		return v.scanRows(ctx, r, s, collect)
+	}
+	if err := r.run(ctx, v, opts, read); err != nil {
 		return "", err
 	}
 	valueAt(into).Set(rows)
 	return next, nil
 }
 
-// Count returns the number of rows that meet q.Where. It ignores the order, the cursor and the limit, so a list can pass
-// the Query of any of its pages. Options, tenants, versions and errors are those of [View.Find].
+// Count returns the number of rows that meet q.Where and q.Search. It ignores the order, the cursor and the limit, so a
+// list can pass the Query of any of its pages. Options, tenants, versions and errors are those of [View.Find].
 //
 // Count visits every matching row. It is a separate read, so it may include a write that an earlier page did not.
 func (v View[K, S]) Count(ctx context.Context, db Querier, q Query, opts ...ReadOption) (int64, error) {
-	return v.untyped().count(ctx, db, q, opts)
+	return v.untyped().forQuery(q, v.Search).count(ctx, db, q, opts)
 }
 
 func (v *untypedView) count(ctx context.Context, db Querier, q Query, opts []ReadOption) (int64, error) {
 	return v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
-		return mapping.NewCount(t, q.Where)
+		return mapping.NewCount(t, mapping.Query(q))
 	})
 }
 
@@ -137,12 +151,12 @@ func (v *untypedView) count(ctx context.Context, db Querier, q Query, opts []Rea
 // [*eventstore.InvalidError] if the column is not numeric, or if the variable cannot hold the sum exactly. After an error
 // the variable is unchanged.
 func (v View[K, S]) Sum(ctx context.Context, db Querier, q Query, column string, total any, opts ...ReadOption) error {
-	return v.untyped().sum(ctx, db, q, column, total, opts)
+	return v.untyped().forQuery(q, v.Search).sum(ctx, db, q, column, total, opts)
 }
 
 func (v *untypedView) sum(ctx context.Context, db Querier, q Query, column string, total any, opts []ReadOption) error {
 	_, err := v.total(ctx, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
-		return mapping.NewSum(t, q.Where, column, total)
+		return mapping.NewSum(t, mapping.Query(q), column, total)
 	})
 	return err
 }
@@ -164,7 +178,7 @@ func (v *untypedView) total(ctx context.Context, db Querier, opts []ReadOption, 
 			return false, err
 		}
 		sql, args := r.scope.Restrict(r.from.Quoted, total.SQL(r.from, r.guard()), total.Args)
-		err := query(ctx, r.db, total.Scan, sql, args...)
+		err := r.queryWith(ctx, total.TextPlan, total.Scan, sql, args)
 		return err == nil && total.Rows > 0, err // the guard of an emptied version gives a count of zero
 	})
 	if err != nil {

@@ -162,7 +162,7 @@ func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search
 	sql, args := r.scope.Restrict(t.Quoted, s.SQL(t, r.guard()), s.Args)
 	cells, targets := t.Columns().Cells()
 	rowType := v.rowType()
-	err = query(ctx, r.db, func(rows pgx.Rows) error {
+	err = r.queryWith(ctx, s.TextPlan, func(rows pgx.Rows) error {
 		for rows.Next() {
 			found = true
 			if err := rows.Scan(targets...); err != nil {
@@ -178,7 +178,7 @@ func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search
 			}
 		}
 		return nil
-	}, sql, args...)
+	}, sql, args)
 	return found, err
 }
 

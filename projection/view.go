@@ -80,6 +80,10 @@ type View[K comparable, S any] struct {
 	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. [Install] adds missing indexes
 	// without a new Version, and blocks writes to the view meanwhile. An index entry is limited to about 2,700 bytes.
 	Indexes [][]string
+	// Search lists the columns in which [Query.Search] looks for words. Each is stored as text or is a []string, and may
+	// belong to the key. Changing the list needs a new Version. The distinct words of a state are limited to 1,000,000
+	// bytes, and those of a key to 40,000. An event that exceeds a limit fails, as if its fold had.
+	Search []string
 	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
 	// partitions stays on one segment.
@@ -102,7 +106,9 @@ func (v View[K, S]) IsInline() bool { return v.Inline }
 // Catalog implements [Definition].
 func (v View[K, S]) Catalog() *eventstore.Catalog { return v.untyped().catalog() }
 
-func (v View[K, S]) define() (*definition, error) { return v.untyped().define() }
+func (v View[K, S]) define() (*definition, error) {
+	return v.untyped().withSearch(v.Search).define()
+}
 
 // untyped returns the core that does the work of v. Every package that names a View compiles all of its methods again,
 // so they only convert arguments and results.
@@ -128,6 +134,6 @@ func (v View[K, S]) untyped() *untypedView {
 //	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
 func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (map[K]S, error) {
 	var rows map[K]S
-	err := v.untyped().replay(events, &rows)
+	err := v.untyped().withSearch(v.Search).replay(events, &rows)
 	return rows, err
 }

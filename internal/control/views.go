@@ -6,6 +6,9 @@ import "strconv"
 // column, so that a version of one kind never serves the reads of the other.
 const PerTenantView, GlobalView = "tenant key, ", "global key, "
 
+// SearchColumn is the generated column that holds the words of a view with Search.
+const SearchColumn = "_search"
+
 // A window applies all events of a tenant in order, so a failed event blocks the whole tenant. The blocked key is
 // TenantKey(tenant), and it holds back events of every partition.
 const (

@@ -34,7 +34,10 @@ SELECT {schema}.restrict_to_tenant(t), CASE WHEN $2 THEN {schema}.confine_handle
        CASE WHEN $3::boolean IS NOT NULL THEN {schema}.confine_reads(t, $3) END
   FROM unnest($1::text[]) name, to_regclass(name) t WHERE t IS NOT NULL`, b.Store),
 		tables, b.hasHandlerTables(), ctx.Value(confineReadsKey{}))
-	return err
+	if err != nil || !b.IsView() {
+		return err
+	}
+	return b.fitNamedPolicy(ctx, tx, tables[0])
 }
 
 // RestrictAll calls [Build.RestrictToTenants] for every version and shadow of the named projections. The store must have
@@ -82,7 +85,8 @@ type TenantTable struct {
 	ConfinesReads bool
 	// Indexed is set if an index starts with the column.
 	Indexed bool
-	// UnsafeIndex is set if it has an index that PostgreSQL cannot use behind a policy, such as one on numeric.
+	// UnsafeIndex is set if it has an index that PostgreSQL cannot use behind a policy, such as one on numeric, and
+	// its policy makes an exception for that.
 	UnsafeIndex bool
 }
 
@@ -99,7 +103,7 @@ SELECT c.oid::regclass::text,
        c.relforcerowsecurity AND 'daybook_handlers' = ANY (policies),
        EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[0]
                 WHERE i.indrelid = c.oid AND i.indisvalid AND a.attname = 'tenant'),
-       {schema}.has_unsafe_index(c.oid)
+       {schema}.has_unsafe_index(c.oid) AND `+hasExceptionSQL+`
   FROM unnest($1::text[]) t JOIN pg_class c ON c.oid = to_regclass(t),
        LATERAL (SELECT ARRAY(SELECT polname FROM pg_policy WHERE polrelid = c.oid) AS policies,
                        ARRAY(SELECT tgname FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled <> 'D') AS triggers) attached`, b.Store),

@@ -125,7 +125,7 @@ func (v *View[S]) Find(ctx context.Context, db projection.Querier, q projection.
 // Count is [projection.View.Count] for the windows that q selects in [View.Find].
 func (v *View[S]) Count(ctx context.Context, db projection.Querier, q projection.Query, opts ...projection.ReadOption) (int64, error) {
 	return v.rows.total(ctx, v.reader, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
-		return mapping.NewCount(t, q.Where)
+		return mapping.NewCount(t, mapping.Query(q))
 	})
 }
 
@@ -133,7 +133,7 @@ func (v *View[S]) Count(ctx context.Context, db projection.Querier, q projection
 // includes an event several times.
 func (v *View[S]) Sum(ctx context.Context, db projection.Querier, q projection.Query, column string, total any, opts ...projection.ReadOption) error {
 	_, err := v.rows.total(ctx, v.reader, db, opts, func(t *mapping.Table) (*mapping.Total, error) {
-		return mapping.NewSum(t, q.Where, column, total)
+		return mapping.NewSum(t, mapping.Query(q), column, total)
 	})
 	return err
 }

@@ -231,7 +231,7 @@ func (o *Outcome) note(d Difference, unordered bool) {
 const storedColumnsSQL = `
 SELECT a.attname::text, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indisprimary AND a.attnum = ANY (i.indkey)),
        EXISTS (SELECT FROM unnest($2::text[], $3::text[]) c(name, type) WHERE c.name = a.attname AND to_regtype(c.type) = a.atttypid)
-  FROM pg_attribute a WHERE a.attrelid = $1::text::regclass AND a.attnum > 0 AND NOT a.attisdropped`
+  FROM pg_attribute a WHERE a.attrelid = $1::text::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''`
 
 // restrictToStored excludes the columns from the comparison that the stored table lacks, or has with another type. It
 // returns them together with the columns that only the stored table has.

@@ -22,6 +22,7 @@ type Column struct {
 	field   string       // Go name, for error messages
 	pointer bool         // the field is a pointer
 	typ     reflect.Type // the field's type, or its element type if it is a pointer
+	words   *wordLimit   // nil unless this is the last column of a searched key or state
 }
 
 // columnsOf returns the columns of t. A struct has one column per field. Any other type has one column, whose name is
@@ -168,6 +169,13 @@ func (c *Column) collect(v reflect.Value, into wire.Column) error {
 // NormalizeIn replaces the column's field in v with the value that the table would return. For a jsonb column, doc
 // remembers the field's value from the previous call, so that unchanged parts are skipped.
 func (c *Column) NormalizeIn(v reflect.Value, doc *wire.DocNode) error {
+	if err := c.normalizeField(v, doc); err != nil || c.words == nil {
+		return err
+	}
+	return c.words.check(v)
+}
+
+func (c *Column) normalizeField(v reflect.Value, doc *wire.DocNode) error {
 	field, ok := c.Field(v)
 	if !ok {
 		return nil

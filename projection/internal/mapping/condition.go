@@ -24,11 +24,14 @@ type Prefix struct{ Text string }
 // bounds has the same fields as projection.Range, so that one type converts to the other.
 type bounds struct{ Min, Above, Max, Below any }
 
-// where translates Query.Where to a WHERE clause.
-func (s *Search) where(t *Table, conditions map[string]any) (string, error) {
+func isRange(v reflect.Value) bool { return v.IsValid() && v.CanConvert(reflect.TypeFor[bounds]()) }
+
+// where translates Query.Where and Query.Search to a WHERE clause.
+func (s *Search) where(t *Table, q Query) (string, error) {
 	where := " WHERE true"
-	for _, name := range slices.Sorted(maps.Keys(conditions)) {
-		condition, err := s.condition(t, name, conditions[name])
+	s.conditions = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(q.Where)) {
+		condition, err := s.condition(t, name, q.Where[name])
 		if err != nil {
 			return "", err
 		}
@@ -36,8 +39,17 @@ func (s *Search) where(t *Table, conditions map[string]any) (string, error) {
 			condition = "x." + t.Keys[0].quoted() + " = ANY ('{}')"
 		}
 		where += " AND " + condition
+		s.conditions[name] = condition
 	}
-	return where, nil
+	if !q.HasText() {
+		return where, nil
+	}
+	s.TextPlan = CachedWithoutTenant
+	if len(q.Where) > 0 {
+		s.TextPlan = Replanned
+	}
+	matches, err := s.matches(t, q.Search)
+	return where + " AND " + matches, err
 }
 
 // condition translates one entry of Query.Where.
@@ -54,7 +66,7 @@ func (s *Search) condition(t *Table, name string, value any) (condition string, 
 	} else if prefix, ok := value.(Prefix); ok {
 		s.replan, reason = true, "has an unusable prefix"
 		condition, err = s.startsWith(c, prefix.Text)
-	} else if v.IsValid() && v.CanConvert(reflect.TypeFor[bounds]()) {
+	} else if isRange(v) {
 		s.replan, reason = true, "has an unusable range"
 		condition, err = s.within(c, v.Convert(reflect.TypeFor[bounds]()).Interface().(bounds))
 	} else {

@@ -24,7 +24,7 @@ func (t *Table) EnsureIndexes(ctx context.Context, tx pgx.Tx, declared [][]strin
 		var missing bool // IF NOT EXISTS would lock the table first
 		err := tx.QueryRow(ctx, indexMissingSQL, qualified, index.Declared || added, t.Quoted, index.ForPrefixes).Scan(&missing)
 		if err == nil && missing {
-			err = t.createIndex(ctx, tx, name, index.Columns)
+			err = t.createIndex(ctx, tx, name, index)
 		}
 		if err != nil {
 			return fmt.Errorf("create the index on (%s): %w", index.Columns, err)
@@ -36,12 +36,16 @@ func (t *Table) EnsureIndexes(ctx context.Context, tx pgx.Tx, declared [][]strin
 	return nil
 }
 
-func (t *Table) createIndex(ctx context.Context, tx pgx.Tx, name, columns string) error {
+func (t *Table) createIndex(ctx context.Context, tx pgx.Tx, name string, index Index) error {
 	if err := pgsql.DisplaceVacuum(ctx, tx, t.Quoted); err != nil {
 		return err
 	}
-	_, err := tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s (%s); COMMENT ON INDEX %s IS 'daybook'",
-		pgsql.Quote(name), t.Quoted, columns, pgsql.Quote(t.Schema, name)))
+	definition := "(" + index.Columns + ")"
+	if index.forWords { // every search would read the whole list of pending entries
+		definition = "USING gin " + definition + " WITH (fastupdate = off)"
+	}
+	_, err := tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s %s; COMMENT ON INDEX %s IS 'daybook'",
+		pgsql.Quote(name), t.Quoted, definition, pgsql.Quote(t.Schema, name)))
 	return err
 }
 

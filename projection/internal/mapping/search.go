@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -26,6 +27,7 @@ type Query struct {
 	Descending bool
 	After      string
 	Limit      int
+	Search     string
 }
 
 // Search is a Query translated to SQL. It selects one row more than Limit to detect whether there is another page.
@@ -37,6 +39,14 @@ type Search struct {
 	limit    string
 	// replan is true if the best plan depends on the values, so that a cached plan must not be used.
 	replan bool
+	// conditions holds the SQL for each column of Query.Where.
+	conditions map[string]string
+
+	TextPlan TextPlan
+	// Walk, if not nil, is a cheaper search to try first. Its result is valid only if it has more than Limit rows.
+	Walk *Search
+	// filter is set in a Walk. It is the WHERE clause for the first rows of branches.
+	filter string
 }
 
 // NewSearch validates q and translates it for t.
@@ -53,7 +63,7 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 	for i := range s.Terms {
 		s.Terms[i].Reversed = s.Terms[i].Reversed != reversed
 	}
-	where, err := s.where(t, q.Where)
+	where, err := s.where(t, q)
 	if err != nil {
 		return nil, err
 	}
@@ -68,6 +78,10 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 				"and until a new version changes the type of a sort or key column",
 		}
 	}
+	if q.HasText() {
+		s.planText(t, q, where, after)
+		return s, nil
+	}
 	for _, condition := range after {
 		s.branches = append(s.branches, where+" AND "+condition)
 	}
@@ -78,7 +92,7 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 
 // chooseExecMode completes Args. No parameter may be bound afterwards.
 func (s *Search) chooseExecMode() {
-	if s.replan {
+	if s.replan && s.TextPlan == NoText {
 		s.Args = slices.Insert(s.Args, 0, any(pgx.QueryExecModeExec))
 	}
 }
@@ -91,6 +105,9 @@ func (t *Table) Scan() *Search {
 
 // SQL returns the query on t, which must have the columns that s was made for. guard ends its FROM clause.
 func (s *Search) SQL(t *Table, guard string) string {
+	if s.TextPlan != NoText {
+		return s.textSQL(t, guard)
+	}
 	end := s.OrderBy() + s.limit
 	if len(s.branches) == 1 {
 		return t.ScanSQL + guard + s.branches[0] + end
@@ -119,7 +136,7 @@ func (t *Table) column(field, name string) (int, error) {
 		names = append(names, p.Name)
 	}
 	remedy := "use one of " + strings.Join(names, ", ")
-	if field != "Where" && field != sumField {
+	if field != "Where" && field != sumField && field != searchField {
 		remedy += `; put "-" before a name to sort in descending order`
 	}
 	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: remedy}
@@ -198,6 +215,8 @@ type Index struct {
 	Declared bool
 	// ForPrefixes is true if the index is needed only where text does not sort by its bytes.
 	ForPrefixes bool
+	// forWords is true for the index of View.Search, which counts as declared.
+	forWords bool
 }
 
 // Indexes returns the indexes for the declared column lists. A list or key with a column that sorts by an expression gets
@@ -239,6 +258,9 @@ func (t *Table) Indexes(declared [][]string) (indexes []Index, err error) {
 		if lastText >= 0 {
 			indexes = append(indexes, Index{Columns: strings.Join(bytewise[:lastText+1], ", "), ForPrefixes: true})
 		}
+	}
+	if len(t.searched) > 0 {
+		indexes = append(indexes, Index{Columns: control.SearchColumn, Declared: true, forWords: true})
 	}
 	return indexes, nil
 }

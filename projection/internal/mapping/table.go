@@ -24,6 +24,9 @@ type Table struct {
 	Keys, Values Columns
 	// Global is set if all tenants share the rows; see [Table.WithTenants].
 	Global, tenants bool
+	// searched holds the columns of View.Search, and declared is View.Indexes; see [Table.AddSearch].
+	searched Columns
+	declared [][]string
 
 	Quoted      string
 	Fingerprint string
@@ -89,6 +92,8 @@ func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Co
 // At returns a Table with the same columns under another name.
 func (t *Table) At(schema, name string) *Table {
 	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Global: t.Global, tenants: t.tenants, Quoted: pgsql.Quote(schema, name)}
+	other.searched = t.searched
+	other.declared = t.declared
 	other.build()
 	return other
 }
@@ -123,6 +128,8 @@ func (t *Table) build() {
 			t.Fingerprint += " null"
 		}
 	}
+	searchFingerprint, searchDeclaration := t.searchColumn()
+	t.Fingerprint += searchFingerprint
 
 	if t.tenants {
 		t.Fingerprint = t.Mark() + t.Fingerprint
@@ -136,7 +143,7 @@ func (t *Table) build() {
 	for i := range t.Values {
 		t.CreateSQL += ", " + t.Values[i].declaration(false)
 	}
-	t.CreateSQL += ", PRIMARY KEY (" + list(t.Keys, ", ", quoted) + ")) WITH (fillfactor = 80)"
+	t.CreateSQL += searchDeclaration + ", PRIMARY KEY (" + list(t.Keys, ", ", quoted) + ")) WITH (fillfactor = 80)"
 
 	selected := func(a string) string {
 		return list(t.Values, "", func(_ int, c *Column) string { return ", " + c.selected(a) })

@@ -15,7 +15,8 @@ const sumField = "column"
 
 // Total is a query that counts rows, and may also add up one of their columns.
 type Total struct {
-	Args []any
+	Args     []any
+	TextPlan TextPlan
 	// Rows is the number of rows, after [Total.Scan].
 	Rows  int64
 	where string
@@ -27,19 +28,19 @@ type Total struct {
 }
 
 // NewCount validates the conditions of a Query and translates them for t.
-func NewCount(t *Table, conditions map[string]any) (*Total, error) {
+func NewCount(t *Table, q Query) (*Total, error) {
 	var s Search
-	where, err := s.where(t, conditions)
+	where, err := s.where(t, q)
 	if err != nil {
 		return nil, err
 	}
 	s.chooseExecMode()
-	return &Total{Args: s.Args, where: where}, nil
+	return &Total{Args: s.Args, TextPlan: s.TextPlan, where: where}, nil
 }
 
 // NewSum is like [NewCount], and also adds up column for the variable that target points to.
-func NewSum(t *Table, conditions map[string]any, column string, target any) (*Total, error) {
-	total, err := NewCount(t, conditions)
+func NewSum(t *Table, q Query, column string, target any) (*Total, error) {
+	total, err := NewCount(t, q)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,73 @@
+package mapping
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// PostgreSQL splits the text of a row into words, and Go splits the text of a query. Both take the same steps, which
+// use no locale, parser or dictionary. Tables store the expression and its results, so the steps must never change.
+
+// maxWordLength is the number of characters of a word that the index holds. A tsvector allows 2,046 bytes. A query with a
+// longer word is refused, so no result depends on the remaining characters.
+const maxWordLength = 500
+
+// erasedPattern matches the placeholder of an erased value, with the suffix that makes it unique.
+const erasedPattern = "[[]erased][0-9a-z]{0,13}"
+
+// wordsSQL returns the expression for the tsvector of an SQL text.
+func wordsSQL(text string) string {
+	text = "((" + text + `) COLLATE "C")`
+	replace := func(in, pattern, with string) string {
+		return "regexp_replace(" + in + ", '" + pattern + "', E'" + with + "', 'g')"
+	}
+	ascii := replace("lower("+text+")", erasedPattern+"|[^0-9a-z ]", " ")
+
+	other := replace("normalize("+text+", NFKD)", "["+ignoredClass+"]", "")
+	from := "'" + commonFrom + "' || CASE WHEN " + text + " ~ '[^" + commonClass + "]' THEN '" + rareFrom + "' ELSE '' END"
+	other = "translate(lower(" + other + "), " + from + ", '" + commonTo + rareTo + "')"
+	for pair := range slices.Chunk(ligatures, 2) {
+		other = "replace(" + other + ", '" + pair[0] + "', '" + pair[1] + "')"
+	}
+	other = replace(other, erasedPattern+"|[^"+wordClass+" ]", " ")
+	other = replace(other, "["+emojiClass+"]", ` \\& `)
+
+	spaced := "CASE WHEN octet_length(" + text + ") = length(" + text + ") THEN " + ascii + " ELSE " + other + " END"
+	return "array_to_tsvector(array_remove(string_to_array(" + spaced + ", ' '), '')::varchar(" + strconv.Itoa(maxWordLength) + ")[]::text[])"
+}
+
+// wordRules holds the compiled tables.
+type wordRules struct {
+	ignored, separator, emoji *regexp.Regexp
+	letters, ligatures        *strings.Replacer
+}
+
+var compileWordRules = sync.OnceValue(func() wordRules {
+	var letters []string
+	to := strings.Split("abcdefghijklmnopqrstuvwxyz"+commonTo+rareTo, "")
+	for i, from := range strings.Split("ABCDEFGHIJKLMNOPQRSTUVWXYZ"+commonFrom+rareFrom, "") {
+		letters = append(letters, from, to[i])
+	}
+	return wordRules{
+		ignored:   regexp.MustCompile("[" + ignoredClass + "]"),
+		separator: regexp.MustCompile(erasedPattern + "|[^" + wordClass + " ]"),
+		emoji:     regexp.MustCompile("[" + emojiClass + "]"),
+		letters:   strings.NewReplacer(letters...),
+		ligatures: strings.NewReplacer(ligatures...),
+	}
+})
+
+// Words returns the distinct words of text in byte order, at their full length. They contain no ASCII punctuation.
+func Words(text string) []string {
+	rules := compileWordRules()
+	text = rules.ignored.ReplaceAllString(norm.NFKD.String(text), "")
+	text = rules.ligatures.Replace(rules.letters.Replace(text))
+	text = rules.separator.ReplaceAllString(text, " ")
+	text = rules.emoji.ReplaceAllString(text, " $0 ")
+	return slices.Compact(slices.Sorted(strings.FieldsSeq(text)))
+}
