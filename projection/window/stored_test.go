@@ -160,6 +160,12 @@ func TestRangeFindAndLate(t *testing.T) {
 	var clicks int
 	livetest.Check(t, v.Sum(w.ctx, w.pool, q, "value", &clicks))
 	expect(t, "clicks in open windows", clicks, 5)
+	q.Search = "o"
+	_, _, findErr := v.Find(w.ctx, w.pool, q)
+	_, countErr := v.Count(w.ctx, w.pool, q)
+	for _, err := range []error{findErr, countErr, v.Sum(w.ctx, w.pool, q, "value", &clicks)} {
+		expect(t, "Search is refused", errors.Is(err, eventstore.ErrInvalid), true)
+	}
 
 	late, _, err := v.Late(w.ctx, w.pool, projection.Query{})
 	livetest.Check(t, err)
