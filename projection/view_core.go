@@ -33,6 +33,7 @@ type untypedView struct {
 	gone                   func(state any) bool // may be nil
 	inline, global, manual bool
 	indexes                [][]string
+	search                 []string // nil for a read without Query.Search
 	schema, storeSchema    string
 	nilRow                 any // a nil *Row[K, S]
 }
@@ -66,6 +67,7 @@ func (v *untypedView) table() (*mapping.Table, error) {
 	}
 	if err == nil {
 		t.Global = v.global
+		err = t.AddSearch(v.search, v.indexes)
 	}
 	return t, err
 }
