@@ -76,7 +76,7 @@ func (p *program) printHistory(ctx context.Context, l *ledger, name string, at e
 	case err != nil:
 		return err
 	case !loaded.Exists():
-		return fmt.Errorf("account %q was never opened: run ledger balances to list the account names", name)
+		return neverOpened(name)
 	}
 	table := tabwriter.NewWriter(p.stdout, 0, 0, 2, ' ', 0)
 	for event, err := range l.book.History(ctx, name, loaded.Version) {
@@ -93,6 +93,10 @@ func (p *program) printHistory(ctx context.Context, l *ledger, name string, at e
 		fmt.Fprintf(p.stdout, "  %s %s\n", loaded.State.Holdings[commodity].Balance, commodity)
 	}
 	return nil
+}
+
+func neverOpened(name string) error {
+	return fmt.Errorf("account %q was never opened: run ledger balances to list the account names", name)
 }
 
 func describeEvent(event account.Event) string {

@@ -91,18 +91,19 @@ func escapeFormula(name string) string {
 	return name
 }
 
-// writeCSV quotes every field, as hledger does.
+// csvRow quotes every field, as hledger does.
+func csvRow(fields ...string) string {
+	for i, field := range fields {
+		fields[i] = `"` + strings.ReplaceAll(field, `"`, `""`) + `"`
+	}
+	return strings.Join(fields, ",") + "\n"
+}
+
 func writeCSV(w io.Writer, lines []reports.Line) error {
 	var text strings.Builder
-	row := func(fields ...string) {
-		for i, field := range fields {
-			fields[i] = `"` + strings.ReplaceAll(field, `"`, `""`) + `"`
-		}
-		text.WriteString(strings.Join(fields, ",") + "\n")
-	}
-	row("account", "commodity", "balance")
+	text.WriteString(csvRow("account", "commodity", "balance"))
 	for _, line := range lines {
-		row(escapeFormula(line.Account), escapeFormula(line.Commodity), line.Balance.String())
+		text.WriteString(csvRow(escapeFormula(line.Account), escapeFormula(line.Commodity), line.Balance.String()))
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

@@ -57,16 +57,16 @@ func TestLagFromLog(t *testing.T) {
 	s := newLagFixture()
 	s.write(mark(0, 10))
 	s.setClock(4)
-	s.apply(10, nil, "balances", "movements")
+	s.apply(10, nil, "balances", "movements", "postings")
 	s.setClock(7)
 	s.apply(10, nil, "entries") // the slowest projection counts: 7 ms
 	s.setClock(10)
-	s.apply(20, nil, "balances", "movements", "entries") // applied before the write is confirmed: no lag
+	s.apply(20, nil, "balances", "movements", "postings", "entries") // applied before the write is confirmed: no lag
 	s.setClock(11)
 	s.write(mark(0, 20))
 	s.write(mark(0, 30))
 	s.setClock(14)
-	s.apply(30, nil, "balances", "movements") // entries never reports, so the end time counts: 9 ms
+	s.apply(30, nil, "balances", "movements", "postings") // entries never reports, so the end time counts: 9 ms
 	s.wantSummary(t, s.projectionLag(s.setClock(20)), "7ms in the median, 9ms at most")
 	s.wantSummary(t, s.publishLag(s.setClock(20)), "unknown, because another process did the work")
 }
@@ -75,7 +75,7 @@ func TestLagFromLog(t *testing.T) {
 func TestLagFromStream(t *testing.T) {
 	t.Parallel()
 	s := newLagFixture()
-	all := []string{"balances", "movements", "entries"}
+	all := []string{"balances", "movements", "postings", "entries"}
 	s.write(mark(1, 12), mark(2, 11)) // at 0 ms
 	s.setClock(1)
 	s.write(mark(3, 13))

@@ -124,7 +124,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 
 // waitForReports waits until the read models include the writes that token covers.
 func (l *ledger) waitForReports(ctx context.Context, token eventstore.Token) error {
-	return l.waiter.WaitFor(ctx, token, reports.Balances, reports.Movements, reports.Entries)
+	return l.waiter.WaitFor(ctx, token, reports.Balances, reports.Movements, reports.Entries, reports.Postings)
 }
 
 // waitForHead waits until the read models include all events committed so far.

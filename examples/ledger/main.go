@@ -21,7 +21,7 @@
 //	entry      the entry aggregate, which is recorded once and reversed at most once
 //	book       posts an entry to all its accounts atomically
 //	commands   the command types and their handlers
-//	reports    the read models: balances, daily movements and entries
+//	reports    the read models: balances, daily movements, entries and postings
 //	api        the HTTP API
 package main
 
@@ -90,6 +90,7 @@ unset, a local development server is started, which keeps its data between runs.
 		SilenceUsage:  true,
 	}
 	root.AddCommand(p.importCommand(), p.balancesCommand(), p.reverseCommand(), p.historyCommand(), p.openCommand(),
+		p.statementCommand(), p.searchCommand(), p.exportHistoryCommand(),
 		p.closeCommand(), p.rehearseCommand(), p.serveCommand(), p.workCommand())
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetArgs(args)

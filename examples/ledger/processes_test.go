@@ -312,7 +312,7 @@ func TestDatabaseOutage(t *testing.T) {
 	if r := c.do(t, http.MethodGet, "/healthz", ""); r.status != http.StatusOK {
 		t.Errorf("/healthz: got %d %s, want 200", r.status, r.text)
 	}
-	for _, part := range []string{"outbox-relay", "balances", "movements", "entries", "commands"} {
+	for _, part := range []string{"outbox-relay", "balances", "movements", "entries", "postings", "commands"} {
 		worker.waitFor(t, worker.stderr, waitingLogLine(part))
 	}
 	if err := restart(t, server); err != nil {

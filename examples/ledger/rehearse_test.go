@@ -27,8 +27,8 @@ func TestRehearse(t *testing.T) {
 	sh.mustRun(t, "import", sample.journal)
 
 	out := sh.mustRun(t, "rehearse")
-	unchanged := regexp.MustCompile(`(?m)^view (balances|movements|entries) v1 +0 of [1-9]\d* rows change$`)
-	if len(unchanged.FindAllString(out, -1)) != 3 || strings.Contains(out, "Config.Accept") || strings.Contains(out, "finding") {
+	unchanged := regexp.MustCompile(`(?m)^view (balances|movements|entries|postings) v\d +0 of [1-9]\d* rows change$`)
+	if len(unchanged.FindAllString(out, -1)) != 4 || strings.Contains(out, "Config.Accept") || strings.Contains(out, "finding") {
 		t.Fatalf("the unchanged ledger reports something:\n%s", out)
 	}
 

@@ -87,7 +87,7 @@ func New(cfg Config) (*API, error) {
 		Bus: cfg.Bus, Gate: cfg.Gate, Caller: callerOf, Operations: cfg.Operations,
 		Problems: problems, ExplainRefusal: refusalProblem, Explain: unavailableProblem,
 		Tokens:        commandhttp.Tokens{Epoch: cfg.Store.Epoch(), Partitions: cfg.Store.Partitions()},
-		WaitParameter: "wait", Grace: cancelGrace, Logger: a.log,
+		WaitParameter: waitParameter, Grace: cancelGrace, Logger: a.log,
 	})
 	if err != nil {
 		return nil, err

@@ -1,6 +1,6 @@
-// Package api serves the ledger as a JSON API over HTTP. Entries and accounts are read from the event log. Balances are
-// read from a read model, which another process updates. Package commandhttp defines the request handling and most
-// status codes.
+// Package api serves the ledger as a JSON API over HTTP. Entries and accounts are read from the event log. Balances,
+// statements and searches use read models, which another process updates. Package commandhttp defines the request
+// handling and most status codes.
 //
 //	handler, err := api.New(api.Config{Bus: commands.NewBus(store, ledger, commands.Config{}), Book: ledger, Store: store, DB: pool})
 //	err = (&http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}).ListenAndServe()
@@ -13,6 +13,8 @@
 //	POST /accounts                  open an account, with If-None-Match: *: {"name", "neverBelowZero"}
 //	PUT  /accounts/{name}           change an account's terms, with If-Match: {"neverBelowZero"}
 //	GET  /accounts/{name}           the current state of an account
+//	GET  /accounts/{name}/statement an account's statement: ?month=2025-01&known-at=2025-02-03T09:30:00Z
+//	GET  /search                    the entries whose description matches: ?q=rent&limit=20&after=CURSOR
 //	GET  /balances                  all non-zero balances
 //	GET  /balances/{account}        one account's balances; empty for an unknown account
 //	GET  /operations/{id}           the status of an asynchronous command, as JSON or an event stream
@@ -63,5 +65,6 @@
 //	409 reversed                the entry was already reversed
 //	409 name-used               the "key" belongs to a different entry
 //	422 rule                    the request is invalid in any state; the "rule" field names the rule
+//	422 long-statement          the statement has more than 10,000 lines
 //	422 not-open, below-zero, too-many-digits, other-terms    an account refuses the command
 package api

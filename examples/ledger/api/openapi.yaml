@@ -233,6 +233,93 @@ paths:
         '500': {$ref: '#/components/responses/Fault'}
         '503': {$ref: '#/components/responses/NotExecuted'}
 
+  /accounts/{name}/statement:
+    parameters:
+      - $ref: '#/components/parameters/AccountName'
+    get:
+      tags: [accounts]
+      operationId: getStatement
+      summary: Get an account's statement for a month, by commodity.
+      parameters:
+        - name: month
+          in: query
+          required: true
+          description: A posting belongs to the month of its date, however late it was recorded.
+          schema: {type: string, pattern: '^[0-9]{4}-[0-9]{2}$'}
+          example: 2025-01
+        - name: known-at
+          in: query
+          description: Leaves out what was recorded later. A time in RFC 3339, or a day, which stands for its end in UTC.
+          schema: {type: string}
+          example: '2025-02-03T09:30:00Z'
+        - $ref: '#/components/parameters/IfNoneMatch'
+        - $ref: '#/components/parameters/ConsistencyToken'
+        - $ref: '#/components/parameters/Prefer'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/Priority'
+        - $ref: '#/components/parameters/Caller'
+      responses:
+        '200':
+          description: The statement.
+          headers:
+            ETag: {$ref: '#/components/headers/ContentETag'}
+            Consistency-Lag: {$ref: '#/components/headers/ConsistencyLag'}
+            Preference-Applied: {$ref: '#/components/headers/PreferenceApplied'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Statement'}
+        '304': {$ref: '#/components/responses/NotModified'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/OtherHistory'}
+        '422': {$ref: '#/components/responses/LongStatement'}
+        '429': {$ref: '#/components/responses/TooMany'}
+        '500': {$ref: '#/components/responses/Fault'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /search:
+    get:
+      tags: [entries]
+      operationId: searchEntries
+      summary: Find entries by the words of their description, the latest date first.
+      parameters:
+        - name: q
+          in: query
+          description: Each word must start a word of the description, whatever its case and accents. Without it, all entries match.
+          schema: {type: string}
+          example: rent
+        - name: limit
+          in: query
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 20}
+        - name: after
+          in: query
+          description: The `next` of the previous page.
+          schema: {type: string}
+        - $ref: '#/components/parameters/IfNoneMatch'
+        - $ref: '#/components/parameters/ConsistencyToken'
+        - $ref: '#/components/parameters/Prefer'
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/Priority'
+        - $ref: '#/components/parameters/Caller'
+      responses:
+        '200':
+          description: A page of the matches.
+          headers:
+            ETag: {$ref: '#/components/headers/ContentETag'}
+            Consistency-Lag: {$ref: '#/components/headers/ConsistencyLag'}
+            Preference-Applied: {$ref: '#/components/headers/PreferenceApplied'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Matches'}
+        '304': {$ref: '#/components/responses/NotModified'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/OtherHistory'}
+        '429': {$ref: '#/components/responses/TooMany'}
+        '500': {$ref: '#/components/responses/Fault'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /balances:
     get:
       tags: [balances]
@@ -413,7 +500,7 @@ components:
       name: Consistency-Token
       in: header
       description: |
-        The token from an earlier response. Repeat the header to send several. A read of balances waits until it includes those
+        The token from an earlier response. Repeat the header to send several. Balances, statements and searches wait for those
         writes. Entries, accounts and commands always see them.
       schema: {type: string}
     Prefer:
@@ -557,6 +644,9 @@ components:
     Refused:
       description: The command breaks a rule, or its Idempotency-Key was used for a different command. Nothing was written.
       content: *problem
+    LongStatement:
+      description: The statement has more than 10,000 lines.
+      content: *problem
     PreconditionRequired:
       description: The request needs an If-Match or If-None-Match header.
       content: *problem
@@ -673,6 +763,53 @@ components:
         account: {type: string}
         balances: {type: array, items: {$ref: '#/components/schemas/Balance'}}
         stale: {$ref: '#/components/schemas/Lag'}
+    Statement:
+      type: object
+      additionalProperties: false
+      required: [account, month, commodities]
+      properties:
+        account: {type: string}
+        month: {type: string}
+        knownAt: {type: string, format: date-time}
+        commodities:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [commodity, opening, postings, closing]
+            properties:
+              commodity: {type: string}
+              opening: {type: string}
+              postings: {type: array, items: {$ref: '#/components/schemas/StatementPosting'}}
+              closing: {type: string}
+    StatementPosting:
+      type: object
+      additionalProperties: false
+      required: [date, recordedAt, entry, description, amount, balance]
+      properties:
+        date: {type: string, format: date}
+        recordedAt: {type: string, format: date-time}
+        entry: {type: string, pattern: '^[0-9a-f]{64}$'}
+        description: {type: string}
+        amount: {type: string}
+        balance: {type: string, description: The balance after this posting.}
+    Matches:
+      type: object
+      additionalProperties: false
+      required: [entries, total]
+      properties:
+        entries:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [key, date, description]
+            properties:
+              key: {type: string, pattern: '^[0-9a-f]{64}$'}
+              date: {type: string, format: date}
+              description: {type: string}
+        total: {type: integer, minimum: 0, description: The number of matches on all pages.}
+        next: {type: string, description: Absent on the last page.}
     Lag:
       type: object
       additionalProperties: false

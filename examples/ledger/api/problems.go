@@ -54,6 +54,9 @@ var problems = commandhttp.NewProblems("urn:daybook:ledger:",
 		For: account.ErrOtherTerms, Code: "open-once",
 	},
 	commandhttp.ProblemType{
+		Name: "long-statement", Title: "The statement is too long for a response", Remedy: "print it with ledger statement, which has no limit",
+	},
+	commandhttp.ProblemType{
 		Name: "stale", Title: "The read model does not include the entry yet",
 		Remedy: "retry with the same token, or send Prefer: handling=lenient to accept stale balances; do not post again",
 	},

@@ -17,7 +17,7 @@ import (
 )
 
 // registerQueries registers the GET routes. Entries and accounts are read from the log, so they need no token and their
-// version can be used in If-Match. Balances come from a read model, whose reads wait for the request's token.
+// version can be used in If-Match. The rest comes from read models, whose reads wait for the request's token.
 func (a *API) registerQueries() {
 	commandhttp.Query(a.API, "GET /entries/{key}", commandhttp.Read[resource[entry.Entry]]{
 		Load: a.loadEntry, Version: resource[entry.Entry].version,
@@ -33,6 +33,8 @@ func (a *API) registerQueries() {
 	}
 	commandhttp.Query(a.API, "GET /balances", commandhttp.Read[balancesResponse]{Load: a.loadBalances, Stale: stale})
 	commandhttp.Query(a.API, "GET /balances/{account}", commandhttp.Read[balancesResponse]{Load: a.loadAccountBalances, Stale: stale})
+	commandhttp.Query(a.API, "GET /accounts/{name}/statement", commandhttp.Read[statementResponse]{Load: a.loadStatement})
+	commandhttp.Query(a.API, "GET /search", commandhttp.Read[searchResponse]{Load: a.loadMatches})
 }
 
 // resource is a loaded aggregate with its ID.

@@ -3,11 +3,12 @@
 //	app.Project(reports.All()...)
 //	lines, err := reports.Now(ctx, pool)
 //
-// Three views process the events independently:
+// Four views process the events independently:
 //
 //	balances     one row per account and commodity
 //	movements    one row per account, commodity and day, summed for balances before a date
-//	entries      one row per entry, for lookups by key prefix
+//	entries      one row per entry, for searches and lookups by key prefix
+//	postings     one row per posting, for statements
 //
 // The views typically lag the log by milliseconds. To read your own write, wait for its token first.
 //

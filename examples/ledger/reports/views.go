@@ -61,7 +61,7 @@ var Movements = projection.View[Day, Sum]{
 
 // Summary is the row of an entry in [Entries].
 type Summary struct {
-	Date        journal.Date
+	Date        journal.Date `db:"date,text"`
 	Description string
 	Postings    int
 	// Reverses and ReversedBy are keys of other entries, or empty.
@@ -81,14 +81,16 @@ func (s Summary) reversed(e projection.Event[entry.Reversed]) Summary {
 
 // Entries has a row per entry, keyed by the entry key.
 var Entries = projection.View[string, Summary]{
-	Name: "entries", Version: 1, Events: entry.Events,
+	Name: "entries", Version: 2, Events: entry.Events,
 	Folds: []projection.Fold[string, Summary]{
 		projection.On(projection.ByStream, Summary.recorded),
 		projection.On(projection.ByStream, Summary.reversed),
 	},
+	Search:  []string{"description"},
+	Indexes: [][]string{{"date"}},
 }
 
 // All returns all views, for App.Project or projection.NewRunner.
 func All() []projection.Definition {
-	return []projection.Definition{Balances, Movements, Entries}
+	return []projection.Definition{Balances, Movements, Entries, Postings}
 }
