@@ -20,10 +20,10 @@ func TestSearchPages(t *testing.T) {
 	s, _ := newShell(t)
 	longest := strings.Repeat("x", journal.MaxField-len(" end")) + " end"
 	s.mustRun(t, "import", journalFile(t,
-		deposit(1, "2024-01-01", "Café Modagor", "1", "EUR"),
-		deposit(2, "2024-03-01", "MODERN CAFETERIA", "1", "EUR"),
-		deposit(3, "2024-02-01", "Café Select", "1", "EUR"),
-		deposit(4, "2024-02-01", longest, "1", "EUR")))
+		bankEntry(1, "2024-01-01", "Café Modagor", "1", "EUR"),
+		bankEntry(2, "2024-03-01", "MODERN CAFETERIA", "1", "EUR"),
+		bankEntry(3, "2024-02-01", "Café Select", "1", "EUR"),
+		bankEntry(4, "2024-02-01", longest, "1", "EUR")))
 
 	first := s.mustRun(t, "search", "cafe", "mod", "--limit", "1")
 	_, next, ok := strings.Cut(first, "MODERN CAFETERIA\n1 of 2 entries; for more, add ")
@@ -51,7 +51,7 @@ func TestReportsIncludeEntriesOfAnEarlierLedger(t *testing.T) {
 	earlier := book.Of(app.Store(), daybook.Aggregate(app, account.Type), daybook.Aggregate(app, entry.Type), daybook.Aggregate(app, book.Type))
 	app.Project(reports.Balances, reports.Movements, entries)
 	exampletest.Check(t, app.Migrate(t.Context()))
-	rent := readEntries(t, journalFile(t, deposit(1, "2024-02-01", "Rent", "900", "EUR")))[0]
+	rent := readEntries(t, journalFile(t, bankEntry(1, "2024-02-01", "Rent", "900", "EUR")))[0]
 	exampletest.Check(t, app.Run(t.Context(), func(ctx context.Context) error {
 		if _, err := earlier.Post(ctx, "abc", rent, book.OpeningAccounts()); err != nil {
 			return err

@@ -26,8 +26,8 @@ func (s shell) inLedger(t *testing.T, do func(context.Context, *ledger) error) {
 	exampletest.Check(t, p.withLedger(t.Context(), mode{reports: fromStream}, do))
 }
 
-// deposit returns the rows of a journal entry that moves an amount to the account "bank".
-func deposit(id int, date, description, amount, commodity string) string {
+// bankEntry returns the rows of a journal entry that moves an amount to the account "bank".
+func bankEntry(id int, date, description, amount, commodity string) string {
 	return fmt.Sprintf("%[1]d,%[2]s,%[3]s,bank,%[4]s,%[5]s\n%[1]d,%[2]s,%[3]s,income,-%[4]s,%[5]s", id, date, description, amount, commodity)
 }
 
@@ -92,16 +92,16 @@ func TestStatementHasTwoDates(t *testing.T) {
 	}
 
 	s.mustRun(t, "import", journalFile(t,
-		deposit(1, "2024-01-31", "Before", "100.00", "EUR"),
-		deposit(2, "2024-03-01", "After", "1000.00", "EUR"),
-		deposit(3, "2024-02-29", "=Last day", "20.00", "EUR")))
+		bankEntry(1, "2024-01-31", "Before", "100.00", "EUR"),
+		bankEntry(2, "2024-03-01", "After", "1000.00", "EUR"),
+		bankEntry(3, "2024-02-29", "=Last day", "20.00", "EUR")))
 	asSent := []string{"2024-02-01|opening||100.00|EUR|", "2024-02-29|posting|20.00|120.00|EUR|'=Last day", "2024-02-29|closing||120.00|EUR|"}
 	sent := wantStatement("", asSent...)
 
 	s.mustRun(t, "import", journalFile(t,
-		deposit(1, "2024-02-01", "Late", "3.00", "EUR"),
-		deposit(2, "2023-12-24", "Later", "0.50", "EUR"),
-		deposit(3, "2024-01-10", "Shares", "7", "ACME")))
+		bankEntry(1, "2024-02-01", "Late", "3.00", "EUR"),
+		bankEntry(2, "2023-12-24", "Later", "0.50", "EUR"),
+		bankEntry(3, "2024-01-10", "Shares", "7", "ACME")))
 	s.mustRun(t, "close", "2024")
 	wantStatement("",
 		"2024-02-01|opening||7|ACME|", "2024-02-29|closing||7|ACME|",
@@ -125,7 +125,7 @@ func TestStatementIgnoresPostingsThatArriveMeanwhile(t *testing.T) {
 	s, _ := newShell(t)
 	rows := append(slices.Repeat([]string{"1,2024-02-10,Many,bank,1,EUR"}, 600), "1,2024-02-10,Many,income,-600,EUR")
 	s.mustRun(t, "import", journalFile(t, rows...))
-	late := readEntries(t, journalFile(t, deposit(1, "2024-02-20", "Late", "5", "EUR")))[0]
+	late := readEntries(t, journalFile(t, bankEntry(1, "2024-02-20", "Late", "5", "EUR")))[0]
 	period, err := reports.ParsePeriod("2024-02", "")
 	exampletest.Check(t, err)
 
