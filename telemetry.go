@@ -46,7 +46,7 @@ func (a *App) attachTelemetry(*wiring.Program) error {
 func (a *App) identifyTelemetry() {
 	a.identity = instrument.App{
 		Hooks: a.hooks, Bus: a.bus, Pool: a.pool, Schema: a.cfg.Schema, Tally: &a.tally,
-		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept,
+		Epoch: a.epoch, Logger: a.cfg.Logger, Accept: a.cfg.Accept, Checks: a.checks,
 	}
 	if a.pool == nil { // Migrate and Run report the nil pool
 		return

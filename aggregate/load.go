@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
@@ -81,6 +82,9 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	stream, err := r.stream(ctx, id)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", r.typ.stream(id), err)
+	}
+	if handler := copies.From(ctx); handler != nil && config.readsPresent(handler.Handling()) {
+		handler.NotePresent(r.typ.category)
 	}
 	ctx, noteLoad := r.traceForHandler(ctx)
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {

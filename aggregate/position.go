@@ -47,6 +47,17 @@ const (
 
 var errPastLost = fmt.Errorf("%w: events were lost during the load: load the aggregate again", eventstore.ErrBusy)
 
+// readsPresent reports whether a handler's load can include events that follow the handler's own.
+func (c loadConfig) readsPresent(event copies.Handling) bool {
+	switch {
+	case c.position != nil:
+		return c.position.After(event.Position)
+	case c.asOf != nil: // later events can have the same time
+		return !c.asOf.Before(event.RecordedAt)
+	}
+	return c.at == nil
+}
+
 // checkPosition returns nil if no more events can appear at or before the load's position.
 func (r *repository) checkPosition(ctx context.Context, config loadConfig) error {
 	p := *config.position

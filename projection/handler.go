@@ -225,6 +225,9 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	for _, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
 		session.Handle(part.event, p.h.inline)
+		if p.h.guard != nil && p.h.guard.Build.Segments > 1 {
+			session.WatchLookups(part.event)
+		}
 		session.Confine(handlertx.Scope{Tenant: tenancy.Of(&part.event.EventData), Tables: tables})
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {

@@ -20,12 +20,16 @@ func noteEvents(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, 
 		return events
 	}
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
+		handled := handler.Handling().Position
 		for e, err := range events {
 			if err == nil {
 				handler.NoteStream(e.Stream.Category, personal.IsEnvelope(e.Data))
 			}
 			if !yield(e, err) {
 				return
+			}
+			if e.Position.After(handled) { // a handler that reads only the past stops at this event
+				handler.NotePresent(e.Stream.Category)
 			}
 		}
 	}

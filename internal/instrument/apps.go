@@ -27,6 +27,8 @@ type App struct {
 	// Logger and Accept are those of the App's Config, for the findings of an API on its bus.
 	Logger *slog.Logger
 	Accept []string
+	// Checks is the App's handlertx.PresentReporter.
+	Checks any
 }
 
 // registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.
@@ -130,6 +132,12 @@ func Owner(db any, schema string, locate func() string) *App {
 	}
 	_, database, _ := strings.Cut(store, `/"`)
 	return newest(apps, func(a *App) bool { return strings.HasSuffix(a.Store, `/"`+database) })
+}
+
+// Owners returns the [Owner] of a store, and the other open Apps on the same store.
+func Owners(schema, store string) []*App {
+	owner := Owner(nil, schema, func() string { return store })
+	return filter(openApps(), func(a *App) bool { return owner != nil && a.Store == owner.Store })
 }
 
 func newest(apps []*App, matches func(*App) bool) *App {

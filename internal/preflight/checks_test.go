@@ -46,6 +46,7 @@ var scenarios = map[string]struct {
 	"brokers":       {testBrokers, []string{"broker settings"}},
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures"}},
+	"reads":         {testPresentReads, []string{"reads of handlers"}},
 	"own snapshots": {testSnapshotStores, []string{"snapshot stores"}},
 }
 

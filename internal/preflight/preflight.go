@@ -71,6 +71,7 @@ type Checker struct {
 
 	log           findingLog
 	viewAudits    viewcheck.Audits
+	present       presentReads
 	replayChecker atomic.Pointer[replaycheck.Checker]
 }
 
@@ -94,6 +95,7 @@ type input struct {
 	// Audits remember their earlier results in these.
 	log         *findingLog
 	viewAudits  *viewcheck.Audits
+	present     *presentReads
 	replays     *replaycheck.Checker
 	reportStale func(ctx context.Context, pool *pgxpool.Pool, category string) error
 }
@@ -104,6 +106,7 @@ func (c *Checker) input(target Target) input {
 		Target:      target,
 		log:         &c.log,
 		viewAudits:  &c.viewAudits,
+		present:     &c.present,
 		replays:     c.ReplayChecker(),
 		reportStale: c.reportStale,
 	}

@@ -53,6 +53,7 @@ var table = []check{
 	{name: "duplicate keys", when: audits, stops: never, list: findingstore.Audit, find: duplicateFindings},
 	{name: "shared limits", when: audits, stops: never, list: findingstore.Audit, find: limitFindings},
 	{name: "stale snapshots", when: audits | onStaleLoad, stops: never, list: snapshotKind, find: staleFindings},
+	{name: "reads of handlers", when: audits | onPresentRead, stops: never, list: readsKind, find: presentFindings},
 	{name: "broker settings", when: audits, stops: never, list: findingstore.Broker, find: brokerFindings, needsBroker: true},
 	{name: "open queues", when: audits | onOpenGrant, stops: never, list: findingstore.Broker, find: openQueueFindings, needsBroker: true},
 	{name: "saga drops", when: onRequest, stops: never, list: unlisted, find: dropFindings},
@@ -93,6 +94,7 @@ const (
 	onAudit                            // after the start and every hour, in a process with workers
 	onRequest                          // App.Findings
 	onStaleLoad                        // a load or an audit has discarded stale snapshots
+	onPresentRead                      // a projection's handler has read the present
 	onErasure                          // workers have seen an erasure; only the findings about snapshot stores are replaced
 	onOpenGrant                        // an audit has found an open grant; nothing is stored, but a change starts the next audit
 

@@ -92,10 +92,10 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	want(err, "stored data", "saga installation", "projection shapes", "new tags", "tenancy to rehearse", "source of keys", "list start")
 	want(c.reportStale(ctx, f.Pool, "order"), "list snapshots")
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list audit", "list snapshots", "list broker", "list unlisted")
+	want(err, "list start", "list audit", "list snapshots", "list reads", "list broker", "list unlisted")
 	c.release.RunsMessaging = false
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list audit", "list snapshots", "list unlisted")
+	want(err, "list start", "list audit", "list snapshots", "list reads", "list unlisted")
 
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -103,7 +103,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 		ran = append(ran, name)
 		stop()
 	})
-	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit", "list snapshots")
+	want(c.Watch(watching, f.Target, &service.Pool{Background: f.Pool}), "list audit", "list snapshots", "list reads")
 }
 
 func startUpRow(err error, found ...Finding) check {

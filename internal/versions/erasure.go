@@ -262,8 +262,8 @@ func (u *Unerased) planNextStep(builds []Build) {
 		u.Waits = "waits for a worker to call OnForget"
 	case !b.hasStorage() || b.IsInline() && !b.IsView():
 		needOperator("cannot be rebuilt: deploy it with Projection.OnForget, which may do nothing if it stores no personal values")
-		if len(u.sources) > 0 {
-			u.Waits = fmt.Sprintf("reads %s and %s", strings.Join(u.sources, ", "), u.Waits)
+		if sources := slices.DeleteFunc(slices.Clone(u.sources), IsPresent); len(sources) > 0 {
+			u.Waits = fmt.Sprintf("reads %s and %s", strings.Join(sources, ", "), u.Waits)
 		}
 	case rebuilding && strings.Contains(shadow.Blocked(), "(SQLSTATE 23505)"):
 		needOperator(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, cause)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,13 +90,15 @@ func (w *workbench) want(sql, want string) {
 	}
 }
 
-func (w *workbench) wantNoProblem() {
+// wantNoProblem requires that nothing needs attention, and that the findings have exactly the given IDs.
+func (w *workbench) wantNoProblem(ids ...string) {
 	w.t.Helper()
 	findings, err := w.app.Findings(w.t.Context())
 	livetest.Check(w.t, err)
 	reading, err := new(overview.Monitor).Read(w.t.Context(), w.pool, "daybook")
 	livetest.Check(w.t, err)
-	if len(findings) > 0 || len(reading.AllAttention()) > 0 {
+	hasID := func(f daybook.Finding, id string) bool { return f.ID() == id }
+	if !slices.EqualFunc(findings, ids, hasID) || len(reading.AllAttention()) > 0 {
 		w.t.Errorf("the findings are %v, and the problems %v", findings, reading.AllAttention())
 	}
 }
@@ -205,7 +208,7 @@ func noticeHandlers(name, column, failing string) func(*daybook.App) {
 				if _, err := tx.Exec(ctx, "INSERT INTO notices (id, "+column+") SELECT $1, amount FROM readmodels.amounts LIMIT 1", e.Stream.ID); err != nil {
 					return err
 				}
-				if order, err := aggregate.NewRepository(app.Store(), apptest.OrderType).Load(ctx, e.Stream.ID); err != nil || order.State.Cents != 500 {
+				if order, err := aggregate.NewRepository(app.Store(), apptest.OrderType).Load(ctx, e.Stream.ID, aggregate.AtPosition(e.Position)); err != nil || order.State.Cents != 500 {
 					return fmt.Errorf("loaded %v: %w", order, err)
 				}
 				_, err := app.WithTx(tx).Send(ctx, e.Stream.ID, apptest.Pay{}) // outside tx, a retried batch would repeat it
@@ -248,7 +251,7 @@ func TestDevelopmentRepeatsNoEffect(t *testing.T) {
 	w.place("6")
 	w.want("SELECT id FROM readmodels.notices", "0 1 2 3 4 5 6")
 	w.want(paidOrders, "order-1 order-2 order-4 order-5 order-6")
-	w.wantNoProblem()
+	w.wantNoProblem("handler-reads-current:renamed") // its handler reads a view
 
 	t.Log("handlers that write to a table of the application are not run again")
 	livetest.Exec(t, w.pool, "CREATE TABLE shared (id text)")

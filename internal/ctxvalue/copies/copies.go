@@ -16,6 +16,8 @@ type Recorder interface {
 	NoteStream(category string, personal bool)
 	// NoteUntraced records a read that a rebuild would not repeat, or that a wrapper may answer from its own memory.
 	NoteUntraced()
+	// NotePresent records a read of a stream of the category whose result depends on when the handler runs.
+	NotePresent(category string)
 	// Handling describes the event that is being handled.
 	Handling() Handling
 }
@@ -47,6 +49,7 @@ type inboxMessage struct{ position eventstore.Position }
 
 func (inboxMessage) NoteStream(string, bool) {}
 func (inboxMessage) NoteUntraced()           {}
+func (inboxMessage) NotePresent(string)      {}
 func (m inboxMessage) Handling() Handling    { return Handling{Position: m.position, Inbox: true} }
 
 type key struct{}
@@ -80,6 +83,9 @@ func (p *Probe) NoteStream(category string, personal bool) {
 	p.reached.Store(true)
 	p.Recorder.NoteStream(category, personal)
 }
+
+// NotePresent does nothing, because only the repository knows which of the events it folds.
+func (*Probe) NotePresent(string) {}
 
 // Reached reports whether a store has noted a read.
 func (p *Probe) Reached() bool { return p.reached.Load() }

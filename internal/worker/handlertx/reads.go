@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -25,8 +26,8 @@ const (
 )
 
 // Reads records which other read models the handlers of one projection version read, so that an erasure also reaches
-// the values that they copy. It inspects the locks of a batch that has run a new statement. Other batches cost no round
-// trip. It is safe for concurrent use.
+// the values that they copy. It also reports reads of the present. It inspects the locks of a batch that has run a new
+// statement. Other batches cost no round trip. It is safe for concurrent use.
 type Reads struct {
 	Ref    registry.Ref
 	Inline bool
@@ -38,6 +39,8 @@ type Reads struct {
 	known                   map[uint64]bool // hashes of statements
 	knownSources            map[string]bool
 	inspectedAt, recordedAt time.Time
+	present                 presentReads
+	lookups                 lookups
 }
 
 // NoteRead records that the handler of ctx, if there is one, reads a projection. The handler may read on another
@@ -45,6 +48,9 @@ type Reads struct {
 func NoteRead(ctx context.Context, source string) {
 	if s := From(ctx); s != nil {
 		s.noteSource(source)
+		if copies.From(ctx) != nil { // not in a command, which a rebuild does not execute
+			s.noteSource(versions.PresentSource(versions.PresentProjection, source))
+		}
 	}
 }
 
@@ -75,6 +81,7 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	t.mu.Lock()
 	noted := slices.Clone(t.sources)
 	t.mu.Unlock()
+	noted = append(noted, r.lookupTables(t)...)
 	unknown := r.unknown(slices.Collect(maps.Keys(t.statements)))
 	if len(unknown) == 0 && r.knowsAll(noted) {
 		return nil
@@ -83,15 +90,18 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	// rebuilt, so every erasure would wait for an operator, although most loads copy no personal data. An erasure lists
 	// it as unchecked instead.
 	sources := slices.DeleteFunc(slices.Clone(noted), func(s string) bool {
-		return s == r.Ref.Name || s == versions.AggregateSource && (r.Inline || !r.Tables)
+		return s == r.Ref.Name || versions.IsPresent(s) || s == versions.AggregateSource && (r.Inline || !r.Tables)
 	})
-	locked, writesOutside, err := r.inspect(ctx, t)
+	found, err := r.inspect(ctx, t, noted)
 	var recorded bool
-	if sources = append(sources, locked...); err == nil && (len(sources) > 0 || writesOutside) {
+	if sources = append(sources, found.sources...); err == nil && (len(sources) > 0 || found.writesOutside) {
 		if r.Untraced {
 			sources = []string{versions.UntracedSource}
 		}
-		recorded, err = versions.RecordSources(ctx, db, r.Ref, sources, writesOutside)
+		recorded, err = versions.RecordSources(ctx, db, r.Ref, sources, found.writesOutside)
+	}
+	if err == nil {
+		err = r.recordPresent(ctx, t, db, found)
 	}
 	if err != nil { // no event is at fault
 		return fmt.Errorf("%w: record the tables that projection %s reads: %v", eventstore.ErrBusy, r.Ref, err)
@@ -144,9 +154,16 @@ func (r *Reads) remember(hashes []uint64, sources []string, recorded bool) {
 	}
 }
 
-// inspect returns the other projections whose tables the batch has locked. writesOutside reports that a projection that
-// declares its tables has written to other tables.
-func (r *Reads) inspect(ctx context.Context, t *Tap) (sources []string, writesOutside bool, err error) {
+// inspection is what the locks of a batch show.
+type inspection struct {
+	sources       []string // the other projections whose tables the batch has locked
+	present       []string // its reads of the present
+	writes        bool     // it has written a table outside the store
+	writesOutside bool     // the projection declares its tables, and has written others
+}
+
+// inspect reads the locks of a batch. noted has the sources that its handlers have announced.
+func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found inspection, err error) {
 	type lock struct {
 		Table
 		Written bool
@@ -160,29 +177,41 @@ func (r *Reads) inspect(ctx context.Context, t *Tap) (sources []string, writesOu
 	})
 	b.Queue(mayListSQL, r.Ref.Store).QueryRow(func(row pgx.Row) error { return row.Scan(&mayList) })
 	if err := t.Tx.SendBatch(ctx, b).Close(); err != nil {
-		return nil, false, err
+		return found, err
 	}
 	appended := slices.Contains(locks, lock{Table{r.Ref.Store, "events"}, true})
 	own := versions.Build{Ref: r.Ref}.Storage()
-	if locks = slices.DeleteFunc(locks, func(l lock) bool { return l.Schema == r.Ref.Store || l.Schema == own }); len(locks) == 0 || !mayList {
-		return nil, false, nil
+	locks = slices.DeleteFunc(locks, func(l lock) bool { return l.Schema == r.Ref.Store || l.Schema == own })
+	if !mayList {
+		return inspection{present: r.presentOf(noted, nil), writes: slices.ContainsFunc(locks, func(l lock) bool { return l.Written })}, nil
 	}
-	builds, err := versions.List(ctx, t.Tx, r.Ref.Store)
+	var builds []versions.Build
+	if len(locks) > 0 || r.Inline && slices.ContainsFunc(noted, versions.IsPresent) {
+		builds, err = versions.List(ctx, t.Tx, r.Ref.Store)
+	}
+	noted = slices.Clip(noted)
 	for _, l := range locks {
 		owners := slices.DeleteFunc(slices.Clone(builds), func(b versions.Build) bool { return !l.belongsTo(b) })
 		if slices.ContainsFunc(owners, func(b versions.Build) bool { return b.Name == r.Ref.Name }) {
+			found.writes = found.writes || l.Written
 			continue
 		}
 		// The caller of an append, and the inline projections that the append runs, lock tables too.
 		byAppend := r.Inline || appended && slices.ContainsFunc(owners, versions.Build.IsInline)
-		writesOutside = writesOutside || r.Tables && l.Written && !byAppend
+		found.writes = found.writes || l.Written && len(owners) == 0
+		found.writesOutside = found.writesOutside || r.Tables && l.Written && !byAppend
 		for _, b := range owners {
-			if !byAppend || t.mentions(b, l.Table) {
-				sources = append(sources, b.Name)
+			if byAppend && !t.mentions(b, l.Table) {
+				continue
+			}
+			found.sources = append(found.sources, b.Name)
+			if !l.Written { // a statement that writes a table also reads it
+				noted = append(noted, versions.PresentSource(versions.PresentProjection, b.Name))
 			}
 		}
 	}
-	return sources, writesOutside, err
+	found.present = r.presentOf(noted, builds)
+	return found, err
 }
 
 const lockedTablesSQL = `

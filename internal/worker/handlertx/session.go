@@ -37,6 +37,8 @@ type Session struct {
 	events []int // the event index of each queued statement
 	err    error
 
+	category string // see WatchLookups
+
 	mu       sync.Mutex // a handler may pass its context to other goroutines
 	handling copies.Handling
 }
@@ -83,6 +85,7 @@ func (s *Session) Queue(sql string, args []any) {
 	if s.err != nil {
 		return
 	}
+	s.noteUse(sql)
 	s.batch.Queue(s.tagged(sql), args...)
 	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
 		s.Flush()

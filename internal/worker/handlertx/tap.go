@@ -18,7 +18,8 @@ type Tap struct {
 
 type tapState struct {
 	statements map[string]struct{}
-	variant    *variant // nil outside Distinguish
+	uses       map[statementUse]struct{} // see WatchLookups
+	variant    *variant                  // nil outside Distinguish
 
 	mu      sync.Mutex // a handler may pass its context to other goroutines
 	sources []string   // see NoteRead

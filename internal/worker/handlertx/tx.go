@@ -28,7 +28,10 @@ func (s *Session) wrap(tx pgx.Tx, savepoint bool) pgx.Tx {
 func (s *Session) Use() { s.Flush() }
 
 // Statement implements [pgsql.Interceptor].
-func (s *Session) Statement(sql string, args []any) (string, []any) { return s.tagged(sql), args }
+func (s *Session) Statement(sql string, args []any) (string, []any) {
+	s.noteUse(sql)
+	return s.tagged(sql), args
+}
 
 // tagged appends the session's tag to sql. It leaves a single word unchanged, because that is the name of a prepared
 // statement.
