@@ -102,8 +102,9 @@ func (w *witness) verify(t *testing.T, want int) {
 		t.Log("the plain subscriber is not checked, because Clients.Witness is not set")
 		return
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
+	// The witness may be far behind, so only the time without a new event counts.
+	seen := 0
+	advanced := time.Now()
 	for {
 		w.mu.Lock()
 		events := w.events
@@ -111,8 +112,12 @@ func (w *witness) verify(t *testing.T, want int) {
 		if events >= want {
 			break
 		}
-		if !sleep(ctx, 20*time.Millisecond) {
-			t.Errorf("a plain subscriber got %d of %d events within %v: the broker lost confirmed messages", events, want, waitTimeout)
+		if events > seen {
+			seen = events
+			advanced = time.Now()
+		}
+		if time.Since(advanced) > waitTimeout || !sleep(t.Context(), 20*time.Millisecond) {
+			t.Errorf("a plain subscriber got %d of %d events, and then none for %v: the broker lost confirmed messages", events, want, waitTimeout)
 			break
 		}
 	}
