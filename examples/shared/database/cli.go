@@ -90,8 +90,8 @@ func findCLI(ctx context.Context, module string) (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// buildDirs returns the directories whose module may be able to build the command. The working directory counts only in the
-// program's own module, because another module could replace the command with any code.
+// buildDirs returns the directories whose module may be able to build the command. The working directory counts only
+// in the program's own module, because another module could replace the command with any code.
 func buildDirs(ctx context.Context, module string) (dirs []string) {
 	if modules, err := goOutput(ctx, ".", "list", "-m"); err == nil && slices.Contains(strings.Fields(modules), module) {
 		dirs = append(dirs, ".")

@@ -1,0 +1,127 @@
+package docs
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+// terminal runs scripts in one directory.
+type terminal struct {
+	dir string
+	env []string
+}
+
+// newTerminal returns a terminal in the repository. It has no database URL, no module proxy, and a development server of
+// its own.
+func newTerminal(t *testing.T) terminal {
+	t.Helper()
+	server, err := os.MkdirTemp("", "daybook-dev-") // under root, the server's user cannot enter t.TempDir
+	livetest.Check(t, err)
+	t.Cleanup(func() {
+		_, err := pgserver.StopPersistent(context.Background(), server)
+		livetest.Check(t, err)
+		livetest.Check(t, os.RemoveAll(server))
+	})
+	livetest.Check(t, os.Chmod(server, 0o711))
+	return terminal{root(t), append(os.Environ(), "DAYBOOK_DATABASE_URL=", "DAYBOOK_SERVER_DIR="+server, "DAYBOOK_NO_INSTALL=1",
+		"DAYBOOK_ACCEPTANCE_DATA=", "GOPROXY=off", "GOSUMDB=off", "GOWORK=off", "CLONE="+root(t), "BIN="+t.TempDir())}
+}
+
+func (term terminal) in(dir string, env ...string) terminal {
+	return terminal{dir, slices.Concat(term.env, env)}
+}
+
+// run requires that script succeeds and prints each of the texts.
+func (term terminal) run(t *testing.T, script string, texts ...string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+	cmd.Dir = term.dir
+	cmd.Env = term.env
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	for _, text := range texts {
+		if !strings.Contains(string(out), text) {
+			t.Errorf("%s: want %q in:\n%s", script, text, out)
+		}
+	}
+}
+
+// TestReferenceApplications runs them without DAYBOOK_DATABASE_URL: in the repository, and as copies that follow
+// examples/README.md.
+func TestReferenceApplications(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	// On a new machine, this fills the module cache with what the tests of dependencies import.
+	terminal{dir: root(t)}.run(t, "go mod tidy -diff")
+	repository := newTerminal(t)
+	// `go run` keeps the executable, so the CLI is linked once.
+	repository.run(t, `printf '#!/bin/sh\ncp "$1" "$BIN/$2"\n' > "$BIN/keep"; chmod +x "$BIN/keep"
+		go run -exec "$BIN/keep" ./cmd/daybook daybook`)
+
+	t.Run("repository", func(t *testing.T) { checkExamplesInRepository(t, repository) })
+	for _, app := range []struct{ name, prints, next, nextPrints string }{
+		{"ledger", "48 new", "balances", "1891.57"},
+		{"checkout", "nothing is missing or duplicated", "-orders 1", "run 2: 1 order"},
+		{"orders", "200 rows imported", `import "$CLONE/examples/orders/testdata/orders.csv"`, "200 already present"},
+	} {
+		t.Run(app.name, func(t *testing.T) {
+			t.Parallel()
+			module := repository.in(t.TempDir(), "APP="+app.name, "MODULE=example.com/my"+app.name)
+			module.run(t, copyStep(t, "```sh\n(cp -R [^`]+)"))
+			module.run(t, `go list -deps -test ./... tool > "$BIN/$APP.deps"; ! grep "/examples/$APP" "$BIN/$APP.deps"`)
+
+			// The module is complete on its own. A workspace now lets it share the repository's compiled packages.
+			module = module.in(module.dir, "GOWORK="+filepath.Join(module.dir, "go.work"))
+			module.run(t, `go work init . "$CLONE"`)
+			module.run(t, copyStep(t, "\n(go vet .+)"))
+			if testscale.Factor() >= 0.1 || app.name == "orders" { // the gate's sample
+				module.run(t, copyStep(t, "\n(go test .+)")+" -vet=off") // it would analyse all dependencies again
+			}
+			module.run(t, copyStep(t, app.name+" [|] `(go run [^`]+)"), app.prints)
+			module.run(t, `"$BIN/daybook" status`, "example_com_my"+app.name)
+
+			// The binary finds the same data from another directory, without the go command.
+			module.run(t, `go run -exec "$BIN/keep" . program-$APP`)
+			repository.in(t.TempDir()).run(t, `PATH="$BIN"; program-`+app.name+" "+app.next, app.nextPrints)
+		})
+	}
+}
+
+// copyStep returns the commands of examples/README.md that the group of pattern matches.
+func copyStep(t *testing.T, pattern string) string {
+	t.Helper()
+	match := regexp.MustCompile(pattern).FindStringSubmatch(read(t, "examples/README.md"))
+	if match == nil {
+		t.Fatalf("examples/README.md has no step %q", pattern)
+	}
+	return match[1]
+}
+
+func checkExamplesInRepository(t *testing.T, repository terminal) {
+	const balance = "1891.57"
+	repository.run(t, "go run ./cmd/dev run", balance) // it chooses the database as the examples of earlier releases did
+	repository.run(t, "go run ./examples/ledger balances", balance, "PostgreSQL: persistent server")
+	repository.run(t, `go run -exec "$BIN/keep" ./examples/ledger ledger`)
+
+	elsewhere := repository.in(t.TempDir())
+	elsewhere.run(t, `PATH="$BIN"; ledger balances`, balance)
+	elsewhere.run(t, `! PATH="$PWD" "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not set", "go get -tool", "go install")
+	elsewhere.run(t, `DAYBOOK_DATABASE_URL="$("$BIN/daybook" dev url --shared)&pool_max_conns=20" PATH="$PWD" "$BIN/ledger" balances`,
+		balance, "PostgreSQL: DAYBOOK_DATABASE_URL")
+	elsewhere.run(t, `! DAYBOOK_DATABASE_URL=nonsense "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not a connection URL")
+
+	elsewhere.run(t, `printf '#!/bin/sh\necho "unknown flag" >&2; exit 1\n' > daybook; chmod +x daybook`)
+	elsewhere.run(t, `! PATH="$PWD" "$BIN/ledger" balances`, "unknown flag", "update that command")
+}
