@@ -37,7 +37,7 @@ func Find(ctx context.Context, out io.Writer) (url string, err error) {
 		return askCLI(ctx, out)
 	}
 	config, err := pgxpool.ParseConfig(url)
-	if err != nil {                       // the parser's error may quote the password
+	if err != nil { // the parser's error may quote the password
 		return "", fmt.Errorf("database: %s is not a connection URL; want postgres://user:password@host:port/database", Variable)
 	}
 	server := config.ConnConfig
