@@ -21,8 +21,11 @@ const maxWordLength = 500
 const erasedPattern = "[[]erased][0-9a-z]{0,13}"
 
 // wordsSQL returns the expression for the tsvector of an SQL text.
-func wordsSQL(text string) string {
-	text = "((" + text + `) COLLATE "C")`
+func wordsSQL(text string) string { return strings.ReplaceAll(wordsTemplate(), "{text}", text) }
+
+// wordsTemplate is built once, because every search builds its Table.
+var wordsTemplate = sync.OnceValue(func() string {
+	const text = `(({text}) COLLATE "C")`
 	replace := func(in, pattern, with string) string {
 		return "regexp_replace(" + in + ", '" + pattern + "', E'" + with + "', 'g')"
 	}
@@ -39,7 +42,7 @@ func wordsSQL(text string) string {
 
 	spaced := "CASE WHEN octet_length(" + text + ") = length(" + text + ") THEN " + ascii + " ELSE " + other + " END"
 	return "array_to_tsvector(array_remove(string_to_array(" + spaced + ", ' '), '')::varchar(" + strconv.Itoa(maxWordLength) + ")[]::text[])"
-}
+})
 
 // wordRules holds the compiled tables.
 type wordRules struct {
