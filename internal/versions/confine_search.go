@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // The policy daybook_named has an exception for a table with an index that PostgreSQL cannot use behind a policy. The index
@@ -17,7 +18,7 @@ import (
 // restores the exception, because a version inherits the policy of its predecessor. It takes no lock if the policy fits.
 func (b Build) fitNamedPolicy(ctx context.Context, tx pgx.Tx, table string) error {
 	var script string
-	err := tx.QueryRow(ctx, pgsql.Expand(fitNamedPolicySQL, b.Store), table, pgsql.Expand(strictNamedSQL, b.Store)).Scan(&script)
+	err := tx.QueryRow(ctx, pgsql.Expand(fitNamedPolicySQL, b.Store), table, pgsql.Expand(tenantsql.StrictNamedSQL, b.Store)).Scan(&script)
 	if err != nil || script == "" {
 		return err
 	}
@@ -30,13 +31,7 @@ const hasExceptionSQL = `EXISTS (
   SELECT FROM pg_policy p JOIN pg_depend d ON d.classid = p.tableoid AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass
    WHERE p.polrelid = c.oid AND p.polname = 'daybook_named' AND d.refobjid = '{schema}.has_unsafe_index(regclass)'::regprocedure)`
 
-// strictNamedSQL is the condition that the SQL function restrict_to_tenant gives the policy, without the exception.
-const strictNamedSQL = `CASE
-  WHEN NOT {schema}.serves_tenants('{schema}.tenants') OR {schema}.is_own_statement() THEN true
-  ELSE coalesce(tenant::text = nullif(current_setting('daybook.tenant', true), ''), nullif(current_setting('daybook.tenant', true), '') IS NULL)
-       OR (current_setting('daybook.handling', true) <> '') IS TRUE END`
-
-// fitNamedPolicySQL returns the statements for table $1, if the role owns it. $2 is strictNamedSQL. The subquery selects
+// fitNamedPolicySQL returns the statements for table $1, if the role owns it. $2 is the condition. The subquery selects
 // the indexes as the SQL function has_unsafe_index does.
 const fitNamedPolicySQL = `
 SELECT coalesce(min(CASE WHEN only_search THEN format('ALTER POLICY daybook_named ON %s USING (%s)', $1::text, $2::text)
