@@ -13,27 +13,26 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-func (s *shop) accountView(name string, key func(projection.Event[Deposited]) string) projection.View[string, Account] {
-	return projection.View[string, Account]{Name: name, Version: s.version, Events: accountEvents, Folds: []projection.Fold[string, Account]{
-		projection.On(key, func(a Account, e projection.Event[Deposited]) Account { return a.Evolve(e.Payload) }),
-	}}
+// accountView has the state of each account, and can be searched.
+func (s *shop) accountView(name string) projection.View[string, Account] {
+	return projection.View[string, Account]{Name: name, Version: s.version, Folds: projection.StateOf(accountType), Search: []string{"email", "note"}}
 }
 
-func (s *shop) balances() projection.View[string, Account] {
-	return s.accountView("balances", projection.ByStream)
-}
+func (s *shop) balances() projection.View[string, Account] { return s.accountView("balances") }
 
 func (s *shop) inlineBalances() projection.View[string, Account] {
-	v := s.accountView("inline_balances", projection.ByStream)
+	v := s.accountView("inline_balances")
 	v.Inline = true
 	return v
 }
 
 // deposits has the rows of all tenants in one table, by note.
 func (s *shop) deposits() projection.View[string, Account] {
-	v := s.accountView("deposits", func(e projection.Event[Deposited]) string { return e.Payload.Note })
-	v.Global = true
-	return v
+	return projection.View[string, Account]{Name: "deposits", Version: s.version, Global: true, Events: accountEvents, Folds: []projection.Fold[string, Account]{
+		projection.On(
+			func(e projection.Event[Deposited]) string { return e.Payload.Note },
+			func(a Account, e projection.Event[Deposited]) Account { return a.Evolve(e.Payload) }),
+	}}
 }
 
 // SendMail is a queued command whose handler has an outside effect.
@@ -86,7 +85,7 @@ var views = feature{
 	},
 	read: func(t *tenant) {
 		pool := t.shop().pool
-		for _, id := range []string{"ann", "bob", "deleted", "doomed", "erin"} {
+		for _, id := range accountIDs {
 			row, err := t.shop().balances().Get(t.ctx(), pool, id)
 			t.note("view of "+id, row, err)
 			row, err = t.shop().inlineBalances().Get(t.ctx(), pool, id)
@@ -96,7 +95,7 @@ var views = feature{
 			t.noteQuery("receipts of "+id, `
 SELECT note || ' to ' || email FROM readmodels.receipts WHERE coalesce(tenant, '') = $1 AND account = $2 ORDER BY note`, t.storedName(), id)
 			t.noteQuery("event table of "+id, `
-SELECT payload ->> 'Note' FROM readmodels.history WHERE stream_id = $1 ORDER BY version`, t.stream("account", id).String())
+SELECT coalesce(payload ->> 'Note', type) FROM readmodels.history WHERE stream_id = $1 ORDER BY version`, t.stream("account", id).String())
 		}
 		_, err := t.shop().balances().Get(t.ctx(), pool, "bob", projection.AtLeast(t.token), projection.Within(livetest.Timeout))
 		t.note("read with an old token", "done", err)

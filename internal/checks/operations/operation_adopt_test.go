@@ -26,6 +26,7 @@ var adopt = operation{
 		t.world.deployment = t.successor
 		t.shard = "s1"
 		t.wantArrived(schema.Adoption, rows)
+		t.replaceLake("adopt")
 		return nil
 	},
 }

@@ -46,6 +46,7 @@ var exportAndImport = operation{
 			}
 		}
 		t.catchUp()
+		t.replaceLake("export and import")
 		for _, other := range t.tenants {
 			if other.discardUnprintable(1) {
 				other.note("discard again", "needed", nil)

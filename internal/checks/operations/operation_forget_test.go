@@ -13,8 +13,8 @@ import (
 
 // addressCopies are the columns in which the fixture leaves ann's address unencrypted.
 const addressCopies = `
-balances_v1.email inline_balances_v1.email deposits_v1.email members_v1.key contacts.email receipts.email stream_snapshots.data
-letters.errors letters.first_errors operations.note operations.reason operations.result outcomes.reason outcomes.result outbox.data
+balances_v1.email inline_balances_v1.email deposits_v1.email members_v1.key contacts.email receipts.email credit_checks.email
+stream_snapshots.data letters.errors letters.first_errors operations.note operations.reason operations.result outcomes.reason outcomes.result outbox.data
 sagas.stuck_text sagas.progress saga_history.text saga_commands.reason`
 
 // forget erases ann.

@@ -62,6 +62,7 @@ func (w *world) apply(op operation) {
 		obstacle := t.findObstacle(op)
 		if obstacle == "" {
 			w.catchUp()
+			w.exportHistory()
 			return
 		}
 		t.noteAs(operating+"/"+op.name+"/refusal before finishing "+f.name, obstacle)
@@ -75,6 +76,7 @@ func (w *world) apply(op operation) {
 		w.Fatalf("%s: %v", op.name, err)
 	}
 	w.catchUp()
+	w.exportHistory() // the next operation meets files on every shard
 }
 
 // findObstacle returns the obstacle that an operation names, or "" if it succeeds. An operation waits a minute for some

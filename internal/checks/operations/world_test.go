@@ -42,6 +42,7 @@ type world struct {
 	keyset  string
 	release release
 	tenants []*tenant
+	lake    string // the directory of the history files
 
 	successor      *deployment // the target of an adoption
 	applied        []appliedOperation
@@ -62,6 +63,7 @@ type deployment struct {
 	process interface {
 		Migrate(context.Context) error
 		Run(context.Context, ...daybook.Task) error
+		ExportHistory(ctx context.Context, dir string, version int, more ...*eventstore.Catalog) (int, error)
 		Close()
 	}
 	stop func()
@@ -98,7 +100,7 @@ const firstTenant, neighbor = "acme", "acme-2"
 func newWorld(t *testing.T, kind storeKind) *world { return newWorldOn(t, kind, newDatabase(t)) }
 
 func newWorldOn(t *testing.T, kind storeKind, pool *pgxpool.Pool) *world {
-	w := &world{T: t, release: release{version: 1}, outside: newOutside(), keyset: filepath.Join(t.TempDir(), "keyset.json")}
+	w := &world{T: t, release: release{version: 1}, outside: newOutside(), lake: t.TempDir(), keyset: filepath.Join(t.TempDir(), "keyset.json")}
 	livetest.Check(t, privacy.AddLocalKey(w.keyset))
 	if kind == withoutTenants {
 		w.tenants = []*tenant{newTenant(w, firstTenant, "")}
