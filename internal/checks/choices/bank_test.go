@@ -27,6 +27,8 @@ import (
 type program struct {
 	daybook.Config
 	inlineView      bool // the view of balances is inline
+	stateView       bool // that view has the folds of the aggregate, and can be searched
+	pastLoads       bool // a handler loads the payees as of each payroll
 	unrelatedView   bool // an inline view folds events that never occur
 	inlineHandler   bool // an inline handler copies each deposit
 	poolHook        bool
@@ -70,9 +72,20 @@ func (e withdrawn) change() int64 { return -e.Cents }
 func (e signedFor) change() int64 { return -e.Cents }
 
 // account is a row of the view, the default state of the aggregate, and the model of both.
-type account struct{ Cents, Entries int64 }
+type account struct {
+	Cents, Entries int64
+	Last           string // the kind of the last entry
+}
 
-func (a account) apply(e event) account { return account{a.Cents + e.change(), a.Entries + 1} }
+const creditEntry, debitEntry = "Credit entry", "Debit entry"
+
+func (a account) apply(e event) account {
+	last := creditEntry
+	if e.change() < 0 {
+		last = debitEntry
+	}
+	return account{a.Cents + e.change(), a.Entries + 1, last}
+}
 
 func fold[E event](a account, e projection.Event[E]) account { return a.apply(e.Payload) }
 
@@ -115,7 +128,7 @@ type bank struct {
 	program
 	app      *daybook.App
 	balances projection.View[string, account]
-	load     func(ctx context.Context, id string) (account, error)
+	load     func(ctx context.Context, id string, options ...aggregate.LoadOption) (account, error)
 	flush    func(context.Context) error // waits for the queued snapshots
 	// decided holds a func() by payer, which each decision of a transfer calls at its end.
 	decided sync.Map
@@ -132,19 +145,32 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		events = eventstore.Join(events, eventstore.NewCatalog(eventstore.TypeOf[signedFor]("account.signed_for")))
 		folds = append(folds, projection.On(projection.ByStream, fold[signedFor]))
 	}
+	var stateFolds []projection.Fold[string, account]
 	if p.unexportedState {
-		registerAccounts(b, aggregate.Define("account", wallet.apply, events), wallet.euros)
+		wallets := aggregate.Define("account", wallet.apply, events)
+		registerAccounts(b, wallets, wallet.euros)
+		stateFolds = projection.OnAll(wallets, fold[event]) // a row cannot hold an unexported state
 	} else {
-		registerAccounts(b, aggregate.Define("account", account.apply, events), func(a account) account { return a })
+		accounts := aggregate.Define("account", account.apply, events)
+		registerAccounts(b, accounts, func(a account) account { return a })
+		stateFolds = projection.StateOf(accounts)
 	}
 	registerPayroll(b.app)
 	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, Events: events, Folds: folds}
+	if p.stateView {
+		b.balances.Events = nil
+		b.balances.Folds = stateFolds
+		b.balances.Search = []string{"last"}
+	}
 	b.app.Project(b.balances)
 	if p.unrelatedView {
 		b.app.Project(branches())
 	}
 	if p.inlineHandler {
 		b.app.Project(receipts(events))
+	}
+	if p.pastLoads {
+		b.app.Project(b.payslips())
 	}
 	if p.broker != nil {
 		b.app.Publish(topic, p.broker)
@@ -185,8 +211,8 @@ func registerAccounts[S any](b *bank, typ *aggregate.Type[S, event], accountOf f
 		return bus.Reply{Token: receipt.Token}, err
 	}, ofTransfers...)
 	b.flush = accounts.Snapshots().Drain
-	b.load = func(ctx context.Context, id string) (account, error) {
-		loaded, err := accounts.Load(ctx, id)
+	b.load = func(ctx context.Context, id string, options ...aggregate.LoadOption) (account, error) {
+		loaded, err := accounts.Load(ctx, id, options...)
 		return accountOf(loaded.State), err
 	}
 }
@@ -201,12 +227,13 @@ func (b *bank) withdraw(payer string, a account, cents int64) ([]event, error) {
 	return []event{withdrawn{cents}}, nil
 }
 
+var payrollEvents = eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"))
+
 func registerPayroll(app *daybook.App) {
-	events := eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"))
-	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ payroll) int { return n + 1 }, events))
+	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ payroll) int { return n + 1 }, payrollEvents))
 	daybook.Command(app, "payroll.order", payrolls, func(c payroll, _ int) ([]payroll, error) { return []payroll{c}, nil })
 	process := saga.Process[payroll]{
-		Name: "payout", Version: 1, Events: events,
+		Name: "payout", Version: 1, Events: payrollEvents,
 		Start: saga.StartOn(func(e saga.Event[payroll]) payroll { return e.Payload }),
 	}
 	for n := range payees {
@@ -238,6 +265,27 @@ func receipts(events *eventstore.Catalog) projection.Definition {
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[deposited]) error {
 			_, err := tx.Exec(ctx, "INSERT INTO receipts VALUES ($1)", e.Payload.Cents)
 			return err
+		})},
+	}
+}
+
+// payslips records the balance of each payee before a payroll, while the saga is already paying it.
+func (b *bank) payslips() projection.Definition {
+	return projection.Projection{
+		Name: "payslips", Version: 1, Events: payrollEvents, Tables: []string{"payslips"},
+		Setup: func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "CREATE TABLE payslips (cents bigint NOT NULL)")
+			return err
+		},
+		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[payroll]) error {
+			for _, payee := range e.Payload.Payees {
+				before, err := b.load(ctx, payee, aggregate.AtPosition(e.Position))
+				if err != nil {
+					return err
+				}
+				projection.Queue(ctx, "INSERT INTO payslips VALUES ($1)", before.Cents)
+			}
+			return nil
 		})},
 	}
 }

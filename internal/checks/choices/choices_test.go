@@ -41,6 +41,8 @@ var choices = []choice{
 	{name: "unrelated inline view", apply: func(p *program) { p.unrelatedView = true }},
 	{name: "inline handler", apply: func(p *program) { p.inlineHandler = true },
 		off: speedups{ability.SharedCommits, ability.LocalSteps}, cause: "inline"},
+	{name: "searched state view", apply: func(p *program) { p.stateView = true }},
+	{name: "handler with AtPosition", apply: func(p *program) { p.pastLoads = true }},
 	{name: "middleware", apply: func(p *program) { p.Middleware = append(p.Middleware, passOn) },
 		off: speedups{ability.LocalSteps, ability.OmittedOutcomes}, cause: "iddleware"},
 	{name: "declared middleware", apply: func(p *program) { p.Middleware = append(p.Middleware, bus.Observing(passOn)) }},

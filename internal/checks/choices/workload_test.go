@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -63,9 +64,10 @@ type workload struct {
 	random  *rand.Rand
 	tenants [2]context.Context
 
-	model    [hotAccount + 1]account
-	deposits int64 // their sum
-	payrolls int
+	model     [hotAccount + 1]account
+	deposits  int64 // their sum
+	payrolls  int
+	beforePay int64 // the sum of the balances that the payees had before each payroll
 }
 
 // startWorkload opens the accounts with one App, and starts another for the workload.
@@ -190,12 +192,14 @@ func (w *workload) settle(r request, result error) {
 	}
 	w.model[r.from].Cents -= r.cents
 	w.model[r.from].Entries++
+	w.model[r.from].Last = debitEntry
 	w.credit(r.to, r.cents)
 }
 
 func (w *workload) credit(account int, cents int64) {
 	w.model[account].Cents += cents
 	w.model[account].Entries++
+	w.model[account].Last = creditEntry
 	w.deposits += cents
 }
 
@@ -253,6 +257,7 @@ func (w *workload) saga() {
 	order := payroll{Cents: 1 + w.random.Int64N(100)}
 	for _, n := range w.random.Perm(callers)[:payees] {
 		order.Payees = append(order.Payees, idOf(2*n))
+		w.beforePay += w.model[2*n].Cents
 		w.credit(2*n, order.Cents)
 	}
 	w.payrolls++
@@ -310,6 +315,14 @@ func (w *workload) audit() {
 			t.Errorf("the inline handler has seen deposits of %d cents, want %d", got, w.deposits)
 		}
 	}
+	if w.stateView {
+		w.auditSearch()
+	}
+	if w.pastLoads {
+		if got := livetest.QueryValue[int64](t, w.admin, "SELECT sum(cents) FROM readmodels.payslips"); got != w.beforePay {
+			t.Errorf("the handler has loaded balances of %d cents, want %d", got, w.beforePay)
+		}
+	}
 	if w.snapshots {
 		livetest.Check(t, w.flush(t.Context()))
 		if !livetest.QueryValue[bool](t, w.admin, "SELECT count(*) > 0 FROM daybook.stream_snapshots") {
@@ -318,5 +331,24 @@ func (w *workload) audit() {
 	}
 	if w.broker != nil {
 		w.broker.Want(t, map[string]int{topic: events})
+	}
+}
+
+// auditSearch searches the first tenant's accounts for those whose last entry is a credit.
+func (w *workload) auditSearch() {
+	want := map[string]account{}
+	for n, a := range w.model {
+		if a.Last == creditEntry && w.tenantOf(n) == w.tenants[0] {
+			want[idOf(n)] = a
+		}
+	}
+	page, err := w.balances.Find(w.tenants[0], w.pool, projection.Query{Search: "entry cred"})
+	livetest.Check(w.t, err)
+	got := map[string]account{}
+	for _, row := range page.Rows {
+		got[row.Key] = row.State
+	}
+	if !maps.Equal(got, want) {
+		w.t.Errorf("the search finds %v, want %v", got, want)
 	}
 }
