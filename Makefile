@@ -43,7 +43,7 @@ torture: ## all tests, crash suites included, with the race detector, at a tenth
 race: ## torture at full size (up to an hour)
 	FULL=1 go run ./cmd/dev torture -- $(ARGS)
 
-integration: ## the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
+integration: ## the tests with real brokers, PgBouncer, a standby, Chromium, Prometheus and DuckDB, a tenth of their size; ARGS="-v ./jetstream"; FULL=1 for all
 	go run ./cmd/dev integration -- $(ARGS)
 
 sweeps: ## every incident and table fault of the drill, ten chains of operations, the broker tortures at full size, and all cases of hosted servers

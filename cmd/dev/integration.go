@@ -21,8 +21,8 @@ ARGS go to go test. Package paths are relative to the directory integration:
 RabbitMQ, Redis, PgBouncer, Chromium, Prometheus, Patroni and etcd must be installed
 (on Debian, apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus
 patroni python3-etcd etcd-server procps). The tests
-start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 comes from
-conda-forge; see CONTRIBUTING.md.
+start their own, on 127.0.0.1, and need no running service. RabbitMQ 4, DuckDB,
+rclone and SeaweedFS come from conda-forge; see CONTRIBUTING.md.
 
 The database is chosen as for "dev test". Pass -race to use the race detector.
 Tests run at 10 % of their full size; FULL=1 runs them at full size. With -short,
