@@ -76,7 +76,7 @@ matrix: ## nightly, and before a release: every check; it goes on after a failur
 lint: ## gofmt, build, vet, staticcheck, go.mod, file sizes and API compatibility; ARGS=--latest-release is quicker
 	go run ./cmd/dev lint $(ARGS)
 
-vulncheck: ## govulncheck on every module; VULNDB=file:///DIRECTORY names a copy of its database
+vulncheck: ## govulncheck on every module but bench; VULNDB=file:///DIRECTORY names a copy of its database
 	go run ./cmd/dev vulncheck -- $(if $(VULNDB),-db "$(VULNDB)")
 
 fuzz: ## every fuzz target for TIME (default 10s)
