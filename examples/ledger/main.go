@@ -1,6 +1,5 @@
-// Ledger is a reference application: double-entry bookkeeping on Daybook, with a command line and an HTTP API. It
-// imports internal packages of Daybook, so it does not compile outside this module. For code to copy, see
-// examples/quickstart.
+// Ledger is a reference application: double-entry bookkeeping on Daybook, with a command line and an HTTP API. The
+// README of the examples says how to copy it into your own module.
 //
 // Import a journal in the format of "hledger print -O csv", then query it:
 //

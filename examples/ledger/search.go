@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/examples/ledger/reports"
+	"github.com/daybook-go/daybook/projection"
 )
 
 func (p *program) searchCommand() *cobra.Command {
@@ -30,10 +31,12 @@ ignored, so "cafe mod" finds "Café Modagor".`,
 				return fmt.Errorf("--limit %d is out of range: use 1 to %d", limit, reports.MaxMatches)
 			}
 			return p.withLedger(cmd.Context(), mode{reports: fromStream}, func(ctx context.Context, l *ledger) error {
-				if err := l.waitForHead(ctx); err != nil {
+				head, err := l.store.HeadToken(ctx)
+				if err != nil {
 					return err
 				}
-				matches, err := reports.Search(ctx, l.pool, text, after, limit)
+				// With its own token, the search also waits until the searchable version of the view is built.
+				matches, err := reports.Search(ctx, l.pool, text, after, limit, projection.AtLeast(head))
 				if err != nil {
 					return err
 				}

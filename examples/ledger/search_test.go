@@ -38,7 +38,7 @@ func TestSearchPages(t *testing.T) {
 	}
 }
 
-// An earlier ledger has stored entries without a searchable view and without the view of postings.
+// An earlier ledger has stored entries without a searchable view and without the view of postings. It still runs.
 func TestReportsIncludeEntriesOfAnEarlierLedger(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()
@@ -56,12 +56,14 @@ func TestReportsIncludeEntriesOfAnEarlierLedger(t *testing.T) {
 		if _, err := earlier.Post(ctx, "abc", rent, book.OpeningAccounts()); err != nil {
 			return err
 		}
-		return app.WaitIdle(ctx)
+		if err := app.WaitIdle(ctx); err != nil {
+			return err
+		}
+		if r := s.run(t, "search", "rent"); r.stdout != "2024-02-01  abc  Rent\n1 of 1 entries\n" {
+			t.Errorf("the search gave %+v", r)
+		}
+		return nil
 	}))
-
-	if out := s.mustRun(t, "search", "rent"); out != "2024-02-01  abc  Rent\n1 of 1 entries\n" {
-		t.Errorf("the search printed\n%s", out)
-	}
 	if out := s.mustRun(t, "statement", "bank", "--month", "2024-02"); !strings.HasSuffix(out, " 900  EUR\n") {
 		t.Errorf("the statement is\n%s", out)
 	}

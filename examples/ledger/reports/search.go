@@ -22,9 +22,9 @@ type Matches struct {
 
 // Search returns up to limit entries whose description has a word that starts with each word of text, the latest date
 // first. after is the Next of the previous page, or empty.
-func Search(ctx context.Context, db projection.Querier, text, after string, limit int) (Matches, error) {
+func Search(ctx context.Context, db projection.Querier, text, after string, limit int, opts ...projection.ReadOption) (Matches, error) {
 	q := projection.Query{Search: text, OrderBy: []string{"-date"}, After: after, Limit: limit}
-	page, err := Entries.Find(ctx, db, q)
+	page, err := Entries.Find(ctx, db, q, opts...)
 	if err != nil {
 		return Matches{}, fmt.Errorf("reports: search: %w", err)
 	}
