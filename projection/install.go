@@ -204,6 +204,11 @@ func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 	if err := d.table.Lossy(); err != nil && !registered {
 		return fmt.Errorf("check the types: %w", err)
 	}
+	if i := slices.IndexFunc(builds, func(b versions.Build) bool { return b.Role == versions.Active }); i >= 0 {
+		if err := d.table.CheckPublications(ctx, tx, builds[i].Home, builds[i].Storage()); err != nil {
+			return err
+		}
+	}
 	if err := d.createTable(ctx, tx); err != nil {
 		return fmt.Errorf("create %s: %w", d.table.Quoted, err)
 	}
