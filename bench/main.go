@@ -28,6 +28,7 @@ import (
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/queue"
+	"github.com/daybook-go/daybook/bench/readside"
 	"github.com/daybook-go/daybook/bench/recovery"
 	"github.com/daybook-go/daybook/bench/service"
 	"github.com/daybook-go/daybook/bench/tenants"
@@ -180,6 +181,10 @@ var groups = []group{
 	{"soak-long", soakFigures},
 	{"read", readFigures},
 	{"views", viewFigures},
+	{"readside/search", readSideFigures(readside.Sizes.Search)},
+	{"readside/rare", readSideFigures(readside.Sizes.RareWord)},
+	{"readside/position", ledgerFigures("readside", readside.AtPosition)},
+	{"readside/history", readSideFigures(readside.Sizes.History)},
 	{"rebuild/view", withRebuildLog(viewRebuildFigures)},
 	{"rebuild/handler", withRebuildLog(handlerReplayFigures)},
 	{"rebuild/rehearse", withRebuildLog(rehearsalFigures)},

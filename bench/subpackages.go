@@ -5,6 +5,8 @@ import (
 
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/jobs"
+	"github.com/daybook-go/daybook/bench/ledger"
+	"github.com/daybook-go/daybook/bench/readside"
 	"github.com/daybook-go/daybook/bench/tenants"
 )
 
@@ -53,4 +55,15 @@ func jobGrowthFigures(ctx context.Context, _ *env) (figures []figure, _ error) {
 		figures = append(figures, newFigure("growth", r.Name, "", r.Against, r.Bound, false, r.Rounds))
 	}
 	return figures, err
+}
+
+// readSideFigures measures an entry at 100,000 and 1 million rows or events, a tenth of that with -quick.
+func readSideFigures(measure func(readside.Sizes, context.Context, ledger.Rig) ([]ledger.Result, error)) func(context.Context, *env) ([]figure, error) {
+	return ledgerFigures("readside", func(ctx context.Context, rig ledger.Rig) ([]ledger.Result, error) {
+		size := 100_000
+		if *quick {
+			size /= 10
+		}
+		return measure(readside.Sizes{Small: size, Large: 10 * size}, ctx, rig)
+	})
 }
