@@ -93,6 +93,9 @@ func (v *untypedView) find(ctx context.Context, db Querier, q Query, into any, o
 	if err != nil {
 		return "", r.wrapError(err)
 	}
+	if r.keepsPlan(s.TextPlan) {
+		s.JoinWalk()
+	}
 	rows := reflect.New(valueAt(into).Type()).Elem()
 	rows.Set(reflect.MakeSlice(rows.Type(), 0, 0)) // an empty page has no nil slice
 	var cursor string
@@ -174,11 +177,7 @@ func (v *untypedView) total(ctx context.Context, db Querier, opts []ReadOption, 
 		return 0, r.wrapError(err)
 	}
 	err = r.run(ctx, v, opts, func() (bool, error) {
-		if _, err := r.locate(ctx, nil); err != nil {
-			return false, err
-		}
-		sql, args := r.scope.Restrict(r.from.Quoted, total.SQL(r.from, r.guard()), total.Args)
-		err := r.queryWith(ctx, total.TextPlan, total.Scan, sql, args)
+		err := r.query(ctx, statement{total.SQL, total.Args, total.TextPlan}, total.Scan)
 		return err == nil && total.Rows > 0, err // the guard of an emptied version gives a count of zero
 	})
 	if err != nil {

@@ -155,14 +155,10 @@ func (v *untypedView) all(ctx context.Context, db Querier, opts []ReadOption) it
 // scanRows calls each with a new [Row] for every row that s selects, until each returns false. It reports whether there
 // was a row.
 func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search, each func(reflect.Value, []wire.Cell) bool) (found bool, err error) {
-	if _, err := r.locate(ctx, nil); err != nil {
-		return false, err
-	}
-	t := r.from
-	sql, args := r.scope.Restrict(t.Quoted, s.SQL(t, r.guard()), s.Args)
+	t := r.own
 	cells, targets := t.Columns().Cells()
 	rowType := v.rowType()
-	err = r.queryWith(ctx, s.TextPlan, func(rows pgx.Rows) error {
+	err = r.query(ctx, statement{s.SQL, s.Args, s.TextPlan}, func(rows pgx.Rows) error {
 		for rows.Next() {
 			found = true
 			if err := rows.Scan(targets...); err != nil {
@@ -178,12 +174,12 @@ func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search
 			}
 		}
 		return nil
-	}, sql, args)
+	})
 	return found, err
 }
 
 func (v *untypedView) reader(ctx context.Context, db Querier) (*reader, error) {
-	t, err := v.table()
+	t, err := v.tableToRead()
 	if err != nil {
 		return nil, fmt.Errorf("projection: define %q version %d: %w", v.name, v.version, err)
 	}

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -84,4 +85,28 @@ SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int FROM pg_class WHERE relna
 	check("without statistics")
 	livetest.Exec(t, tx, "ANALYZE readmodels.books_v1")
 	check("with statistics")
+}
+
+func TestSearchTakesOneRoundTrip(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	v := searchedBooks()
+	v.Name = "trips" // another test may put the usual name in inaccessible
+	w := newFixture(t, v)
+	w.exec(strings.Replace(fillBooksSQL, "books", v.Name, 1), 1, 2000)
+	pool := livetest.Connect(t, w.pool.Config())
+	for text, matches := range map[string]int{"every": 2000, "rare": 2, "e ends": 15, "ra rx": 0} {
+		q := Query{Search: text, Limit: 20}
+		before := pool.Stat().AcquireCount()
+		page, err := v.Find(t.Context(), pool, q)
+		livetest.Check(t, err)
+		count, err := v.Count(t.Context(), pool, q)
+		livetest.Check(t, err)
+		if len(page.Rows) != min(matches, q.Limit) || int(count) != matches {
+			t.Errorf("%q has a page of %d rows and a count of %d, want %d matches", text, len(page.Rows), count, matches)
+		}
+		if trips := pool.Stat().AcquireCount() - before; trips != 2 {
+			t.Errorf("the page and the count of %q take %d round trips, want 2", text, trips)
+		}
+	}
 }

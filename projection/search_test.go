@@ -131,7 +131,7 @@ func TestSearchFormatIsPinned(t *testing.T) {
 	if !strings.HasSuffix(d.fingerprint, `, Search("author" "key" "note" "tags" "title")`) {
 		t.Errorf("the fingerprint is %s", d.fingerprint)
 	}
-	if got := fmt.Sprintf("%x", sha256.Sum256([]byte(d.table.CreateSQL))); got != "41180b015ff7315aab53302f20334487cbf2ac7dc32f6b40f855326919ea1081" {
+	if got := fmt.Sprintf("%x", sha256.Sum256([]byte(d.table.CreateSQL))); got != "13bcae88a5ab1f2b00a8e615ba4f76d66de1a7f9be9c57797325912357e92901" {
 		t.Errorf("the table's definition has changed: its digest is %s", got)
 	}
 }
@@ -149,7 +149,8 @@ func TestSearchSplitsRowsAndQueriesAlike(t *testing.T) {
 	t.Cleanup(func() { livetest.Exec(t, admin, "DROP DATABASE "+cfg.ConnConfig.Database+" WITH (FORCE)") })
 	pool := livetest.Connect(t, cfg)
 	var texts []string
-	for _, span := range [][2]rune{{1, 0x3400}, {0xa4d0, 0xa7f0}, {0xa7f2, 0xac40}, {0xf900, 0x10500}, {0x1d400, 0x1d800}, {0x1e900, 0x1e960}, {0x1f000, 0x1f700}} {
+	for _, span := range [][2]rune{{1, 0x3400}, {0xa4d0, 0xa7f0}, {0xa7f2, 0xac40}, {0xf900, 0x105c0},
+		{0x10c80, 0x10d00}, {0x118a0, 0x118e0}, {0x16e40, 0x16e80}, {0x1d400, 0x1d800}, {0x1e900, 0x1e960}, {0x1f000, 0x1f700}} {
 		for r := span[0]; r < span[1]; r++ {
 			texts = append(texts, "A"+string(r)+"z")
 		}
@@ -213,6 +214,7 @@ func TestChangingSearchNeedsAVersion(t *testing.T) {
 		}
 		_, err := v.Find(t.Context(), w.pool, Query{Search: "dune"})
 		mustBe[*RebuildingError](t, err)
+		mustBe[*RebuildingError](t, v.Sum(t.Context(), w.pool, Query{Search: "dune"}, "pages", new(int)))
 		w.start(w.runner(Config{}, v))
 		if got := searchKeys(t, w.pool, v, Query{Search: "dune"}, AtLeast(token)); len(got) != 1 {
 			t.Errorf("after the build, the search finds %q", got)

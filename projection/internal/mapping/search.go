@@ -45,6 +45,8 @@ type Search struct {
 	TextPlan TextPlan
 	// Walk, if not nil, is a cheaper search to try first. Its result is valid only if it has more than Limit rows.
 	Walk *Search
+	// joined is the Walk after [Search.JoinWalk].
+	joined *Search
 	// filter is set in a Walk. It is the WHERE clause for the first rows of branches.
 	filter string
 }

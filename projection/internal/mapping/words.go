@@ -1,11 +1,13 @@
 package mapping
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
 )
@@ -23,7 +25,7 @@ const erasedPattern = "[[]erased][0-9a-z]{0,13}"
 // wordsSQL returns the expression for the tsvector of an SQL text.
 func wordsSQL(text string) string { return strings.ReplaceAll(wordsTemplate(), "{text}", text) }
 
-// wordsTemplate is built once, because every search builds its Table.
+// wordsTemplate is built once, because a read of another version builds its Table.
 var wordsTemplate = sync.OnceValue(func() string {
 	const text = `(({text}) COLLATE "C")`
 	replace := func(in, pattern, with string) string {
@@ -31,9 +33,9 @@ var wordsTemplate = sync.OnceValue(func() string {
 	}
 	ascii := replace("lower("+text+")", erasedPattern+"|[^0-9a-z ]", " ")
 
-	other := replace("normalize("+text+", NFKD)", "["+ignoredClass+"]", "")
-	from := "'" + commonFrom + "' || CASE WHEN " + text + " ~ '[^" + commonClass + "]' THEN '" + rareFrom + "' ELSE '' END"
-	other = "translate(lower(" + other + "), " + from + ", '" + commonTo + rareTo + "')"
+	const normalized = "normalize(" + text + ", NFKD)"
+	other := replace(normalized, "["+ignoredClass+"]", "")
+	other = "translate(lower(" + other + "), " + fromSQL(normalized) + ", '" + frequent + commonTo + rareTo + "')"
 	for pair := range slices.Chunk(ligatures, 2) {
 		other = "replace(" + other + ", '" + pair[0] + "', '" + pair[1] + "')"
 	}
@@ -43,6 +45,31 @@ var wordsTemplate = sync.OnceValue(func() string {
 	spaced := "CASE WHEN octet_length(" + text + ") = length(" + text + ") THEN " + ascii + " ELSE " + other + " END"
 	return "array_to_tsvector(array_remove(string_to_array(" + spaced + ", ' '), '')::varchar(" + strconv.Itoa(maxWordLength) + ")[]::text[])"
 })
+
+// fromSQL returns the list of characters to translate in a normalized text. PostgreSQL scans it for each character of the
+// text, so it starts with the frequent ones and ends after the last table that the text needs.
+func fromSQL(normalized string) string {
+	const common = frequent + commonFrom
+	const all = common + rareFrom
+	when := func(class, list string) string {
+		return fmt.Sprintf("WHEN %s ~ '[%s]' THEN %d ", normalized, class, utf8.RuneCountInString(list))
+	}
+	return "left('" + all + "', CASE " + when(classOf(rareFrom, 10), all) + when(classOf(commonFrom, 1), common) + "ELSE 0 END)"
+}
+
+// classOf returns ranges for a bracket expression that include all letters. Letters at most step apart share a range.
+// That keeps the expression short, which matters because PostgreSQL parses it for each statement that writes a row.
+func classOf(letters string, step rune) string {
+	var class []rune
+	for _, letter := range slices.Sorted(slices.Values([]rune(letters))) {
+		if last := len(class) - 1; last >= 0 && letter-class[last] <= step {
+			class[last] = letter
+		} else {
+			class = append(class, letter, '-', letter)
+		}
+	}
+	return string(class)
+}
 
 // wordRules holds the compiled tables.
 type wordRules struct {

@@ -13,8 +13,8 @@ import (
 )
 
 // PostgreSQL takes a rare prefix for a frequent one, and would read a whole table in the order of the page to find it.
-// So a page of a text search has two statements that leave it no such choice. The walk reads a limited number of rows in
-// that order. If they do not fill the page, the second statement collects all matches and sorts them.
+// So a page of a text search has two steps that leave it no such choice. The walk reads a limited number of rows in
+// that order. If they do not fill the page, the second step collects all matches and sorts them.
 
 const (
 	searchField    = "Search"
@@ -51,9 +51,13 @@ func (s *Search) matches(t *Table, text string) (string, error) {
 		return refuse("is not text", "pass valid UTF-8 without a zero byte")
 	}
 	var prefixes []string
-	for _, word := range Words(text) {
+	words := Words(text)
+	for i, word := range words {
 		if utf8.RuneCountInString(word) > maxWordLength {
 			return refuse("has a word that is too long", fmt.Sprintf("pass at most %d characters of each word", maxWordLength))
+		}
+		if i+1 < len(words) && strings.HasPrefix(words[i+1], word) {
+			continue // the longer word implies it, and has fewer index entries
 		}
 		prefixes = append(prefixes, "'"+word+"':*")
 	}
@@ -119,15 +123,38 @@ func sameOrder(a, b []wire.Term) bool {
 	})
 }
 
+// JoinWalk makes the walk a part of the statement of s. That saves a round trip, but is slower unless the plan is cached.
+func (s *Search) JoinWalk() {
+	s.joined = s.Walk
+	s.Walk = nil
+}
+
 // textSQL is [Search.SQL] for a query with text.
 func (s *Search) textSQL(t *Table, guard string) string {
 	start := "SELECT " + t.SelectList + " FROM "
 	end := s.OrderBy() + s.limit
-	if s.filter == "" { // OFFSET 0 hides the order and the limit from the scan
-		return start + "(SELECT x.* FROM " + t.Quoted + " x" + s.branches[0] + " OFFSET 0) x" + guard + end
+	if s.filter != "" {
+		return start + s.walkSQL(t, guard)
 	}
-	frequent := "EXISTS (SELECT FROM " + s.firstRowsSQL(t, walkRows) + s.filter + " OFFSET 1)"
-	return start + s.firstRowsSQL(t, walkRows*(s.Limit+1)) + guard + s.filter + " AND " + frequent + end
+	// OFFSET 0 hides the order and the limit from the scan.
+	matches := "(SELECT x.* FROM " + t.Quoted + " x" + s.branches[0] + " OFFSET 0) x"
+	if s.joined == nil {
+		return start + matches + guard + end
+	}
+	var columns []string
+	for _, c := range t.Columns() {
+		columns = append(columns, "x."+c.quoted())
+	}
+	stored := "SELECT " + strings.Join(columns, ", ") + " FROM "
+	full := fmt.Sprintf("EXISTS (SELECT FROM walk OFFSET %d)", s.Limit)
+	return start + "(WITH walk AS (" + stored + s.joined.walkSQL(t, "") + ") SELECT * FROM walk WHERE " + full +
+		" UNION ALL " + stored + matches + " WHERE NOT " + full + ") x" + guard + end
+}
+
+// walkSQL returns the query of a walk, starting after the word FROM.
+func (s *Search) walkSQL(t *Table, guard string) string {
+	twoMatch := "EXISTS (SELECT FROM " + s.firstRowsSQL(t, walkRows) + s.filter + " OFFSET 1)"
+	return s.firstRowsSQL(t, walkRows*(s.Limit+1)) + guard + s.filter + " AND " + twoMatch + s.OrderBy() + s.limit
 }
 
 // firstRowsSQL returns a FROM item for the first n rows of a walk. The planner cannot see the value of the inner limit, so

@@ -1,7 +1,7 @@
 package mapping
 
 // These tables follow Unicode 14, which PostgreSQL 15 has. They are part of the stored format, so they must not follow a
-// later version. Except for commonClass, they apply to text in the normal form NFKD.
+// later version. They apply to text in the normal form NFKD.
 
 // Each class is the inside of a bracket expression, for the regular expressions of both Go and PostgreSQL.
 const (
@@ -31,20 +31,16 @@ const (
 		"\ua722-\ua788\ua78b-\ua827\ua82c-\ua835\ua840-\ua873\ua880-\ua8c5\ua8d0-\ua8f7\ua8fb\ua8fd-\ua92d\ua930-\ua953" +
 		"\ua960-\ua9c0\ua9cf-\ua9d9\ua9e0-\uaa59\uaa60-\uaa76\uaa7a-\uaadd\uaae0-\uaaef\uaaf2-\uab5a\uab60-\uab68\uab70-\uabea" +
 		"\uabec-\ufb1e\ufe73\U00010000-\U0010fffd"
-
-	// commonClass has frequent characters whose normal forms contain nothing of rareFrom.
-	commonClass = "\u0009-\u000d\u0020-\u017f\u0300-\u036f\u0386-\u03ce\u0400-\u045f\u0490-\u0491\u0530-\u109f\u10d0-\u10ff\u2000-\u20ff" +
-		"\u2600-\u27bf\u3000-\u9fff\uac00-\ud7a3\ufe00-\uffef\U0001f000-\U0001faff"
 )
 
+// frequent has the most frequent Latin, Cyrillic and Greek characters that no table replaces.
+const frequent = " eоtеaаiиoнnтsсrрhвlлdкcмuдmпαοιετνηυσρfуpяgыwьyгbзvбkчπκμλω.,xjqzхжшюцщэфіδγχθφβ"
+
 // Each character of a From text is replaced by the one at the same place in its To text. That removes case and strokes.
-// PostgreSQL scans the From text for each character, so the most frequent ones come first, although they stay the same.
 const (
-	commonFrom = " etaoinsrhldcumfpgwybvkxjqz" +
-		"ÆÐØÞðøĐđĦħıŁłŊŒŦŧΑΒΓΔΕΖΗΘΙΚΛΜΝΞΟΠΡΣΤΥΦΧΨΩςЂЄЅІЈЉЊЋЏАБВГДЕЖЗИКЛМНОПРСТУФХЦЧШЩЪЫЬЭ" +
+	commonFrom = "ÆÐØÞðøĐđĦħıŁłŊŒŦŧΑΒΓΔΕΖΗΘΙΚΛΜΝΞΟΠΡΣΤΥΦΧΨΩςЂЄЅІЈЉЊЋЏАБВГДЕЖЗИКЛМНОПРСТУФХЦЧШЩЪЫЬЭ" +
 		"ЮЯҐԱԲԳԴԵԶԷԸԹԺԻԼԽԾԿՀՁՂՃՄՅՆՇՈՉՊՋՌՍՎՏՐՑՒՓՔՕՖ"
-	commonTo = " etaoinsrhldcumfpgwybvkxjqz" +
-		"ædoþdoddhhillŋœttαβγδεζηθικλμνξοπρστυφχψωσђєѕіјљњћџабвгдежзиклмнопрстуфхцчшщъыьэ" +
+	commonTo = "ædoþdoddhhillŋœttαβγδεζηθικλμνξοπρστυφχψωσђєѕіјљњћџабвгдежзиклмнопрстуфхцчшщъыьэ" +
 		"юяґաբգդեզէըթժիլխծկհձղճմյնշոչպջռսվտրցւփքօֆ"
 
 	rareFrom = "ƁƂƄƆƇƉƊƋƎƏƐƑƓƔƖƗƘƜƝƟƢƤƦƧƩƬƮƱƲƳƵƷƸƼǤǶǷȜȠȢȤȺȻȽȾɁɃɄɅɆɈɊɌɎͰͲͶͿϏϘϚϜϞϠϢϤϦϨϪϬϮϷϺϽϾϿѠѢѤѦ" +
