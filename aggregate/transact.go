@@ -135,9 +135,22 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	if handler != nil && c.work != nil && !c.work.hasEvents() { // the handler may have used it to read
-		handler.NoteUntraced()
+		c.work.noteReads(handler)
 	}
 	return receipt, err
+}
+
+// noteReads tells the projection of a handler what w has read.
+func (w *Work) noteReads(handler copies.Recorder) {
+	handler.NoteUntraced()
+	for _, m := range w.order {
+		if m.isTouched() {
+			handler.NotePresent(m.source().stream.Category)
+		}
+	}
+	for _, c := range w.conditions {
+		handler.NoteBoundary(c.Name)
+	}
 }
 
 // checkVersion compares want with the version of the aggregate that target names, if exactly one member matches.

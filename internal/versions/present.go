@@ -21,6 +21,7 @@ type PresentKind string
 // The kinds of [PresentSource].
 const (
 	PresentAggregate  PresentKind = "aggregate"
+	PresentBoundary   PresentKind = "boundary"
 	PresentProjection PresentKind = "projection"
 	PresentTable      PresentKind = "table" // of the projection itself, and filled by other segments
 )

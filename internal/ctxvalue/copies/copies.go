@@ -18,6 +18,8 @@ type Recorder interface {
 	NoteUntraced()
 	// NotePresent records a read of a stream of the category whose result depends on when the handler runs.
 	NotePresent(category string)
+	// NoteBoundary is like NotePresent, for the events with a tag.
+	NoteBoundary(tag string)
 	// Handling describes the event that is being handled.
 	Handling() Handling
 }
@@ -50,6 +52,7 @@ type inboxMessage struct{ position eventstore.Position }
 func (inboxMessage) NoteStream(string, bool) {}
 func (inboxMessage) NoteUntraced()           {}
 func (inboxMessage) NotePresent(string)      {}
+func (inboxMessage) NoteBoundary(string)     {}
 func (m inboxMessage) Handling() Handling    { return Handling{Position: m.position, Inbox: true} }
 
 type key struct{}

@@ -26,6 +26,13 @@ func (s *Session) NotePresent(category string) {
 	}
 }
 
+// NoteBoundary implements [copies.Recorder].
+func (s *Session) NoteBoundary(tag string) {
+	if !s.Handling().Inline {
+		s.noteSource(versions.PresentSource(versions.PresentBoundary, tag))
+	}
+}
+
 // presentReads collects the reads of the present of one projection version.
 type presentReads struct {
 	sources  []string
