@@ -48,7 +48,7 @@ const (
 
 // Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and
 // retried. Any number of processes may call Run. An App calls it if it has workers. Run opens one connection of its own,
-// with the settings of the pool.
+// with the settings of the pool, and another while it rebuilds a search index.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
@@ -95,7 +95,11 @@ type step struct {
 
 // advance runs every step that is ready, for all unfinished erasures together. If awaited is not empty, it ignores the
 // failures of other subjects.
-func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
+func (e *Erasures) advance(ctx context.Context, awaited string) error {
+	return cmp.Or(e.runSteps(ctx, awaited), e.rebuildIndexes(ctx, awaited))
+}
+
+func (e *Erasures) runSteps(ctx context.Context, awaited string) (failed error) {
 	var more bool
 	for _, s := range []step{
 		{phaseTenant, "NOT EXISTS (" + tenantConsumersSQL + ")", e.removeBatch("copies", phaseStreams, &more)},
@@ -307,7 +311,11 @@ func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) err
 	if len(clean) == 0 {
 		return nil
 	}
-	return e.complete(ctx, tx, clean)
+	ready, err := e.noteIndexes(ctx, tx, clean)
+	if err != nil || len(ready) == 0 {
+		return err
+	}
+	return e.complete(ctx, tx, ready)
 }
 
 func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names []string) error {
@@ -330,7 +338,8 @@ func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) e
 	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
 	if err == nil && granted {
 		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
-UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+`)
+UPDATE {schema}.erasures e SET checked_tags = scanned_tags,
+       outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+` UNION ALL `+notedIndexesSQL+`)
  WHERE subject = ANY ($1)`), subjects)
 	}
 	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {

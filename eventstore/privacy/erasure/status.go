@@ -187,6 +187,10 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 			s.outlook, s.Pending = stalled, []string{"materialized views are being refreshed: " + strings.Join(views, ", ")}
 			return err
 		}
+		if indexes, err := e.staleIndexes(ctx, s.key()); err != nil || len(indexes) > 0 {
+			s.Pending = []string{"search indexes are being rebuilt, which waits for older transactions: " + strings.Join(indexes, ", ")}
+			return err
+		}
 	}
 	if s.outlook = blocked; len(marked) == 0 || s.phase != phaseProjections {
 		s.outlook, s.Pending = working, []string{"copies have yet to be found and removed"}

@@ -98,6 +98,9 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	}); err != nil {
 		return err
 	}
+	if err := e.addStaleIndexes(ctx, subjects, bySubject); err != nil {
+		return err
+	}
 	if err := e.addUncleanedSnapshots(ctx, subjects, bySubject); err != nil {
 		return err
 	}
@@ -168,7 +171,11 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
-	found = append(found, snapshots...)
+	indexes, err := e.indexFindings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = slices.Concat(found, snapshots, indexes)
 	var c outsideCopy
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT o.name, o.consumer IS NULL FROM outside o

@@ -1,0 +1,173 @@
+package erasure
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+// A GIN index never removes a word, and every rebuild of a view keeps its table and indexes. Once the rows are clean, an
+// erasure therefore notes the files of their search indexes in erasures.outside. An index is stale while it has such a file.
+// The owner's role rebuilds stale indexes before it completes the erasure. Other roles cannot, and report them.
+
+// indexesSQL lists the search indexes. A leftover is the invalid copy from a REINDEX that has not finished.
+var indexesSQL = `
+WITH indexes AS MATERIALIZED (
+  SELECT 'index ' || relfilenode AS id, indexrelid::regclass::text AS name, consumer, indrelid, pg_has_role(relowner, 'USAGE') AS owned,
+         NOT indisvalid AND relname ~ '_cc(new|old)[0-9]*$' AS leftover
+    FROM (` + versions.SearchIndexesSQL + `) s)`
+
+// notedIndexesSQL selects the files that erasure e has noted.
+const notedIndexesSQL = `SELECT id FROM unnest(e.outside) id WHERE starts_with(id, 'index ')`
+
+// staleSQL joins each erasure e with its stale indexes x. The statement must begin with indexesSQL.
+const staleSQL = ` FROM indexes x JOIN {schema}.erasures e ON x.id = ANY (e.outside) WHERE EXISTS (TABLE indexes)`
+
+// remedySQL is the statement that removes the file of index x. Without CONCURRENTLY, REINDEX would block the view, and
+// would also index the dead rows that an older transaction can see.
+const remedySQL = `CASE WHEN x.leftover THEN 'DROP' ELSE 'REINDEX' END || ' INDEX CONCURRENTLY ' || x.name`
+
+// noteIndexes notes the indexes of erasures whose rows are clean, and returns the subjects that need not wait for any.
+func (e *Erasures) noteIndexes(ctx context.Context, tx pgx.Tx, subjects []string) (ready []string, _ error) {
+	if granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema); !granted {
+		return subjects, err
+	}
+	const affected = "SELECT x.id FROM indexes x WHERE x.consumer = ANY (e.projections)"
+	_, err := tx.Exec(ctx, e.sql(indexesSQL+`
+UPDATE {schema}.erasures e SET outside = outside || ARRAY(`+affected+`)
+ WHERE subject = ANY ($1) AND EXISTS (`+affected+`) AND NOT EXISTS (`+notedIndexesSQL+`)`), subjects)
+	if err != nil {
+		return nil, err
+	}
+	rows, _ := tx.Query(ctx, e.sql(indexesSQL+" SELECT unnest($1::text[]) EXCEPT SELECT e.subject"+staleSQL+" AND x.owned AND e.subject = ANY ($1)"), subjects)
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+// dueRemediesSQL selects the statements for the erasure of $1, or for all unfinished erasures if $1 is empty. It skips a
+// table that a user is maintaining, because two concurrent builds would deadlock.
+var dueRemediesSQL = indexesSQL + `,
+stale AS (SELECT x.id, x.indrelid` + staleSQL + ` AND x.owned AND (e.subject = $1 OR $1 = '' AND e.completed_at IS NULL))
+SELECT ` + remedySQL + ` FROM indexes x
+ WHERE EXISTS (SELECT FROM stale s WHERE s.id = x.id OR s.indrelid = x.indrelid AND x.leftover)
+   AND NOT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid)
+                    WHERE l.relation = x.indrelid AND l.mode = 'ShareUpdateExclusiveLock' AND a.datname = current_database() AND a.usesysid IS NOT NULL)
+ ORDER BY x.leftover DESC, x.name`
+
+// rebuildIndexes rebuilds the stale indexes that the role owns, unless another process is doing so. If awaited is not
+// empty, it handles only that erasure, even if another role has completed it.
+func (e *Erasures) rebuildIndexes(ctx context.Context, awaited string) error {
+	// Only a transaction can hold the lock behind a pooler.
+	return pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTxIdleFor(time.Minute), func(tx pgx.Tx) error {
+		var locked bool
+		err := tx.QueryRow(ctx, e.sql(`
+SELECT CASE WHEN EXISTS (SELECT FROM {schema}.erasures e WHERE subject = $2 AND EXISTS (`+notedIndexesSQL+`))
+              OR $2 = '' AND EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NULL AND EXISTS (`+notedIndexesSQL+`))
+            THEN pg_try_advisory_xact_lock(`+lockClass+`, $1) ELSE false END`), int32(pgsql.LockKey(e.schema+"\x00indexes")), awaited).Scan(&locked)
+		if err != nil || !locked {
+			return err
+		}
+		rows, _ := tx.Query(ctx, e.sql(dueRemediesSQL), awaited)
+		remedies, failed := pgx.CollectRows(rows, pgx.RowTo[string])
+		for _, statement := range remedies {
+			switch err := e.execBeside(ctx, tx, statement); {
+			case err == nil, pgsql.IsMissing(err), pgsql.Is(err, pgsql.Deadlock, "42704"): // undefined object; the next call sees what is left
+			case pgsql.Is(err, pgsql.LockNotAvailable):
+				return fmt.Errorf("%s waits for a long transaction: let that finish, or end it: %w", statement, err)
+			default:
+				failed = cmp.Or(failed, fmt.Errorf("remove erased words from a search index: %w: if this persists, run %s", err, statement))
+			}
+		}
+		return failed
+	})
+}
+
+// execBeside runs a statement on a connection of its own, and keeps tx alive meanwhile.
+func (e *Erasures) execBeside(ctx context.Context, tx pgx.Tx, statement string) error {
+	cfg := e.pool.Config()
+	pgsql.LimitOnlyLockWaits(cfg, stallTimeout)
+	side, err := service.OpenSide(cfg)
+	if err != nil {
+		return err
+	}
+	defer side.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() {
+		_, err := side.Exec(ctx, statement)
+		done <- err
+	}()
+	for {
+		// This also closes the portal of the previous query, for whose snapshot the statement would wait.
+		if _, err := tx.Exec(ctx, "SELECT"); err != nil {
+			return err
+		}
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(5 * time.Second):
+		}
+	}
+}
+
+// staleIndexes returns the names of the stale indexes of an erasure.
+func (e *Erasures) staleIndexes(ctx context.Context, subject string) ([]string, error) {
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(indexesSQL+" SELECT x.name"+staleSQL+" AND e.subject = $1 ORDER BY 1"), subject)
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+// staleView is a view with stale indexes.
+type staleView struct {
+	name     string
+	deletion bool
+	remedies []string
+}
+
+const staleViewSQL = `x.consumer, ` + control.IsDeletionSQL + `, array_agg(DISTINCT ` + remedySQL + `)` + staleSQL
+
+// addStaleIndexes adds those views to the statuses of the given subjects.
+func (e *Erasures) addStaleIndexes(ctx context.Context, subjects []string, bySubject map[string]*Status) error {
+	var subject string
+	var v staleView
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(
+		indexesSQL+" SELECT e.subject, "+staleViewSQL+" AND e.subject = ANY ($1) GROUP BY 1, 2 ORDER BY 2"), subjects)
+	_, err := pgx.ForEachRow(rows, []any{&subject, &v.name, &v.deletion, &v.remedies}, func() error {
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, v.finding())
+		return nil
+	})
+	return err
+}
+
+// indexFindings reports those views for all completed erasures.
+func (e *Erasures) indexFindings(ctx context.Context) ([]finding.Finding, error) {
+	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(
+		indexesSQL+" SELECT "+staleViewSQL+" AND e.completed_at IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2"))
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
+		var v staleView
+		err := row.Scan(&v.name, &v.deletion, &v.remedies)
+		return v.finding(), err
+	})
+}
+
+func (v staleView) finding() finding.Finding {
+	f := finding.Finding{
+		Code: "erasure-unchecked", Subject: "search/" + v.name,
+		Cause:  fmt.Sprintf("the file of a search index of view %q may still hold removed words, although no query returns them", v.name),
+		Remedy: "as the owner of its tables, run " + strings.Join(v.remedies, ", and then "),
+	}
+	if v.deletion {
+		f.Code = "deletion-unchecked"
+	}
+	return f
+}
