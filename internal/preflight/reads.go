@@ -121,8 +121,8 @@ func presentFindings(ctx context.Context, in input) (found []Finding, _ error) {
 
 func presentFinding(name string, sources []string) Finding {
 	f := Finding{
-		Code: "handler-reads-current", Subject: name, Guess: true,
-		Remedy: "in a new Version that is not inline, load the aggregate with aggregate.AtPosition(e.Position), or join when you query; " +
+		Code: findingstore.HandlerReadsCurrent, Subject: name, Guess: true,
+		Remedy: "raise Version, and load the aggregate with aggregate.AtPosition(e.Position) in an asynchronous handler, or join when you query; " +
 			"accept the finding if the value never changes or reaches no row",
 	}
 	var things []string

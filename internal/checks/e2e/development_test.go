@@ -98,7 +98,8 @@ func (w *workbench) wantNoProblem(ids ...string) {
 	reading, err := new(overview.Monitor).Read(w.t.Context(), w.pool, "daybook")
 	livetest.Check(w.t, err)
 	hasID := func(f daybook.Finding, id string) bool { return f.ID() == id }
-	if !slices.EqualFunc(findings, ids, hasID) || len(reading.AllAttention()) > 0 {
+	unexpected := func(p overview.Problem) bool { return p.Kind != overview.Findings || len(ids) == 0 }
+	if !slices.EqualFunc(findings, ids, hasID) || slices.ContainsFunc(reading.AllAttention(), unexpected) {
 		w.t.Errorf("the findings are %v, and the problems %v", findings, reading.AllAttention())
 	}
 }

@@ -10,6 +10,9 @@ import (
 
 const viewDiffers = "view-differs-from-replay"
 
+// HandlerReadsCurrent is the code of a projection whose rows depend on when its handlers ran.
+const HandlerReadsCurrent = "handler-reads-current"
+
 // record is the stored form of a finding.
 type record struct {
 	finding.Finding

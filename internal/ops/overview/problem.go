@@ -178,7 +178,8 @@ func (r *reader) readFindings(ctx context.Context) error {
 func isHarmful(f findingstore.Stored) bool {
 	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
 		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == flow.CodeAnswerEarly ||
-		f.Code == findingstore.SnapshotsNotErased || f.Code == privileges.OpenGrant || f.Code == findingstore.PauseBypassed
+		f.Code == findingstore.SnapshotsNotErased || f.Code == privileges.OpenGrant || f.Code == findingstore.PauseBypassed ||
+		f.Code == findingstore.HandlerReadsCurrent && !f.Guess
 }
 
 func (r *Reading) checkFindings() {
