@@ -15,6 +15,7 @@ var acceptedFindings = []string{
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",
 	"deletion-unchecked:snapshots/account", "erasure-unchecked:snapshots/account",
+	"deletion-unchecked:search/balances", "deletion-unchecked:search/inline_balances", // only with a restricted role
 }
 
 // audits has a verification of a view, and reads what Daybook's own checks say about the tenant's store.
