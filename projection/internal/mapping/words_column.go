@@ -39,7 +39,7 @@ func (t *Table) AddSearch(names []string, indexes [][]string) error {
 		}
 		c := columns[i]
 		if _, ok := c.searchedSQL(); !ok {
-			return fmt.Errorf("field Search: column %q is a %s, stored as %s: copy its text to a string or []string field, and name that", name, c.typ, c.SQL)
+			return fmt.Errorf("field Search: column %q has the type %s, stored as %s: copy its text to a string or []string field, and name that", name, c.typ, c.SQL)
 		}
 		t.searched = append(t.searched, c)
 	}

@@ -44,7 +44,10 @@ func (s *Search) matches(t *Table, text string) (string, error) {
 	}
 	switch {
 	case len(t.searched) == 0:
-		return refuse("has no columns to search", "list them in projection.View.Search and raise Version; for a window, use Where")
+		return "", &eventstore.InvalidError{
+			Field: searchField, Reason: "has no columns to search",
+			Remedy: "list them in projection.View.Search and raise Version; for a window, use Where",
+		}
 	case len(text) > maxSearchBytes:
 		return refuse("is too long", fmt.Sprintf("pass at most %d bytes", maxSearchBytes))
 	case wire.CheckText(text) != nil:
