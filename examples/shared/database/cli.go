@@ -61,7 +61,7 @@ func askCLI(ctx context.Context, out io.Writer) (string, error) {
 		return "", ctx.Err()
 	}
 	if err != nil {
-		return "", fmt.Errorf("database: `daybook dev url %s` failed: %w; fix the cause above, update that command if it lacks the flag, or set %s", choice, err, Variable)
+		return "", fmt.Errorf("database: `daybook dev url` failed: %w; fix the cause above, update that command if it lacks the flag %q, or set %s", err, choice, Variable)
 	}
 	url := strings.TrimSpace(string(printed))
 	if url == "" { // pgx would connect to its default server
