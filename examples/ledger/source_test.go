@@ -14,7 +14,8 @@ import (
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
 )
 
-// dumpReadModels returns the sorted rows of all read model tables as text.
+// dumpReadModels returns the sorted rows of all read model tables as text. It leaves out the time of recording, which
+// differs between two imports.
 func dumpReadModels(t *testing.T, pool *pgxpool.Pool) string {
 	t.Helper()
 	query := func(sql string) []string {
@@ -32,12 +33,12 @@ func dumpReadModels(t *testing.T, pool *pgxpool.Pool) string {
 	tables := query("SELECT tablename::text FROM pg_tables WHERE schemaname = 'readmodels' ORDER BY 1")
 	for _, table := range tables {
 		fmt.Fprintf(&dump, "%s\n", table)
-		for _, row := range query(fmt.Sprintf(`SELECT t::text COLLATE "C" FROM readmodels.%s AS t ORDER BY 1`, pgx.Identifier{table}.Sanitize())) {
+		for _, row := range query(fmt.Sprintf(`SELECT (to_jsonb(t) - 'recorded_at')::text COLLATE "C" FROM readmodels.%s AS t ORDER BY 1`, pgx.Identifier{table}.Sanitize())) {
 			dump.WriteString(row + "\n")
 		}
 	}
-	if len(tables) != 3 || strings.Count(dump.String(), "\n") < 30 {
-		t.Fatalf("want 3 read model tables and at least 30 lines, got\n%s", &dump)
+	if len(tables) != 4 || strings.Count(dump.String(), "\n") < 30 {
+		t.Fatalf("want 4 read model tables and at least 30 lines, got\n%s", &dump)
 	}
 	return dump.String()
 }
