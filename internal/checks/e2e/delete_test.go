@@ -61,7 +61,10 @@ type noteApp struct {
 
 // newNoteApp returns an App without a KMS.
 func (fx privacyFixture) newNoteApp(projections ...projection.Definition) noteApp {
-	app := daybook.New(fx.pool, daybook.Config{Logger: slog.New(slog.NewTextHandler(fx.Output(), nil)), Projections: projection.Config{Attempts: 1}})
+	app := daybook.New(fx.pool, daybook.Config{
+		Logger: slog.New(slog.NewTextHandler(fx.Output(), nil)), Projections: projection.Config{Attempts: 1},
+		Accept: []string{"handler-reads-current:joined", "handler-reads-current:loaded"}, // they make copies for a deletion to find
+	})
 	fx.Cleanup(app.Close)
 	notes := daybook.Aggregate(app, noteType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))
 	daybook.Command(app, "note.jot", notes, Jot.Decide)
