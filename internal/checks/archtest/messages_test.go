@@ -26,6 +26,8 @@ var messageReaders = map[string]string{
 	"internal/consumer/tooLarge":          "pgx has no type for it",
 	"internal/consumer/unencodable":       "pgx does not export the step that failed",
 
+	"internal/ops/overview/blameKiller": "failed commands and stuck sagas store only the text, which the fingerprints of dead letters keep fixed",
+
 	"internal/worker/report/Classify":        "PostgreSQL has no field for the object of a missing privilege or relation",
 	"internal/worker/lease/IsOutdated":       "the schemas of all releases raise DB006 for several causes",
 	"projection/internal/mapping/Explain":    "finds its own marker: a plain query can only raise an error by a failed cast",

@@ -3,9 +3,11 @@ package overview
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -64,8 +66,26 @@ func (r *Reading) checkDeaths() {
 		about := Problem{Subject: Subject{Process: last.ID}, Age: r.age(series[len(series)-1].Seen)}
 		summary := fmt.Sprintf("A process keeps dying: it has ended without a shutdown %d times in %s, last as %s.",
 			len(series), Span(about.Age), safetext.Shorten(processName(last), 100))
+		about.effect = fmt.Sprintf("a process has died %d times in %s", len(series), Span(about.Age))
+		r.blameKiller(last)
 		r.report(about, Warning, ProcessFailing, summary,
 			"Read its last output, and look for a lack of memory or a failing liveness probe. If it is meant to end, let App.Run return first. See `daybook worker list`.")
 		return
+	}
+}
+
+// blameKiller gives the line of the deaths to the message, command or saga that was set aside for causing them. One that
+// was set aside before the last death, or at an unknown time, explains nothing.
+func (r *Reading) blameKiller(last report.Process) {
+	killed, _, _ := strings.Cut(crash.ErrKilled.Error(), ":") // a detail may be shortened
+	i := slices.IndexFunc(r.Problems, func(p Problem) bool {
+		return p.Age > 0 && p.Age <= r.age(last.Seen) && strings.Contains(p.Detail, killed)
+	})
+	if i < 0 {
+		return
+	}
+	others := r.Problems[i].explains
+	r.Problems[i].explains = func(p Problem) bool {
+		return p.Kind == ProcessFailing && p.Subject.Process == last.ID || others != nil && others(p)
 	}
 }

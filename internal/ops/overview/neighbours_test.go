@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -100,6 +102,32 @@ func TestProcessThatKeepsDying(t *testing.T) {
 		"it was removed":          {processes: processes{lost(9000, 170), lost(165, 155), lost(150, 140)}},
 	} {
 		wantOnly(t, name, Reading{Processes: append(c.processes, ran(report.Alive, "a", 9000, 1))}, c.want)
+	}
+}
+
+func TestDeadLetterExplainsTheDeathsThatItCaused(t *testing.T) {
+	t.Parallel()
+	const dying = "A process keeps dying: it has ended without a shutdown 3 times in 1m, last as web/0."
+	for name, c := range map[string]struct {
+		failure string
+		age     time.Duration
+		want    string
+	}{
+		"the killer":      {crash.ErrKilled.Error(), 10 * time.Second, "Consumer stock has 1 dead letter. As a result: a process has died 3 times in 1m."},
+		"an older killer": {crash.ErrKilled.Error(), time.Minute, dying},
+		"another failure": {"out of stock", 10 * time.Second, dying},
+	} {
+		stock := Consumer{Name: "stock", Version: 1, Kind: registry.Inbox, State: Running, DeadLetters: Backlog{Count: 1, Age: c.age}}
+		stock.failure.text = c.failure
+		r := Reading{At: secondsAgo(0), Consumers: []Consumer{stock}}
+		for _, seen := range []int{70, 55, 40} {
+			r.Processes = append(r.Processes, report.Process{Host: "web", State: report.Lost, Started: secondsAgo(seen + 10), Seen: secondsAgo(seen)})
+		}
+		r.Processes = append(r.Processes, report.Process{Host: "web", State: report.Alive, Started: secondsAgo(20), Seen: secondsAgo(1)})
+		r.diagnose()
+		if _, got := r.Headline(); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }
 
