@@ -21,18 +21,25 @@ import (
 // erasure therefore notes the files of their search indexes in erasures.outside. An index is stale while it has such a file.
 // The owner's role rebuilds stale indexes before it completes the erasure. Other roles cannot, and report them.
 
-// indexesSQL lists the search indexes. A leftover is the invalid copy from a REINDEX that has not finished.
+// indexesSQL lists the search indexes. A leftover is the invalid copy from a REINDEX that has not finished. The age
+// counts the transactions since the build began. Unlike the row in pg_class, it survives a new name or owner.
 var indexesSQL = `
 WITH indexes AS MATERIALIZED (
   SELECT 'index ' || relfilenode AS id, indexrelid::regclass::text AS name, consumer, indrelid, pg_has_role(relowner, 'USAGE') AS owned,
+         (SELECT age(a.xmin) FROM pg_attribute a WHERE a.attrelid = indexrelid AND a.attnum = 1) AS age,
          NOT indisvalid AND relname ~ '_cc(new|old)[0-9]*$' AS leftover
     FROM (` + versions.SearchIndexesSQL + `) s)`
 
 // notedIndexesSQL selects the files that erasure e has noted.
 const notedIndexesSQL = `SELECT id FROM unnest(e.outside) id WHERE starts_with(id, 'index ')`
 
+// overlookedSQL is true if erasure e was completed after index x was built, and has noted no index. A release without
+// searches does that in a rolling deployment. It is a guess, because a copy of the database can change the order.
+const overlookedSQL = `e.completed_at IS NOT NULL AND x.consumer = ANY (e.projections)
+   AND age(e.xmin) >= 0 AND age(e.xmin) < x.age AND NOT EXISTS (` + notedIndexesSQL + `)`
+
 // staleSQL joins each erasure e with its stale indexes x. The statement must begin with indexesSQL.
-const staleSQL = ` FROM indexes x JOIN {schema}.erasures e ON x.id = ANY (e.outside) WHERE EXISTS (TABLE indexes)`
+const staleSQL = ` FROM indexes x JOIN {schema}.erasures e ON x.id = ANY (e.outside) OR ` + overlookedSQL + ` WHERE EXISTS (TABLE indexes)`
 
 // remedySQL is the statement that removes the file of index x. Without CONCURRENTLY, REINDEX would block the view, and
 // would also index the dead rows that an older transaction can see.
@@ -71,7 +78,7 @@ func (e *Erasures) rebuildIndexes(ctx context.Context, awaited string) error {
 	return pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTxIdleFor(time.Minute), func(tx pgx.Tx) error {
 		var locked bool
 		err := tx.QueryRow(ctx, e.sql(`
-SELECT CASE WHEN EXISTS (SELECT FROM {schema}.erasures e WHERE subject = $2 AND EXISTS (`+notedIndexesSQL+`))
+SELECT CASE WHEN EXISTS (SELECT FROM {schema}.erasures e WHERE subject = $2 AND (completed_at IS NOT NULL OR EXISTS (`+notedIndexesSQL+`)))
               OR $2 = '' AND EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NULL AND EXISTS (`+notedIndexesSQL+`))
             THEN pg_try_advisory_xact_lock(`+lockClass+`, $1) ELSE false END`), int32(pgsql.LockKey(e.schema+"\x00indexes")), awaited).Scan(&locked)
 		if err != nil || !locked {
@@ -131,10 +138,11 @@ func (e *Erasures) staleIndexes(ctx context.Context, subject string) ([]string, 
 type staleView struct {
 	name     string
 	deletion bool
+	guess    bool
 	remedies []string
 }
 
-const staleViewSQL = `x.consumer, ` + control.IsDeletionSQL + `, array_agg(DISTINCT ` + remedySQL + `)` + staleSQL
+const staleViewSQL = `x.consumer, ` + control.IsDeletionSQL + `, bool_or(x.id = ANY (e.outside)) IS NOT TRUE, array_agg(DISTINCT ` + remedySQL + `)` + staleSQL
 
 // addStaleIndexes adds those views to the statuses of the given subjects.
 func (e *Erasures) addStaleIndexes(ctx context.Context, subjects []string, bySubject map[string]*Status) error {
@@ -142,7 +150,7 @@ func (e *Erasures) addStaleIndexes(ctx context.Context, subjects []string, bySub
 	var v staleView
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(
 		indexesSQL+" SELECT e.subject, "+staleViewSQL+" AND e.subject = ANY ($1) GROUP BY 1, 2 ORDER BY 2"), subjects)
-	_, err := pgx.ForEachRow(rows, []any{&subject, &v.name, &v.deletion, &v.remedies}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&subject, &v.name, &v.deletion, &v.guess, &v.remedies}, func() error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, v.finding())
 		return nil
 	})
@@ -155,14 +163,14 @@ func (e *Erasures) indexFindings(ctx context.Context) ([]finding.Finding, error)
 		indexesSQL+" SELECT "+staleViewSQL+" AND e.completed_at IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2"))
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
 		var v staleView
-		err := row.Scan(&v.name, &v.deletion, &v.remedies)
+		err := row.Scan(&v.name, &v.deletion, &v.guess, &v.remedies)
 		return v.finding(), err
 	})
 }
 
 func (v staleView) finding() finding.Finding {
 	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "search/" + v.name,
+		Code: "erasure-unchecked", Subject: "search/" + v.name, Guess: v.guess,
 		Cause:  fmt.Sprintf("the file of a search index of view %q may still hold removed words, although no query returns them", v.name),
 		Remedy: "as the owner of its tables, run " + strings.Join(v.remedies, ", and then "),
 	}

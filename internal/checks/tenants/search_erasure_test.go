@@ -168,4 +168,16 @@ func TestARestrictedErasureReportsTheSearchIndex(t *testing.T) {
 	livetest.Check(t, err)
 	wantIndexed(t, super, "gracehopper", 0)
 	wantReported()
+
+	joinAll(t, acme, app, "alanturing")
+	_, err = app.Forget(acme, "alanturing", "test", "test")
+	livetest.Check(t, err)
+	livetest.Exec(t, owner, "UPDATE daybook.erasures SET outside = '{}' WHERE subject = 'acme/alanturing'") // as b93cd91c completes it
+	livetest.Exec(t, owner, "VACUUM FREEZE daybook.erasures")
+	wantIndexed(t, super, "alanturing", 1)
+	wantReported("erasure-unchecked:search/members")
+	_, err = installer.Forget(acme, "alanturing", "test", "test")
+	livetest.Check(t, err)
+	wantIndexed(t, super, "alanturing", 0)
+	wantReported()
 }
