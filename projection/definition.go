@@ -53,6 +53,7 @@ type definition struct {
 	setup       func(context.Context, pgx.Tx) error
 	onForget    func(context.Context, pgx.Tx, string) error
 	erasure     string // how personal data is erased; see erasureOf
+	personal    bool   // see receivesPersonal
 
 	segments int // 0 keeps the stored count
 	manual   bool
@@ -138,7 +139,9 @@ func define(all []Definition) ([]*definition, error) {
 		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
 			f.Addf("define %s: StoreSchema %q differs from %q of %s: pass the projections of one store at a time", d, d.ref.Store, defined[0].ref.Store, defined[0])
 		default:
-			seen[d.ref], d.erasure = true, erasureOf(d, p.Catalog())
+			seen[d.ref] = true
+			d.personal = receivesPersonal(d, p.Catalog())
+			d.erasure = erasureOf(d)
 			defined = append(defined, d)
 		}
 	}

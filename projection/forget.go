@@ -18,23 +18,26 @@ import (
 )
 
 // erasureOf returns the method by which d erases personal data, or "" if it reads no personal fields.
-func erasureOf(d *definition, catalog *eventstore.Catalog) string {
-	if d.onForget != nil {
+func erasureOf(d *definition) string {
+	switch {
+	case d.onForget != nil:
 		return versions.EraseByCallback
-	}
-	if d.eventTable() != nil {
+	case d.eventTable() != nil:
 		return versions.EraseNothing
+	case !d.personal:
+		return ""
+	case d.ordered && d.bulk == nil: // a window with OnFire
+		return versions.EraseExceptEffects
 	}
-	for _, name := range d.types {
-		switch t, ok := catalog.GoType(name); {
-		case !ok || !personal.Has(t):
-		case d.ordered && d.bulk == nil: // a window with OnFire
-			return versions.EraseExceptEffects
-		default:
-			return versions.EraseByRebuild
-		}
-	}
-	return ""
+	return versions.EraseByRebuild
+}
+
+// receivesPersonal reports whether the code of d receives events with personal fields.
+func receivesPersonal(d *definition, catalog *eventstore.Catalog) bool {
+	return d.eventTable() == nil && slices.ContainsFunc(d.types, func(name string) bool {
+		t, ok := catalog.GoType(name)
+		return ok && personal.Has(t)
+	})
 }
 
 // forget calls OnForget for pending erasures, on one connection.
@@ -46,13 +49,18 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 	if len(builds) == 0 {
 		return
 	}
-	erase := func(tx pgx.Tx, b versions.Build, subject string) error {
+	erase := func(tx pgx.Tx, b versions.Build, stored string) error {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
-		if tenant, short, _ := tenancy.Split(subject); s.tenants {
+		subject := stored
+		if tenant, short, _ := tenancy.Split(stored); s.tenants {
 			ctx, subject = tenancy.AsWorker(ctx, tenant), short
 		}
-		return s.definitionOf(b).forget(ctx, tx, b, subject)
+		d := s.definitionOf(b)
+		if idle, err := d.forget(ctx, tx, b, subject); err != nil || !idle {
+			return err
+		}
+		return versions.NoteIdleCallback(ctx, tx, b, stored, d.personal)
 	}
 	s.tasks.Go(ctx, "projection: forgetting", func() (err error) {
 		for _, b := range builds {
@@ -62,8 +70,9 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 	})
 }
 
-// forget runs OnForget with the context and transaction that a handler of b would get.
-func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, subject string) (err error) {
+// forget runs OnForget with the context and transaction that a handler of b would get. idle is true if OnForget has not
+// used the transaction.
+func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, subject string) (idle bool, err error) {
 	defer consumer.Recover(&err, "projection: OnForget of projection ", b.Name)
 	if b.Role != versions.Active {
 		ctx = replay.Mark(ctx)
@@ -72,18 +81,21 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 	if len(d.tables) > 0 {
 		schema = b.Storage()
 		if _, err := handlertx.Enter(ctx, tx, schema); err != nil {
-			return err
+			return false, err
 		}
 	}
 	tap := handlertx.NewTap(tx)
-	return tap.Distinguish(ctx, subject, func() (err error) {
+	err = tap.Distinguish(ctx, subject, func() (err error) {
 		session, ctx, guarded := handlertx.Open(ctx, tap, schema)
 		session.Confine(handlertx.Scope{Tenant: tenancy.Worker(ctx), Tables: handlertx.Qualify(schema, d.tables)})
+		before := session.Uses()
 		if err = d.onForget(ctx, guarded, subject); err == nil {
+			idle = session.Uses() == before
 			session.Release()
 		}
 		return cmp.Or(session.Err(), err)
 	})
+	return idle, err
 }
 
 // runTapped calls runAll through a [handlertx.Tap], which observes the handlers' statements for the sake of erasures.

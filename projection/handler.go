@@ -56,7 +56,8 @@ type Projection struct {
 	ManualSwitch bool
 	// OnForget removes the personal data of a forgotten subject from the tables. A [Runner] calls it for every erasure
 	// and retries it until it succeeds. It must follow the rules of [Handle]. Events that are handled afterwards carry
-	// erased values. With tenants, the subject is one of eventstore.MetadataFrom(ctx).Tenant.
+	// erased values. With tenants, the subject is one of eventstore.MetadataFrom(ctx).Tenant. If it runs no statement
+	// although the handlers have seen personal values, erasures list the projection as unchecked, as a guess.
 	//
 	// Without OnForget, the projection is rebuilt if it reads the subject's event types, or reads a read model that
 	// does. If such a projection is inline or has no Tables, the erasure stays pending instead. The erasure lists all

@@ -202,7 +202,7 @@ type Unerased struct {
 // ListUnerased returns the builds that are marked for any of the subjects.
 func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...string) ([]Unerased, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources),
+SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(array_remove(d.sources, '`+idleCallback+`')),
        `+tenantsql.HasTenantsSQL+`,
        -- An older schema lacks the column scope.
        EXISTS (SELECT FROM {schema}.projection_checks k
@@ -385,7 +385,7 @@ SELECT subject FROM {schema}.projection_erasures e WHERE consumer = $1 AND versi
 // read personal data before it was erased, and may be copying it into b.
 func awaitAppends(ctx context.Context, tx pgx.Tx, b Build) error {
 	var reads bool
-	if err := tx.QueryRow(ctx, pgsql.Expand("SELECT sources <> '{}' FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2", b.Store),
+	if err := tx.QueryRow(ctx, pgsql.Expand("SELECT "+SourcesSQL+" <> '{}' FROM {schema}.projection_versions v WHERE consumer = $1 AND version = $2", b.Store),
 		b.Name, b.Version).Scan(&reads); err != nil || !reads || !b.IsInline() {
 		return err
 	}

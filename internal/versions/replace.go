@@ -81,7 +81,8 @@ func (b Build) renameStorage(ctx context.Context, tx pgx.Tx, name string) error 
 // moveErasuresSQL keeps what erasures know of a build. The new rows may be copies from a projection that is not clean yet.
 const moveErasuresSQL = `
 WITH marks AS (UPDATE {schema}.projection_erasures SET version = $2 WHERE consumer = $1 AND version = $3)
-UPDATE {schema}.projection_versions v SET sources = f.sources, writes_outside = f.writes_outside FROM {schema}.projection_versions f
+UPDATE {schema}.projection_versions v SET sources = array_remove(f.sources, '` + idleCallback + `'), writes_outside = f.writes_outside
+  FROM {schema}.projection_versions f
  WHERE v.consumer = $1 AND v.version = $2 AND f.consumer = $1 AND f.version = $3 AND v.tables IS NOT NULL`
 
 func moveProgress(ctx context.Context, tx pgx.Tx, from, to Build) error {

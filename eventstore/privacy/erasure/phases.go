@@ -289,7 +289,7 @@ func groupBy(progress []versions.Readers, names func(versions.Readers) []string)
 
 // finishableSQL is false for an erasure e that has nothing to do until its marked projections are clean.
 const finishableSQL = `(NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)
-    OR EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.sources <> '{}' AND v.consumer <> ALL (e.readers)))`
+    OR EXISTS (SELECT FROM {schema}.projection_versions v WHERE ` + versions.SourcesSQL + ` <> '{}' AND v.consumer <> ALL (e.readers)))`
 
 // finish marks the readers whose sources are clean, and completes the erasures that have nothing left to clean.
 func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) error {

@@ -49,7 +49,7 @@ func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string, unt
 		f.Remedy = "delete the subject's values there"
 	case registry.Projection:
 		f.Cause = fmt.Sprintf("the handlers of projection %s may have stored personal values that an erasure cannot trace", ref)
-		f.Remedy = "deploy it with Projection.OnForget, which may do nothing and is also called for earlier erasures"
+		f.Remedy = "deploy it with Projection.OnForget, which is also called for earlier erasures, and may do nothing if it stores no personal values"
 	default:
 		f.Cause = fmt.Sprintf("consumer %q has copied a personal value to an untagged field of a saga state or command", ref.Name)
 		f.Remedy = "tag the field that its worker's log names; the copies remain until their instances and commands are deleted"
@@ -96,6 +96,9 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion, untraced))
 		return nil
 	}); err != nil {
+		return err
+	}
+	if err := e.addIdleCallbacks(ctx, subjects, bySubject); err != nil {
 		return err
 	}
 	if err := e.addStaleIndexes(ctx, subjects, bySubject); err != nil {
@@ -175,7 +178,11 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
-	found = slices.Concat(found, snapshots, indexes)
+	callbacks, err := e.callbackFindings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = slices.Concat(found, snapshots, indexes, callbacks)
 	var c outsideCopy
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT o.name, o.consumer IS NULL FROM outside o

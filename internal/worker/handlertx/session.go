@@ -36,6 +36,7 @@ type Session struct {
 	batch  pgx.Batch
 	events []int // the event index of each queued statement
 	err    error
+	uses   int // see Uses
 
 	category string // see WatchLookups
 
@@ -85,12 +86,16 @@ func (s *Session) Queue(sql string, args []any) {
 	if s.err != nil {
 		return
 	}
+	s.uses++
 	s.noteUse(sql)
 	s.batch.Queue(s.tagged(sql), args...)
 	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
 		s.Flush()
 	}
 }
+
+// Uses returns a number that grows whenever a statement is queued or the transaction is used.
+func (s *Session) Uses() int { return s.uses }
 
 // Scope is the tenant for which a handler runs.
 type Scope struct {

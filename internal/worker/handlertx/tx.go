@@ -25,7 +25,10 @@ func (s *Session) wrap(tx pgx.Tx, savepoint bool) pgx.Tx {
 }
 
 // Use implements [pgsql.Interceptor].
-func (s *Session) Use() { s.Flush() }
+func (s *Session) Use() {
+	s.uses++
+	s.Flush()
+}
 
 // Statement implements [pgsql.Interceptor].
 func (s *Session) Statement(sql string, args []any) (string, []any) {
@@ -43,7 +46,7 @@ func (s *Session) tagged(sql string) string {
 }
 
 func (t *sessionTx) flushed() pgx.Tx {
-	t.s.Flush()
+	t.s.Use()
 	return t.Tx
 }
 
