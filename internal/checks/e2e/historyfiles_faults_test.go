@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
@@ -159,11 +158,8 @@ func TestHistoryFilesSkipNoOpenAppend(t *testing.T) {
 	_, err = r.WithTx(tx).Append(t.Context(), writeJotted(t, "slow", "c"))
 	livetest.Check(t, err)
 	r.add("note-d", jotted{"d"})
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	if _, err := r.ExportHistory(ctx, s.dir, 1, notes); err == nil {
-		t.Error("got no error, although the committed event d is not readable")
-	}
+	_, err = r.ExportHistory(t.Context(), s.dir, 1, notes)
+	apptest.WantError(t, err, "committed events are not readable yet", fmt.Sprint(tx.Conn().PgConn().PID()))
 	livetest.Check(t, tx.Commit(t.Context()))
 	s.export(r, 1, 2, notes)
 	wantHistory(t, s.dir, "a", "b", "c", "d")

@@ -43,12 +43,42 @@ func TestHistoryFilesWriteOnlyWhatIsNew(t *testing.T) {
 	s.export(r, 1, 3)
 	wantUntouched(t, s.dir, func() { s.export(r, 1, 0) })
 	wantHistory(t, s.dir, "a", "b", "c", "d")
-	if rendered.Load() != 4 {
-		t.Errorf("got %d rendered events, want each of the 4 once", rendered.Load())
+	if rendered.Load() != 4+1+3 {
+		t.Errorf("got %d rendered events, want each of the 4 once, and the first of each earlier file in each run", rendered.Load())
 	}
 	if log := s.log.String(); !strings.Contains(log, "position=50000 end=9000001") {
 		t.Errorf("got no progress in the log:\n%s", log)
 	}
+}
+
+func TestHistoryFilesReportAChangedUpcaster(t *testing.T) {
+	t.Parallel()
+	s := newLakeSite(t)
+	type old jotted
+	convert := strings.ToLower
+	r := s.program(eventstore.TypeOf[jotted]("jotted", eventstore.Upcast(1, func(e old) (jotted, error) { return jotted{convert(e.Text)}, nil })))
+	r.events = eventstore.NewCatalog(jottedType)
+	wantWarnings := func(want int) {
+		t.Helper()
+		if got := strings.Count(s.log.String(), "renders an event differently"); got != want {
+			t.Errorf("got %d warnings, want %d", got, want)
+		}
+	}
+	r.add("thing-1", jotted{"a"})
+	s.export(r, 1, 1)
+	s.export(r, 1, 0)
+	wantWarnings(0)
+
+	convert = strings.ToUpper
+	r.add("thing-1", jotted{"b"})
+	s.export(r, 1, 1)
+	s.export(r, 1, 0)
+	wantWarnings(2)
+
+	s.export(r, 2, 1)
+	s.export(r, 2, 0)
+	wantWarnings(2)
+	wantHistory(t, s.dir, "A", "B")
 }
 
 func TestHistoryFilesEqualTheEventTable(t *testing.T) {

@@ -99,12 +99,16 @@ func (x Export) Run(ctx context.Context) (written int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	earlier := r.manifest.checkedSamples()
 	err = r.update(ctx, spans)
 	r.manifest.Complete = err == nil
 	if err := cmp.Or(err, r.manifest.save(x.Dir)); err != nil { // a failed run keeps its progress too
 		return r.written, err
 	}
 	r.warnOfOmissions()
+	if err := r.read(ctx, func(log eventlog.Reader) error { return r.warnOfChanges(ctx, log, earlier) }); err != nil {
+		return r.written, err
+	}
 	r.Logger.Info("history files are up to date", "position", r.end, "files_written", r.written, "events_written", r.events)
 	return r.written, nil
 }
@@ -280,6 +284,8 @@ func (r *run) render(ctx context.Context, log eventlog.Reader, q eventlog.Query,
 			}
 			if omitted != "" {
 				f.Omitted = addOmission(f.Omitted, omission{Type: e.Type, Reason: omitted, First: e.Position.Ordinal(), Events: 1})
+			} else {
+				f.Samples = addSample(f.Samples, e, lines)
 			}
 			f.Longest = max(f.Longest, len(lines))
 		}

@@ -41,6 +41,7 @@ type file struct {
 	Bytes   int64      `json:"bytes,omitempty"`
 	CRC32   uint32     `json:"crc32,omitempty"`
 	Omitted []omission `json:"omitted,omitempty"`
+	Samples []sample   `json:"samples,omitempty"`
 }
 
 func (f file) isWritten() bool { return f.Bytes > 0 }
