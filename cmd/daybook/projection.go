@@ -205,6 +205,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			printf(c.errOut, "the verification is requested: see its result with `%s`\n", c.hint(safetext.Command("daybook projection history %s -o json", c.name)))
 			return c.history(ctx)
 		}
+		var repaired []string
 		for _, key := range keys {
 			if c.tenant != "" && !isKeyOf(c.tenant, key) {
 				if strings.HasPrefix(key, "[") {
@@ -216,6 +217,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			if err := c.ops.Repair(ctx, c.name, key); err != nil {
 				return err
 			}
+			repaired = append(repaired, key)
 			printf(c.errOut, "recomputed key %q\n", key)
 		}
 		if repairOnly {
@@ -232,6 +234,10 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 		}
 		if err := printResult(c.settings, report, err, printVerification); err != nil || report.Different == 0 {
 			return err
+		}
+		if slices.ContainsFunc(report.Differences, func(d admin.Difference) bool { return slices.Contains(repaired, d.Key) }) {
+			return &exitError{exitDifferent, fmt.Errorf("%s still differs after the repair: make its folds pure, and independent of what a row loses "+
+				"between events, such as a time zone or the scale of a decimal; then raise its Version", c.name)}
 		}
 		return &exitError{exitDifferent, fmt.Errorf("%s differs from its events: run `%s`, or rebuild it", c.name,
 			c.hint(safetext.Command("daybook projection verify %s --repair KEY", c.name)))}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -176,6 +177,22 @@ func TestProjectionVerifyRepairAndRebuild(t *testing.T) {
 	w.run("projection verify tills --repair-only", 1, "add --repair KEY")
 	w.wantVersions("rebuild tills", "1 active")
 	w.run("projection verify tills", 0, "0 differences in 1 row")
+}
+
+func TestVerifyDoesNotSuggestARepairThatHasFailed(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := newTillFixture(t)
+	var calls atomic.Int64
+	impure := projection.View[string, int64]{Name: "tills", Version: 1, Events: creditEvents, Folds: []projection.Fold[string, int64]{
+		projection.On(projection.ByStream, func(int64, projection.Event[credited]) int64 { return calls.Add(1) }),
+	}}
+	livetest.Check(t, projection.Install(t.Context(), w.pool, impure))
+	runner, err := projection.NewRunner(w.pool, w.store.Log(), projection.Config{}, impure)
+	livetest.Check(t, err)
+	livetest.Start(t, runner.Run)
+	livetest.Check(t, admin.New(w.pool, "").Wait(t.Context(), "tills", nil))
+	w.run("projection verify tills --repair a", exitDifferent, "still differs after the repair")
 }
 
 func TestProjectionRebuildOfOneStream(t *testing.T) {

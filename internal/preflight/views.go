@@ -91,7 +91,7 @@ func (rel Release) mergedAggregates(subjects []viewcheck.Subject, sources viewch
 		}
 	}
 	for _, s := range subjects {
-		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version")
+		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version; with StateOf or OnAll, give each aggregate its own view")
 	}
 	for _, d := range rel.Program.Sagas {
 		parts, err := d.Parts()
