@@ -366,19 +366,9 @@ func (r *killerRun) enqueueAll() {
 // run keeps a child running until query is true, and returns how many have died.
 func (r *killerRun) run(at, query string) (deaths int) {
 	r.t.Helper()
-	for ; deaths <= 12; deaths++ { // five to eight are needed; a slow machine loses some notes
-		child, done := livetest.Spawn(r.t, livetest.Child{DB: r.pool, Role: r.name, At: at}), false
-		livetest.Eventually(r.t, "the child dies, or: "+query, func() bool {
-			r.restarts = max(r.restarts, livetest.QueryValue[int](r.t, r.pool, `SELECT coalesce(max(`+registry.RestartsSQL+`), 0) FROM daybook.segments s`))
-			select {
-			case <-child.Done():
-				return true
-			default:
-				done = livetest.QueryValue[bool](r.t, r.pool, `SELECT (`+query+`) IS TRUE`)
-				return done
-			}
-		})
-		if done {
+	for ; deaths <= 12; deaths++ { // five to ten are needed; a slow machine loses some notes
+		child := livetest.Spawn(r.t, livetest.Child{DB: r.pool, Role: r.name, At: at})
+		if r.await(child, query) {
 			child.Kill()
 			child.Wait()
 			return deaths
@@ -386,6 +376,29 @@ func (r *killerRun) run(at, query string) (deaths int) {
 	}
 	r.t.Fatalf("the process is still dying after %d restarts", deaths)
 	return deaths
+}
+
+// await reports whether query becomes true before the child dies. It has no time limit while a rebuild advances: the audit
+// of views dies at the same event, and the batch that it interrupts is then applied one event at a time.
+func (r *killerRun) await(child *livetest.Process, query string) (done bool) {
+	r.t.Helper()
+	rebuilt := func() int64 {
+		return livetest.QueryValue[int64](r.t, r.pool, `SELECT coalesce(max(floor), 0) FROM daybook.segments WHERE version < 0`)
+	}
+	for died := false; !died && !done; {
+		from := rebuilt()
+		livetest.Eventually(r.t, "the child dies, or: "+query, func() bool {
+			r.restarts = max(r.restarts, livetest.QueryValue[int](r.t, r.pool, `SELECT coalesce(max(`+registry.RestartsSQL+`), 0) FROM daybook.segments s`))
+			select {
+			case <-child.Done():
+				died = true
+			default:
+				done = livetest.QueryValue[bool](r.t, r.pool, `SELECT (`+query+`) IS TRUE`)
+			}
+			return died || done || rebuilt() >= from+100
+		})
+	}
+	return done
 }
 
 func (r *killerRun) runFixed(query string) {
