@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -116,6 +117,31 @@ func TestAtPositionGivesTheSameRowsAfterMovesAndDeletions(t *testing.T) {
 	_, err := shards.Apps()["s2"].DeleteStream(daybook.WithTenant(t.Context(), "b"), buyerType.Stream("0"), "support", "test")
 	livetest.Check(t, err)
 	want("s2", "b", ",,,b1,,b3")
+}
+
+func TestAtPositionInAProjectionOnATopic(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
+	t.Cleanup(func() { _ = broker.Close() })
+	pool := pgtest.New(t)
+	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
+		registerRegionalSales(app)
+		app.Publish("shop", broker)
+		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "shop"})
+	}))
+	for i := range 4 {
+		livetest.Check(t, appendTo(t.Context(), app, saleType, fmt.Sprint(i), SaleMade{"ann"}))
+		livetest.Check(t, appendTo(t.Context(), app, buyerType, "ann", BuyerMoved{fmt.Sprint("r", i)}))
+		if i%2 == 1 { // the later sales are no backlog, which would come from the log
+			livetest.Check(t, apptest.WaitIdle(t, app))
+		}
+	}
+	const want = ",r0,r1,r2"
+	got := livetest.QueryValue[string](t, pool, "SELECT string_agg(region, ',' ORDER BY id) FROM readmodels.sales")
+	if readers := presentReaders(t, pool); got != want || readers != "" {
+		t.Errorf("got %q and findings of %q, want %q", got, readers, want)
+	}
 }
 
 func TestErasureReachesWhatHandlersLoadAtAPosition(t *testing.T) {
