@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -39,7 +40,8 @@ func (e *Erasures) callbackFindings(ctx context.Context) ([]finding.Finding, err
 func idleCallbackFinding(ref registry.Ref) finding.Finding {
 	return finding.Finding{
 		Code: "erasure-unchecked", Subject: "onforget/" + ref.Name, Guess: true,
-		Cause:  fmt.Sprintf("OnForget of projection %s has run no statement for a subject, although its handlers may have seen personal values", ref),
-		Remedy: "if its tables had none to remove, accept this finding; otherwise correct OnForget, raise Version, and drop this version",
+		Cause: fmt.Sprintf("OnForget of projection %s has run no statement for a subject, although its handlers may have seen personal values", ref),
+		Remedy: "if its tables had none to remove, accept this finding; otherwise correct OnForget, raise Version, and then run `" +
+			safetext.Command("daybook projection drop %s %d", ref.Name, ref.Version) + "`",
 	}
 }
