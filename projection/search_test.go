@@ -182,7 +182,7 @@ func TestSearchCoversLongRowsOrFails(t *testing.T) {
 	}
 	v := searchedBooks()
 	w := newFixture(t, v)
-	w.start(w.runner(Config{}, v))
+	w.start(w.runner(Config{Attempts: 1}, v)) // on a slow machine, a retry could outlast the shutdown
 	token := w.append("k", other{distinct(0, 6000)}, listed{[]string{distinct(0, 100), "", distinct(5000, 10_000)}})
 	if got := searchKeys(t, w.pool, v, Query{Search: distinct(9999, 10_000)}, AtLeast(token)); len(got) != 1 {
 		t.Errorf("the last word finds %q", got)

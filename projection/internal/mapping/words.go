@@ -3,6 +3,7 @@ package mapping
 import (
 	"fmt"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,10 +72,28 @@ func classOf(letters string, step rune) string {
 	return string(class)
 }
 
+// runeRanges has the first and last character of each range, in order. A regular expression would be slow for a long
+// row, whose words are checked at each event.
+type runeRanges []rune
+
+func rangesOf(class string) runeRanges {
+	parsed, _ := syntax.Parse("["+class+"]", syntax.Perl) // the classes are valid constants
+	return parsed.Rune
+}
+
+func (rs runeRanges) has(r rune) bool {
+	if r <= rs[1] {
+		return r >= rs[0]
+	}
+	i, isBound := slices.BinarySearch(rs, r)
+	return isBound || i%2 == 1
+}
+
 // wordRules holds the compiled tables.
 type wordRules struct {
-	ignored, separator, emoji *regexp.Regexp
-	letters, ligatures        *strings.Replacer
+	ignored, word, emoji runeRanges
+	erased               *regexp.Regexp
+	letters, ligatures   *strings.Replacer
 }
 
 var compileWordRules = sync.OnceValue(func() wordRules {
@@ -84,9 +103,10 @@ var compileWordRules = sync.OnceValue(func() wordRules {
 		letters = append(letters, from, to[i])
 	}
 	return wordRules{
-		ignored:   regexp.MustCompile("[" + ignoredClass + "]"),
-		separator: regexp.MustCompile(erasedPattern + "|[^" + wordClass + " ]"),
-		emoji:     regexp.MustCompile("[" + emojiClass + "]"),
+		ignored:   rangesOf(ignoredClass),
+		word:      rangesOf(wordClass),
+		emoji:     rangesOf(emojiClass),
+		erased:    regexp.MustCompile(erasedPattern),
 		letters:   strings.NewReplacer(letters...),
 		ligatures: strings.NewReplacer(ligatures...),
 	}
@@ -95,9 +115,18 @@ var compileWordRules = sync.OnceValue(func() wordRules {
 // Words returns the distinct words of text in byte order, at their full length. They contain no ASCII punctuation.
 func Words(text string) []string {
 	rules := compileWordRules()
-	text = rules.ignored.ReplaceAllString(norm.NFKD.String(text), "")
+	text = strings.Join(strings.FieldsFunc(norm.NFKD.String(text), rules.ignored.has), "")
 	text = rules.ligatures.Replace(rules.letters.Replace(text))
-	text = rules.separator.ReplaceAllString(text, " ")
-	text = rules.emoji.ReplaceAllString(text, " $0 ")
-	return slices.Compact(slices.Sorted(strings.FieldsSeq(text)))
+	text = rules.erased.ReplaceAllString(text, " ")
+	var words []string
+	for run := range strings.FieldsFuncSeq(text, func(r rune) bool { return !rules.word.has(r) }) {
+		words = slices.AppendSeq(words, strings.FieldsFuncSeq(run, rules.emoji.has))
+	}
+	for _, r := range text {
+		if rules.emoji.has(r) {
+			words = append(words, string(r))
+		}
+	}
+	slices.Sort(words)
+	return slices.Compact(words)
 }
