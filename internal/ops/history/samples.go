@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"fmt"
 	"hash/crc32"
 	"maps"
 	"slices"
@@ -52,35 +53,35 @@ func (m *manifest) checkedSamples() (checked []sample) {
 // warnOfChanges reports the samples of earlier runs that are still in the files, and that this program renders
 // differently. That is no error, because code whose output varies would then fail under every version.
 func (r *run) warnOfChanges(ctx context.Context, log eventlog.Reader, earlier []sample) error {
-	changed := map[storedForm]bool{}
+	want := map[int64]sample{}
 	for _, s := range r.manifest.checkedSamples() {
-		if changed[s.storedForm] || !slices.Contains(earlier, s) {
-			continue
+		if slices.Contains(earlier, s) {
+			want[s.Position] = s
 		}
-		differs, err := r.differs(ctx, log, s)
+	}
+	changed := map[storedForm]bool{}
+	for len(want) > 0 { // large payloads need several reads
+		events, err := log.At(ctx, slices.Sorted(maps.Keys(want)))
 		if err != nil {
-			return err
+			return fmt.Errorf("the files are written, but were not compared with this program: %w: run the export again", err)
 		}
-		if differs {
-			changed[s.storedForm] = true
-			r.Logger.Warn("history files: this program renders an event differently than the files have it",
-				"type", s.Type, "schema_version", s.SchemaVersion, "position", s.Position,
-				"remedy", "raise the version to write all files again; upcasters and marshal methods must depend on the event alone")
+		if len(events) == 0 { // the others have just been deleted
+			break
+		}
+		for i := range events {
+			s := want[events[i].Position.Ordinal()]
+			delete(want, s.Position)
+			lines, _, err := r.lines.Append(nil, &events[i])
+			if err != nil {
+				return err
+			}
+			if crc32.ChecksumIEEE(lines) != s.CRC32 && !changed[s.storedForm] {
+				changed[s.storedForm] = true
+				r.Logger.Warn("history files: this program renders an event differently than the files have it",
+					"type", s.Type, "schema_version", s.SchemaVersion, "position", s.Position,
+					"remedy", "raise the version to write all files again; upcasters and marshal methods must depend on the event alone")
+			}
 		}
 	}
 	return nil
-}
-
-// differs is false for an event that has just been deleted.
-func (r *run) differs(ctx context.Context, log eventlog.Reader, s sample) (bool, error) {
-	for page, err := range log.Stream(ctx, eventlog.Query{After: s.Position - 1, Through: s.Position, Limit: 1}) {
-		if err != nil {
-			return false, err
-		}
-		if len(page.Events) > 0 {
-			lines, _, err := r.lines.Append(nil, &page.Events[0])
-			return crc32.ChecksumIEEE(lines) != s.CRC32, err
-		}
-	}
-	return false, nil
 }
