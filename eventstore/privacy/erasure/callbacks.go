@@ -41,7 +41,8 @@ func idleCallbackFinding(ref registry.Ref) finding.Finding {
 	return finding.Finding{
 		Code: "erasure-unchecked", Subject: "onforget/" + ref.Name, Guess: true,
 		Cause: fmt.Sprintf("OnForget of projection %s has run no statement for a subject, although its handlers may have seen personal values", ref),
-		Remedy: "if its tables had none to remove, accept this finding; otherwise correct OnForget, raise Version, and then run `" +
+		Remedy: "if its tables had none to remove, accept this finding; otherwise correct OnForget, raise Version, " +
+			"delete the values from any table that is not in Tables, and then run `" +
 			safetext.Command("daybook projection drop %s %d", ref.Name, ref.Version) + "`",
 	}
 }

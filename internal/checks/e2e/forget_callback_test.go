@@ -22,11 +22,14 @@ func TestForgetReportsAnEmptyOnForget(t *testing.T) {
 	}
 	undeclared := lookupLog("undeclared", load)
 	undeclared.Tables = nil
+	inline := mailingList("inline", true, false)
+	inline.Inline = true
 	all := []projection.Definition{cardView("cards", 1, false), mailingList("cleaned", true, true)}
 	for _, p := range []projection.Projection{
 		mailingList("received", true, false),
 		lookupLog("loaded", load),
 		undeclared,
+		inline,
 		visitLog("joined", true, "SELECT email FROM readmodels.cards WHERE key = $1"),
 		visitLog("unrelated", true, "NULL"),
 	} {
@@ -38,9 +41,9 @@ func TestForgetReportsAnEmptyOnForget(t *testing.T) {
 	fx.visit(app, "ann")
 
 	status := fx.forget(app, "ann")
-	fx.wantEmailIn(fx.dumpTables(), "ann", "joined.email loaded.email received.email undeclared.email")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "inline.email joined.email loaded.email received.email undeclared.email")
 	var want []string
-	for _, name := range []string{"joined", "loaded", "received", "undeclared"} {
+	for _, name := range []string{"inline", "joined", "loaded", "received", "undeclared"} {
 		want = append(want, "erasure-unchecked:onforget/"+name)
 	}
 	if got := fx.erasureFindingIDs(app.App); !slices.Equal(got, want) || len(status.Unchecked) != len(want) {
