@@ -19,9 +19,11 @@ const (
 	Second = "c481233"
 	// Third is the third release. It uses schema version 33.
 	Third = "b12a9cb"
-	// Commit is the latest release. It uses schema version 55. Only its binaries must run beside those of the working
+	// Fourth is the fourth release. It uses schema version 55.
+	Fourth = "b93cd91c"
+	// Commit is the latest release. It uses schema version 62. Only its binaries must run beside those of the working
 	// tree.
-	Commit = "b93cd91c"
+	Commit = "ee8c4b46"
 )
 
 // Unoptimized is a flag of the go command that halves the time needed to compile a release. The upgrade tests and the API
