@@ -194,6 +194,7 @@ var (
 		`internal/ops/finding\.(\(\*)?Finding|` +
 		`internal/ops/rehearsal\.(\(\*)?(Report|Part)|` +
 		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
+		`internal/streamend\.(\(\*)?Event|` +
 		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction)|` +
 		`saga/internal/store\.(\(\*)?Installed)\b`)
 )
