@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 const wantShopOutput = `still forgotten: true
@@ -34,10 +33,10 @@ segments: 4
 // events that need an upcaster, a forgotten subject, an open window and running sagas. The working tree then migrates
 // the database, and the same or another build finishes the work.
 func TestUpgradeOfAnApp(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
 	for _, c := range upgradesFrom(release.Second, release.Third) { // the first release had no App
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			pool := pgtest.Empty(t)
 			url, keyset := pgtest.URL(pool), filepath.Join(t.TempDir(), "keyset.json")
@@ -65,15 +64,18 @@ func TestUpgradeOfAnApp(t *testing.T) {
 
 // Either build may drive an erasure that the workers of the other have to finish.
 func TestErasureBesideTheRelease(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testErasureBesideTheRelease)
+}
+
+func testErasureBesideTheRelease(t *testing.T, released string) {
 	for _, c := range []struct {
 		name, caller, workers string
 		workersLast           bool
 	}{
-		{"the release forgets", release.Commit, workingTree, false},
-		{"the release works", workingTree, release.Commit, false},
-		{"the release finds a request for a scope", workingTree, release.Commit, true},
+		{"the release forgets", released, workingTree, false},
+		{"the release works", workingTree, released, false},
+		{"the release finds a request for a scope", workingTree, released, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -86,7 +88,7 @@ func TestErasureBesideTheRelease(t *testing.T) {
 				return cmd
 			}
 			for _, name := range []string{"seed", "migrate", "run"} {
-				output(t, step(release.Commit, name))
+				output(t, step(released, name))
 			}
 			output(t, step(workingTree, "migrate"))
 			livetest.Until(t, pool, "no process reports itself", "SELECT count(*) = 0 FROM daybook.processes WHERE expires_at > clock_timestamp()")

@@ -32,6 +32,7 @@ const (
 	fleet   = "internal/checks/release/fleet"
 	courier = "internal/checks/release/courier"
 	market  = "internal/checks/release/market"
+	grocer  = "internal/checks/release/grocer"
 
 	// The source of these programs is that of the release.
 	cli    = "cmd/daybook"
@@ -52,8 +53,9 @@ var builds = map[string]func() (string, error){
 	release.First:  buildOnce(release.First, bank, cli),
 	release.Second: buildOnce(release.Second, bank, shop, cli),
 	release.Third:  buildOnce(release.Third, bank, shop, fleet, courier, ledger, cli),
-	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, ledger, cli),
-	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, ledger, cli),
+	release.Fourth: buildOnce(release.Fourth, bank, shop, fleet, courier, market, ledger, cli),
+	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, grocer, ledger, cli),
+	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, grocer, ledger, cli),
 }
 
 func TestMain(m *testing.M) {
@@ -102,6 +104,9 @@ func extractWithPrograms(commit, dir string) error {
 // program returns the executable of a package, built against the library at commit.
 func program(t *testing.T, commit, pkg string) string {
 	t.Helper()
+	if testing.Short() && isOlder(commit) {
+		t.Fatalf("a run with -short must not build release %s: call testscale.Long", commit)
+	}
 	bin, err := builds[commit]()
 	if err != nil {
 		t.Fatal(err)

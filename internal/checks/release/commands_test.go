@@ -63,10 +63,13 @@ func (d depot) finish(wantCalls, wantFailures string) {
 // The lease goes to the working tree, back to the release, and forward again. Only the call that hangs while its process
 // is stopped is made twice.
 func TestRollingDeploymentWithCommandsInEveryState(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
-	d := newDepot(t, release.Commit)
-	old1, old2 := d.leaveClaims(release.Commit)
+	forRunningReleases(t, testRollingDeploymentWithCommandsInEveryState)
+}
+
+func testRollingDeploymentWithCommandsInEveryState(t *testing.T, released string) {
+	d := newDepot(t, released)
+	old1, old2 := d.leaveClaims(released)
 	d.setMood("ok", "blocker")
 	cancelled := d.leaveWaiting(old2)
 
@@ -87,7 +90,7 @@ func TestRollingDeploymentWithCommandsInEveryState(t *testing.T) {
 	d.awaitLeader(new1)
 	d.awaitCalls("new1", "busy", retried...)
 	new1.send("acme", "mail", "retry", 4, 4)
-	old3 := d.start(release.Commit, "old3", "-handles", "fax")
+	old3 := d.start(released, "old3", "-handles", "fax")
 	new1.stop()
 	d.awaitLeader(old3)
 	d.awaitCalls("old3", "busy", retried...)
@@ -95,7 +98,7 @@ func TestRollingDeploymentWithCommandsInEveryState(t *testing.T) {
 	old3.send("acme", "mail", "running", 1, 2)
 	d.awaitCalls("old3", "running", "running")
 
-	sender := d.start(release.Commit, "sender", "-api", "-handles", "fax")
+	sender := d.start(released, "sender", "-api", "-handles", "fax")
 	old3.stop()
 	sender.send("acme", "mail", "retry", 5, 5)
 	sender.stop()
@@ -121,11 +124,14 @@ undoing.unbook: 1
 
 // A leader of the release has no handler for the command, but does not fail it while another process retries it.
 func TestCommandOfNewCodeOutlastsALeaderOfTheRelease(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
-	d := newDepot(t, release.Commit)
+	forRunningReleases(t, testCommandOfNewCodeOutlastsALeaderOfTheRelease)
+}
+
+func testCommandOfNewCodeOutlastsALeaderOfTheRelease(t *testing.T, released string) {
+	d := newDepot(t, released)
 	d.migrate(workingTree)
-	old := d.start(release.Commit, "old", "-wait", "6s")
+	old := d.start(released, "old", "-wait", "6s")
 	d.awaitLeader(old)
 	current := d.start(workingTree, "new", "-handles", "push")
 	d.awaitReport(current)
@@ -142,9 +148,12 @@ func TestCommandOfNewCodeOutlastsALeaderOfTheRelease(t *testing.T) {
 
 // The release needs no step to take over the commands that the working tree has left waiting.
 func TestWayBackFromTheTableOfCommands(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
-	d := newDepot(t, release.Commit)
+	forRunningReleases(t, testWayBackFromTheTableOfCommands)
+}
+
+func testWayBackFromTheTableOfCommands(t *testing.T, released string) {
+	d := newDepot(t, released)
 	d.migrate(workingTree)
 	sender := d.start(workingTree, "sender", "-api")
 	new1 := d.start(workingTree, "new1")
@@ -169,7 +178,7 @@ func TestWayBackFromTheTableOfCommands(t *testing.T) {
 		t.Errorf("a script that hands the commands back got %s, want %s", got, want)
 	}
 	sender.send("acme", "mail", "retry", 5, 5)
-	old := d.start(release.Commit, "old")
+	old := d.start(released, "old")
 	d.awaitCalls("old", "busy", retried...)
 	d.until("the release has stored a failed attempt", "SELECT ("+failuresSQL+") <> $1", failures)
 	if got := livetest.QueryValue[int](t, d.pool, failuresSQL); got < failures {

@@ -7,10 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // Both tenants of the program market get the same work. acme falls behind, and globex moves from east to west.
@@ -80,13 +78,10 @@ func ofBothTenants(targets ...string) (all []string) {
 // One build leaves baskets and flows in every state, waiting and paused commands, a tenant's backlog and a move whose copy
 // has begun. It keeps running while the working tree migrates, and beside the other build, which then finishes the work.
 func TestRollingDeploymentWithWorkInFlight(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
-	for _, c := range []upgrade{
-		{"from " + release.Commit, release.Commit, workingTree},
-		{"rollback", workingTree, release.Commit},
-	} {
+	for _, c := range deployments(runningReleases...) {
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			program(t, c.finishes, market) // a later build would outlast the patience of the move
 			m := marketplace{depot{t, pgtest.Empty(t)}, pgtest.Empty(t)}

@@ -19,10 +19,13 @@ import (
 
 // The workers of the release know imported history, so they do not hold up an import into a store without tenants.
 func TestImportBesideTheWorkersOfTheRelease(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testImportBesideTheWorkersOfTheRelease)
+}
+
+func testImportBesideTheWorkersOfTheRelease(t *testing.T, released string) {
 	ctx, pool := t.Context(), pgtest.New(t)
-	url, released := pgtest.URL(pool), program(t, release.Commit, bank)
+	url, old := pgtest.URL(pool), program(t, released, bank)
 	store := livetest.Store(t, pool, postgres.Config{})
 	load := func(id string, flags eventstore.Flags, cfg postgres.ImportConfig) error {
 		data := eventstore.EventData{ID: uuid.NewSHA1(uuid.Nil, []byte(id)), Type: "noted", ContentType: "text/plain", Flags: flags}
@@ -32,8 +35,8 @@ func TestImportBesideTheWorkersOfTheRelease(t *testing.T) {
 		return err
 	}
 	livetest.Check(t, load("before", 0, postgres.ImportConfig{}))
-	output(t, command(t, url, released, "migrate"))
-	post, stop := serve(t, command(t, url, released, "serve", "1"))
+	output(t, command(t, url, old, "migrate"))
+	post, stop := serve(t, command(t, url, old, "serve", "1"))
 	defer stop()
 	livetest.Until(t, pool, "the process reports its workers", `SELECT EXISTS (SELECT FROM daybook.processes WHERE workers @> '[{"kind":"consumer"}]')`)
 

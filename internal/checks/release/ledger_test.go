@@ -21,16 +21,20 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The ledger example of the latest release imports half of a journal, and that of the working tree imports the rest.
+// The ledger example of a release imports half of a journal, and that of the working tree imports the rest.
 // The migration between them starts during a pg_dump. It may have to wait for the dump, but the release does not.
+// The latest release may have the current schema already; b93cd91c always has migrations to apply.
 func TestLedgerImportAcrossAMigrationDuringADump(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testLedgerImportAcrossAMigrationDuringADump)
+}
+
+func testLedgerImportAcrossAMigrationDuringADump(t *testing.T, released string) {
 	l := newLedgerStore(t)
-	l.importFirst(release.Commit, len(l.entries)/4)
+	l.importFirst(released, len(l.entries)/4)
 	finishDump := startDump(t, l.pool)
 	migrated := startMigration(t, l.pool)
-	l.importFirst(release.Commit, len(l.entries)/2)
+	l.importFirst(released, len(l.entries)/2)
 	finishDump()
 	livetest.Check(t, <-migrated)
 	l.finish()
@@ -92,6 +96,7 @@ func (l *ledgerStore) finish() {
 	if !slices.Equal(slices.Sorted(strings.Lines(got)), slices.Sorted(strings.Lines(string(want)))) {
 		l.Errorf("got the balances:\n%swant:\n%s", got, want)
 	}
+	l.Logf("compared %d lines with %s", strings.Count(got, "\n"), filepath.Base(l.balances))
 }
 
 // startDump returns once pg_dump holds its locks. It keeps them until finish is called, because nothing reads its output.

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// stopOlderProcesses is part of the warning of a migration that skips the latest release.
+// stopOlderProcesses is part of the warning of a migration from a release that is not among runningReleases.
 const stopOlderProcesses = "must not run beside this release"
 
 func TestOlderReleasesRefuseToStart(t *testing.T) {

@@ -40,10 +40,10 @@ func (s twoShards) command(t *testing.T, commit, subcommand string) *exec.Cmd {
 // stream, a deleted stream, an unfinished deletion and a function step whose process has died. The working tree then
 // migrates both shards, and the same or another build finishes the work and moves a tenant.
 func TestUpgradeOfShards(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
 	for _, c := range upgradesFrom(release.Third) {
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			s := newShards(t)
 			for _, subcommand := range []string{"migrate", "begin", "delete"} {
@@ -79,18 +79,21 @@ func TestWorkersFinishTheMoveOfAnOlderRelease(t *testing.T) {
 	}
 }
 
-// The latest release serves both tenants while the working tree migrates the shards. The two then share the work, the
+// The release serves both tenants while the working tree migrates the shards. The two then share the work, the
 // release restarts, and the working tree leaves again.
 func TestRollingDeploymentOfShards(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testRollingDeploymentOfShards)
+}
+
+func testRollingDeploymentOfShards(t *testing.T, released string) {
 	s := newShards(t)
-	output(t, s.command(t, release.Commit, "migrate"))
-	postOld, stopOld := serve(t, s.command(t, release.Commit, "serve"))
+	output(t, s.command(t, released, "migrate"))
+	postOld, stopOld := serve(t, s.command(t, released, "serve"))
 	defer stopOld()
 	sum, log := postDuring(t, s.command(t, workingTree, "migrate"), postOld, 0)
 	if strings.Contains(log, stopOlderProcesses) {
-		t.Errorf("the migration warned of the latest release:\n%s", log)
+		t.Errorf("the migration warned of a release that may keep running:\n%s", log)
 	}
 	postInTurn := func(processes ...func(cents, want int)) {
 		for range 3 {
@@ -106,7 +109,7 @@ func TestRollingDeploymentOfShards(t *testing.T) {
 	postInTurn(postOld, postNew)
 	stopOld()
 	postInTurn(postNew)
-	postRestarted, stopRestarted := serve(t, s.command(t, release.Commit, "serve"))
+	postRestarted, stopRestarted := serve(t, s.command(t, released, "serve"))
 	defer stopRestarted()
 	postInTurn(postRestarted, postNew)
 	stopNew()

@@ -15,23 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// upgrade names the build that begins some work, and the build that finishes it after the working tree's migration.
-type upgrade struct{ name, begins, finishes string }
-
-// upgradesFrom returns the upgrades from the latest release and from the given older ones. Only the latest release
-// must also run on the new schema, and on the data of the working tree.
-func upgradesFrom(older ...string) []upgrade {
-	all := []upgrade{
-		{"from " + release.Commit, release.Commit, workingTree},
-		{"release on the migrated schema", release.Commit, release.Commit},
-		{"rollback", workingTree, release.Commit},
-	}
-	for _, commit := range older {
-		all = append(all, upgrade{"from " + commit, commit, workingTree})
-	}
-	return all
-}
-
 const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
 repeated: [true true true]
 at the token: {25 3 [13 7 5]}
@@ -44,17 +27,18 @@ audited: 2624 received: 13
 // dead letter, a running saga and timers. The working tree then migrates the database, and the same or another build
 // finishes the work.
 func TestUpgrade(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
 	for _, c := range upgradesFrom(release.First, release.Second, release.Third) {
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			testBankUpgrade(t, c, workingTree)
 		})
 	}
 	t.Run("from "+release.Second+" through each later release", func(t *testing.T) {
+		testscale.Long(t)
 		t.Parallel()
-		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree}, release.Third, release.Commit, workingTree)
+		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree}, release.Third, release.Fourth, release.Commit, workingTree)
 	})
 }
 
@@ -78,23 +62,29 @@ func testBankUpgrade(t *testing.T, c upgrade, migrators ...string) {
 }
 
 func TestReleaseObeysAnEnforcedTag(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testReleaseObeysAnEnforcedTag)
+}
+
+func testReleaseObeysAnEnforcedTag(t *testing.T, released string) {
 	pool := pgtest.New(t)
 	url := pgtest.URL(pool)
 	output(t, command(t, url, program(t, workingTree, bank), "migrate"))
 	type posted struct{}
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[posted]("account.posted", eventstore.Tagged("branch", func(posted) string { return "main" })))
 	livetest.Check(t, livetest.Store(t, pool, postgres.Config{}).InstallTags(t.Context(), catalog))
-	out, err := command(t, url, program(t, release.Commit, bank), "begin").CombinedOutput()
+	out, err := command(t, url, program(t, released, bank), "begin").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "daybook tags relax branch") {
 		t.Errorf("the release appended an event without its tag: %v\n%s", err, out)
 	}
 }
 
 func TestRollbackAfterACrash(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
+	forRunningReleases(t, testRollbackAfterACrash)
+}
+
+func testRollbackAfterACrash(t *testing.T, released string) {
 	pool := pgtest.New(t)
 	url := pgtest.URL(pool)
 	current := program(t, workingTree, bank)
@@ -102,20 +92,19 @@ func TestRollbackAfterACrash(t *testing.T) {
 	output(t, command(t, url, current, "crash"))
 	// This avoids waiting for the lease and the claims to expire.
 	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = '' WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()")
-	if got, want := output(t, command(t, url, program(t, release.Commit, bank), "drain")), "a1b2c3d4"; got != want {
+	if got, want := output(t, command(t, url, program(t, released, bank), "drain")), "a1b2c3d4"; got != want {
 		t.Errorf("got balances %q, want %q", got, want)
 	}
 }
 
 func TestReleasedMigrationsAreUnchanged(t *testing.T) {
-	testscale.Long(t) // needs the git history, which make test must not require
 	t.Parallel()
 	const dir = "eventstore/postgres/migrations"
 	source := t.TempDir()
 	livetest.Check(t, release.Extract(t.Context(), root, release.Commit, source))
 	files, err := filepath.Glob(filepath.Join(source, dir, "*.sql"))
-	if err != nil || len(files) != 55 {
-		t.Fatalf("the release has the migrations %v, %v, want 55", files, err)
+	if err != nil || len(files) != 62 {
+		t.Fatalf("the release has the migrations %v, %v, want 62", files, err)
 	}
 	for _, file := range files {
 		want, err := os.ReadFile(file)

@@ -3,24 +3,25 @@ package release_test
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
-	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// The latest release keeps running with version 1 of a view. Meanwhile the working tree migrates the database, deploys
+// The release keeps running with version 1 of a view. Meanwhile the working tree migrates the database, deploys
 // version 2 and rolls back.
 func TestNewViewVersionBesideTheRelease(t *testing.T) {
-	testscale.Long(t)
 	t.Parallel()
-	released, current := program(t, release.Commit, bank), program(t, workingTree, bank)
+	forRunningReleases(t, testNewViewVersionBesideTheRelease)
+}
+
+func testNewViewVersionBesideTheRelease(t *testing.T, released string) {
+	old, current := program(t, released, bank), program(t, workingTree, bank)
 	pool := pgtest.Empty(t)
 	url := pgtest.URL(pool)
 	balance := func() int { return livetest.QueryValue[int](t, pool, "SELECT balance FROM readmodels.balances") }
-	output(t, command(t, url, released, "migrate"))
-	postOld, stopOld := serve(t, command(t, url, released, "serve", "1"))
+	output(t, command(t, url, old, "migrate"))
+	postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
 	defer stopOld()
 	postOld(100, 100)
 
@@ -30,7 +31,7 @@ func TestNewViewVersionBesideTheRelease(t *testing.T) {
 	livetest.Eventually(t, "SQL readers see version 2", func() bool { return balance() == 200 }) // an empty view fails the test
 	postOld(10, 110)
 	postNew(1, 222)
-	output(t, command(t, url, released, "migrate")) // an old replica restarts
+	output(t, command(t, url, old, "migrate")) // an old replica restarts
 	if got := balance(); got != 222 {
 		t.Fatalf("after the release's Install, SQL readers see %d, want 222", got)
 	}

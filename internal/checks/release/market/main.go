@@ -1,6 +1,6 @@
-// Command market is the sharded App of the test of work in flight, which builds it against both the latest release and
-// the working tree. It may use only the released API. DAYBOOK_DATABASE_URL and MARKET_WEST_URL name the databases of its
-// two shards.
+// Command market is the sharded App of the test of work in flight, which builds it against each release since b93cd91c
+// and the working tree. It may use only the API of b93cd91c. DAYBOOK_DATABASE_URL and MARKET_WEST_URL name the databases
+// of its two shards.
 //
 //	market migrate  install or upgrade both shards, and add two tenants to the first
 //	market [FLAGS]  run until standard input ends
