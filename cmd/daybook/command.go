@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -75,8 +76,9 @@ func commandListCommand(s *settings) *cobra.Command {
 ones, oldest first. A command that waits for a retry counts as running. ATTEMPTS
 counts the failed attempts. Errors may contain sensitive data.
 
-With --type or --target, the newest finished commands follow. --state finished
-lists all that are still stored, and --state done those that succeeded.
+With --type or --target, the newest finished commands follow: on standard error,
+unless the output is a terminal. --state finished lists all that are still
+stored, and --state done those that succeeded.
 
 Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 		Example: examples("command list --state failed", "command list --type order.place -o json"),
@@ -126,18 +128,30 @@ type commandList struct {
 	Note     string             `json:"note,omitempty"` // says what the list cannot show
 }
 
-// printCommandList writes its notes to standard error, where a script does not take them for rows.
+// printCommandList writes its notes to standard error, where a script does not take them for rows. So it does with
+// finished commands that no flag has asked for, because a script may wait until the list is empty.
 func (s *settings) printCommandList(out io.Writer, list commandList, now time.Time) error {
+	var finished []commandadmin.Command
 	if list.Finished != nil {
-		list.Commands = slices.Concat(list.Commands, list.Finished.Commands)
+		finished = list.Finished.Commands
+	}
+	if f, ok := s.out.(*os.File); ok && isTerminal(f) {
+		list.Commands = slices.Concat(list.Commands, finished)
+		finished = nil
 	}
 	if err := printCommands(out, list.Page, now); err != nil || list.Note == "" {
 		return err
 	}
+	if len(finished) > 0 {
+		printLine(s.errOut, "\nThese have finished:")
+		if err := printCommands(s.errOut, commandadmin.Page{Commands: finished}, now); err != nil {
+			return err
+		}
+	}
 	if list.Finished != nil && list.Finished.Next != "" {
 		printLine(s.errOut, "older finished commands were not searched: add --state finished")
 	}
-	if len(list.Commands) > 0 {
+	if len(list.Commands)+len(finished) > 0 {
 		list.Note = "ATTEMPTS counts the failed attempts. " + list.Note
 	}
 	return printLine(s.errOut, "\n"+strings.ReplaceAll(list.Note, ". ", ".\n"))

@@ -108,13 +108,18 @@ func TestAttemptsAndFinishedCommandsAreShown(t *testing.T) {
 	if out := want("command list", 0, "--state finished"); out != "no commands\n" {
 		t.Errorf("the standard output of an empty list is %q", out)
 	}
-	if out := want("command list --target ann", 0, "TARGET STATE ATTEMPTS AGE", "counts the failed attempts"); strings.Count(out, "\n") != 2 {
+	for _, filter := range []string{"--target ann", "--type mail.send"} {
+		if out := want("command list "+filter, 0, "mail.send ann done 1", "counts the failed attempts", "!order.place"); out != "no commands\n" {
+			t.Errorf("%s: a script that waits for an empty list reads %q", filter, out)
+		}
+	}
+	if out := want("command list --target ann --state finished", 0, "TARGET STATE ATTEMPTS AGE", "counts the failed attempts"); strings.Count(out, "\n") != 2 {
 		t.Errorf("want only the header and one row on standard output:\n%s", out)
 	}
 	if out := want("saga history checkout 812", 0, "charge: 4 attempts"); strings.Contains(out, "charge: 4 attempts") {
 		t.Errorf("want only the table on standard output:\n%s", out)
 	}
-	want("command list --target ann", 0, "mail.send ann done 1", "!no commands", "!order.place")
+	want("command list --target ann --state finished", 0, "mail.send ann done 1", "!no commands", "!order.place")
 	want("command list --state done", 0, "order.place order-812 done", "mail.receipt 812 done", "!provider is down")
 	want("command cancel --state finished --yes --reason test", 1, "have ended")
 	read := func(flags string) (page commandadmin.Page) {
@@ -128,7 +133,7 @@ func TestAttemptsAndFinishedCommandsAreShown(t *testing.T) {
 
 	livetest.Exec(t, pool, `DELETE FROM daybook.outbox`)
 	want("command list --type mail.send", 0, "mail.send - done", "target is not kept")
-	want("command list --target ann", 0, "no commands", "target is not kept")
+	want("command list --target ann", 0, "no commands", "!have finished:", "target is not kept")
 
 	// A manager of an older release records no failures, which leaves the operations.
 	livetest.Exec(t, pool, `CREATE TABLE kept AS TABLE daybook.sagas;
