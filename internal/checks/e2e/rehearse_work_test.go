@@ -245,6 +245,8 @@ func TestRehearseStoredWork(t *testing.T) {
 		livetest.Exec(t, pool, "UPDATE daybook.sagas SET began = 0; UPDATE daybook.saga_history SET position = 0")
 		report := next(t, func(r *permitRelease) { r.start = otherPermitKey }, allSagas...)
 		wantInReport(t, report, `not compared: the key of "permit.granted"`)
+		report = next(t, func(r *permitRelease) { r.start = func(string) string { return "" } }) // no key is known to differ
+		wantInReport(t, report, `not compared: the key of "permit.granted"`)
 	})
 	t.Run("buffered event", func(t *testing.T) {
 		livetest.Exec(t, pool, "UPDATE daybook.sagas SET paused_at = now() WHERE saga = 'process' AND key = 'acme/2'")

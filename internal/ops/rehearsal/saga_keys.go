@@ -176,7 +176,7 @@ func (r *run) whyUnreachable(ctx context.Context, s *sagaResult, i *flow.Instanc
 			s.types[route.Type] = v
 		}
 		switch {
-		case start == otherKey, start == noKey && v != sameKey:
+		case start == otherKey, start == noKey && v == otherKey:
 			return fmt.Sprintf("their start events no longer have these keys, so %q may not reach them", route.Type), nil
 		case v == otherKey:
 			return fmt.Sprintf("the key of %q has changed: a stored event no longer leads to the instance that received it", route.Type), nil
