@@ -9,7 +9,8 @@ import (
 )
 
 // Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at
-// start, and `daybook check` and the console list them. Config.Strict turns them into start-up errors.
+// start, and `daybook check` and the console list them. Config.Strict turns them into start-up errors. One
+// that has Suspicion set fails nothing, unless an operator passes `--fail-on suspicion`.
 type Finding = finding.Finding
 
 // ErrFinding matches the error of [App.Migrate] and [App.Run] if Config.Strict refuses a [Finding].

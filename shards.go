@@ -265,11 +265,11 @@ func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) er
 	found := status.Findings()
 	finding.Accept(found, a.cfg.Accept)
 	for _, f := range found {
-		if !f.Accepted {
+		if finding.Counts(f) {
 			return fmt.Errorf("%w: %s", ErrFinding, f)
 		}
 	}
-	return nil
+	return a.checks.ReportRemains(status, fmt.Sprintf("tenant %q returns", tenant))
 }
 
 // ExportHistory calls [App.ExportHistory] on one shard after the other, with a directory dir/SHARD for each. If a shard

@@ -63,7 +63,7 @@ func checkFit(ctx context.Context, in input, out *outcome) error {
 	causes := []error{shapesErr}
 	finding.Accept(stranded, in.Accept)
 	for _, f := range stranded {
-		if !f.Accepted {
+		if finding.Counts(f) {
 			causes = append(causes, fmt.Errorf("%s: %s", f.Cause, f.Remedy))
 		}
 	}

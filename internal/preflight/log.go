@@ -41,8 +41,8 @@ func (c *Checker) ReportUncheckedDuplicate(operation string) {
 	c.log.once(found)
 }
 
-// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are neither
-// accepted nor a guess.
+// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not
+// accepted, a guess or a suspicion.
 func (c *Checker) ReportRemains(status erasure.Status, result string) error {
 	return c.reportRemains(status.Findings(), result)
 }
@@ -51,7 +51,7 @@ func (c *Checker) reportRemains(found []Finding, result string) (err error) {
 	finding.Accept(found, c.release.Accept)
 	c.log.once(found)
 	for _, f := range found {
-		if c.release.Strict && !f.Accepted && !f.Guess {
+		if c.release.Strict && finding.Counts(f) && !f.Guess {
 			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
 		}
 	}

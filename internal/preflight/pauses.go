@@ -41,7 +41,7 @@ func pauseFindings(ctx context.Context, in input, checker names.Checker) (found 
 		}
 		if change != "" {
 			found = append(found, Finding{
-				Code: findingstore.PauseBypassed, Subject: p.Name, AfterRollback: true, Guess: true,
+				Code: findingstore.PauseBypassed, Subject: p.Name, AfterRollback: true, Guess: true, Suspicion: true,
 				Cause:  fmt.Sprintf("%s %q is paused, but %s, so the pause does not hold what replaces it", kind, p.Name, change),
 				Remedy: "pause what replaces it, if that must wait too, and " + ending,
 			})

@@ -121,7 +121,7 @@ func presentFindings(ctx context.Context, in input) (found []Finding, _ error) {
 
 func presentFinding(name string, sources []string) Finding {
 	f := Finding{
-		Code: findingstore.HandlerReadsCurrent, Subject: name, Guess: true,
+		Code: findingstore.HandlerReadsCurrent, Subject: name, Guess: true, Suspicion: true,
 		Remedy: "raise Version, and load the aggregate with aggregate.AtPosition(e.Position) in an asynchronous handler, or join when you query; " +
 			"accept the finding if the value never changes or reaches no row",
 	}

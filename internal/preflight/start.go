@@ -156,7 +156,7 @@ func (c *Checker) checkFindings(ctx context.Context, in input, now occasion) err
 // refusedFindings returns an error for each finding that Config.Strict refuses. It writes nothing.
 func refusedFindings(ctx context.Context, in input, found []Finding) (refused []error, err error) {
 	for _, f := range found {
-		allowed := f.Accepted || f.Guess
+		allowed := f.Accepted || f.Guess || f.Suspicion
 		if !allowed && f.AfterRollback {
 			allowed, err = in.findingStore(in.Pool).StartedWithout(ctx, f)
 			if err != nil {

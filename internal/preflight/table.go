@@ -107,7 +107,7 @@ type stopRule int
 
 const (
 	never    stopRule = iota + 1
-	ifStrict          // with Config.Strict, unless the finding is accepted, a guess, or explained by a rollback
+	ifStrict          // with Config.Strict, unless the finding is accepted, a guess, a suspicion, or explained by a rollback
 	always
 )
 

@@ -140,6 +140,7 @@ func TestWhatStopsAStart(t *testing.T) {
 		{"accepted code", startUpRow(nil, risk), true, []string{"risk"}, nil},
 		{"accepted subject", startUpRow(nil, risk), true, []string{"risk:a"}, nil},
 		{"another accepted subject", startUpRow(nil, risk), true, []string{"risk:b"}, ErrFinding},
+		{"suspicion", startUpRow(nil, Finding{Code: "risk", Suspicion: true}), true, nil, nil},
 		{"guess", startUpRow(nil, Finding{Code: "risk", Guess: true}), true, nil, nil},
 		{"audit", audit, true, nil, nil},
 		{"failed check", startUpRow(errBroken), true, nil, errBroken},

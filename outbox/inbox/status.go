@@ -200,5 +200,11 @@ func (in *Inbox) Findings(ctx context.Context) ([]finding.Finding, error) {
 	if auditor.Value == nil {
 		return nil, nil
 	}
-	return auditor.Value.Audit(ctx, in.cfg.Topic)
+	found, err := auditor.Value.Audit(ctx, in.cfg.Topic)
+	if _, direct := in.subscriber.(brokers.AuditedSubscriber); !direct {
+		for i := range found {
+			found[i].Suspicion = true // the wrapper may read another topic
+		}
+	}
+	return found, err
 }

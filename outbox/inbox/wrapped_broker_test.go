@@ -72,5 +72,8 @@ func TestSettingsAreCheckedBehindAWrapper(t *testing.T) {
 		if len(found) != want || strings.Contains(log.String(), "not checked") != (want == 0) {
 			t.Errorf("got %v and the log %q, want %d findings, and a line only without one", found, &log, want)
 		}
+		if len(found) > 0 && !found[0].Suspicion {
+			t.Errorf("got %+v, want a suspicion", found[0])
+		}
 	}
 }

@@ -39,7 +39,7 @@ func (e *Erasures) callbackFindings(ctx context.Context) ([]finding.Finding, err
 // idleCallbackFinding is a guess, because the handlers may store none of the values that they see.
 func idleCallbackFinding(ref registry.Ref) finding.Finding {
 	return finding.Finding{
-		Code: "erasure-unchecked", Subject: "onforget/" + ref.Name, Guess: true,
+		Code: "erasure-unchecked", Subject: "onforget/" + ref.Name, Guess: true, Suspicion: true,
 		Cause: fmt.Sprintf("OnForget of projection %s has run no statement for a subject, although its handlers may have seen personal values", ref),
 		Remedy: "if its tables had none to remove, accept this finding; otherwise correct OnForget, raise Version, " +
 			"delete the values from any table that is not in Tables, and then run `" +

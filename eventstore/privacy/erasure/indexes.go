@@ -170,7 +170,7 @@ func (e *Erasures) indexFindings(ctx context.Context) ([]finding.Finding, error)
 
 func (v staleView) finding() finding.Finding {
 	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "search/" + v.name, Guess: v.guess,
+		Code: "erasure-unchecked", Subject: "search/" + v.name, Guess: v.guess, Suspicion: v.guess,
 		Cause:  fmt.Sprintf("the file of a search index of view %q may still hold removed words, although no query returns them", v.name),
 		Remedy: "as the owner of its tables, run " + strings.Join(v.remedies, ", and then "),
 	}

@@ -46,7 +46,7 @@ func (e *Erasures) snapshotFindings(ctx context.Context) ([]finding.Finding, err
 // snapshotsFinding is a guess, because the program may have dropped its snapshots since.
 func snapshotsFinding(category string, deletion bool) finding.Finding {
 	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "snapshots/" + category, Guess: true,
+		Code: "erasure-unchecked", Subject: "snapshots/" + category, Guess: true, Suspicion: true,
 		Cause:  fmt.Sprintf("a repository that is not on an App's store keeps snapshots of aggregate %q in a snapshot store of its own", category),
 		Remedy: "call its Snapshots().DropAll after each erasure or deletion, or create it on App.Store(); then accept this finding",
 	}

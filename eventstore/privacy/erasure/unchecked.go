@@ -61,6 +61,7 @@ func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string, unt
 func untracedFinding(kind registry.Kind, ref registry.Ref, deletion string) finding.Finding {
 	f := uncheckedFinding(kind, ref, deletion, false)
 	f.Guess = true
+	f.Suspicion = true
 	if kind == registry.Projection {
 		f.Cause = fmt.Sprintf("projection %s may hold data of a deleted %s, because its handlers read in a unit of work, "+
 			"load through a wrapper that may keep events, or can run under a role that may not record their reads", ref, deletion)

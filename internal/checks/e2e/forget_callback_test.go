@@ -50,8 +50,8 @@ func TestForgetReportsAnEmptyOnForget(t *testing.T) {
 		t.Errorf("got the findings %q and the unchecked places %q, want %q", got, status.Unchecked, want)
 	}
 	for _, f := range status.Findings() {
-		if !f.Guess {
-			t.Errorf("got %+v, want a guess, which Strict allows", f)
+		if !f.Guess || !f.Suspicion {
+			t.Errorf("got %+v, want a guess and a suspicion, which Strict allows", f)
 		}
 	}
 }

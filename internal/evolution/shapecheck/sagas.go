@@ -50,6 +50,7 @@ func ChangedSagas(ctx context.Context, db pgsql.DB, schema string, all []flow.Pa
 		case events != "":
 			f := changeFinding(m, "events", events)
 			f.Guess = true // the sender of the event may have changed too
+			f.Suspicion = true
 			found = append(found, f)
 		}
 	}

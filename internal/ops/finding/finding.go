@@ -23,7 +23,13 @@ type Finding struct {
 	AfterRollback bool `json:"afterRollback"`
 	// Guess is set if the cause is inferred from a resemblance, and may not exist. Such a finding never stops a start.
 	Guess bool `json:"guess,omitempty"`
+	// Suspicion is set if Daybook has seen no loss, and a correct program does the same. Such a finding is logged and
+	// listed. It causes no error with Config.Strict, and changes no exit code without `--fail-on suspicion`.
+	Suspicion bool `json:"suspicion,omitempty"`
 }
+
+// Counts reports whether f may fail a check or an operation.
+func Counts(f Finding) bool { return !f.Accepted && !f.Suspicion }
 
 // ID returns "code:subject". Listing it in Config.Accept accepts only this finding.
 func (f Finding) ID() string {

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/privileges"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 )
 
@@ -108,6 +109,7 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at, coalesce(f.fin
  ORDER BY f.finding->'accepted', f.finding->>'code', f.finding->>'subject', latest.program`, schema))
 	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s listed, err error) {
 		err = row.Scan(&s.Finding, &s.Program, &s.Kind, &s.CheckedAt, &s.build)
+		s.Suspicion = s.Suspicion || isUnmarkedSuspicion(s.Finding)
 		return s, err
 	})
 	var list []Stored
@@ -130,6 +132,18 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at, coalesce(f.fin
 		return nil, fmt.Errorf("list findings: %w", err)
 	}
 	return list, nil
+}
+
+// isUnmarkedSuspicion recognizes the suspicions of release ee8c4b46, which stores them without that field. The guesses
+// that are not named here have failed `daybook check --findings` since they exist, and scripts rely on that.
+func isUnmarkedSuspicion(f finding.Finding) bool {
+	switch f.Code {
+	case HandlerReadsCurrent, PauseBypassed, privileges.OpenGrant:
+		return true
+	case "erasure-unchecked", "deletion-unchecked", "saga-steps-changed":
+		return f.Guess
+	}
+	return false
 }
 
 // ListWithErasures is [List] with the current findings of completed erasures, which programs record only every hour.
@@ -160,12 +174,15 @@ func withDrops(ctx context.Context, db pgsql.DB, schema string, list []Stored) (
 }
 
 // withCurrent puts the current findings of a check first, unless they are recorded. It removes the other recorded
-// findings whose codes the check covers.
+// findings whose codes the check covers, and a recorded suspicion that is now proven.
 func withCurrent(list []Stored, covers func(code string) bool, current []finding.Finding, program string) []Stored {
 	list = slices.DeleteFunc(list, func(s Stored) bool {
 		return covers(s.Code) && !slices.ContainsFunc(current, func(f finding.Finding) bool { return f.ID() == s.ID() })
 	})
 	for _, f := range slices.Backward(current) {
+		if !f.Suspicion {
+			list = slices.DeleteFunc(list, func(s Stored) bool { return s.ID() == f.ID() && s.Suspicion && !s.Accepted })
+		}
 		if !slices.ContainsFunc(list, func(s Stored) bool { return s.ID() == f.ID() }) {
 			list = slices.Insert(list, 0, Stored{f, program, Audit, time.Now()})
 		}

@@ -83,7 +83,7 @@ func openGrantFinding(grants []openGrant) finding.Finding {
 		grant = "default privileges give"
 	}
 	return finding.Finding{
-		Code: OpenGrant, Subject: grants[0].Subject,
+		Code: OpenGrant, Subject: grants[0].Subject, Suspicion: true,
 		Cause:  fmt.Sprintf("%s is not private, because %s %s access to %s", grants[0].Subject, grant, grantees, objects),
 		Remedy: "as the owner, run " + strings.Join(statements, "; "),
 	}
