@@ -106,7 +106,7 @@ func toneOf(state string) string {
 	switch strings.ToLower(state) {
 	case "ok", "live", "active", "done", "completed", "succeeded", "resolved", "redriven", "caught up", "alive":
 		return "ok"
-	case "running", "waiting", "building", "rebuilding", "verifying", "catching up", "scheduled":
+	case "running", "waiting", "building", "rebuilding", "verifying", "catching up", "scheduled", "suspicion":
 		return "info"
 	case "paused", "retrying", "compensating", "overdue", "late", "missed", "blocked", "behind", "warning", "lost":
 		return "warn"

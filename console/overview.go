@@ -104,7 +104,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 
 // NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
-	return p.Kind == overview.Unreadable || p.Subject.Tenant != "" ||
+	return p.Suspicion || p.Kind == overview.Unreadable || p.Subject.Tenant != "" ||
 		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 

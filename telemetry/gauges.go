@@ -98,7 +98,7 @@ func (c *collector) observe(set setGauge, reading overview.Reading, err error, n
 		all := attribute.NewSet(labels...)
 		key := seriesKey{g, all.Equivalent()}
 		// A problem that was not found may be in an unread part.
-		if _, held := c.samples[key]; !held || g != c.state.problems || value > 0 {
+		if _, held := c.samples[key]; !held || g != c.state.problems && g != c.state.suspicions || value > 0 {
 			c.samples[key] = sample{value, labels, now}
 		}
 	}, reading)
@@ -122,7 +122,7 @@ type setGauge func(g gauge, value float64, attrs ...attribute.KeyValue)
 
 // stateGauges describe the whole store, so all of its processes report the same values.
 type stateGauges struct {
-	problems, stall, ahead                              gauge
+	problems, suspicions, stall, ahead                  gauge
 	projectionState, projectionLag, lagEvents, progress gauge
 	consumerState, consumerLag                          gauge
 	outbox, outboxAge, deadLetters, deadLetterAge       gauge
@@ -135,6 +135,7 @@ func newStateGauges(in *instruments) stateGauges {
 	const lag = "Age of the oldest unprocessed event, or the time without a worker if that is longer."
 	return stateGauges{
 		problems:        in.gauge("problems", "{problem}", "Problems that daybook status reports, by kind and severity."),
+		suspicions:      in.gauge("suspicions", "{problem}", "Suspicions that daybook status reports, by kind."),
 		stall:           in.gauge("eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers or, if it blocks appends, has been open."),
 		ahead:           in.gauge("checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
 		projectionState: in.gauge("projection.state", "{projection}", "1 for the current state of a projection version."),
@@ -160,7 +161,7 @@ func newStateGauges(in *instruments) stateGauges {
 }
 
 func (g *stateGauges) report(set setGauge, r overview.Reading) {
-	g.reportProblems(set, r.AllAttention())
+	g.reportProblems(set, r.AllAttention(), r.Suspicions())
 	if r.Has(overview.PartLog) {
 		set(g.stall, r.Log.Stall.Seconds())
 	}
@@ -198,14 +199,23 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	g.reportDeadLetters(set, r.Consumers)
 }
 
-func (g *stateGauges) reportProblems(set setGauge, problems []overview.Problem) {
+func (g *stateGauges) reportProblems(set setGauge, problems, suspicions []overview.Problem) {
 	for _, kind := range overview.Kinds() {
+		ofKind := attribute.String("daybook.problem.kind", string(kind))
+		var suspected float64
+		for _, p := range suspicions {
+			suspected += oneIf(p.Kind == kind)
+		}
+		set(g.suspicions, suspected, ofKind)
 		for _, severity := range []overview.Severity{overview.Warning, overview.Critical} {
 			var n float64
 			for _, p := range problems {
 				n += oneIf(p.Kind == kind && p.Severity == severity)
 			}
-			set(g.problems, n, attribute.String("daybook.problem.kind", string(kind)), attribute.String("daybook.problem.severity", string(severity)))
+			if severity == overview.Warning && kind.IncludesSuspicions() { // the alerts that name the kind read this series
+				n += suspected
+			}
+			set(g.problems, n, ofKind, attribute.String("daybook.problem.severity", string(severity)))
 		}
 	}
 }

@@ -25,6 +25,7 @@ type defect struct {
 
 func checkCommand(s *settings) *cobra.Command {
 	var onlyFindings bool
+	var failOn string
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Verify the event log, and list the applications' findings",
@@ -36,19 +37,27 @@ data, each with its remedy. With -o json they go to standard error, unless
 --findings is set.
 
 Exit codes: 0 no defects, 1 defects were found or the check failed.
-With --findings: 1 if a finding is not accepted.`,
-		Example: examples("check", "check --findings -o json"),
+With --findings: 1 if a finding is not accepted. A suspicion, which a correct
+program can raise too, counts only with --fail-on suspicion.`,
+		Example: examples("check", "check --findings -o json", "check --findings --fail-on suspicion"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			switch {
+			case cmd.Flags().Changed("fail-on") && failOn != onSuspicion:
+				return fmt.Errorf("--fail-on is %q: use %s, or leave the flag out", failOn, onSuspicion)
+			case failOn != "" && !onlyFindings:
+				return errors.New("--fail-on applies to findings: add --findings")
+			}
 			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
 				if onlyFindings {
-					return s.checkFindings(cmd.Context(), pool)
+					return s.checkFindings(cmd.Context(), pool, failOn == onSuspicion)
 				}
 				return s.checkLog(cmd.Context(), pool, store)
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&onlyFindings, "findings", false, "list only the findings, without reading the log")
+	cmd.Flags().StringVar(&failOn, "fail-on", "", "with --findings, also exit with code 1 on this `LEVEL`: suspicion")
 	s.addOutputFlag(cmd)
 	return cmd
 }
@@ -81,12 +90,12 @@ func (s *settings) checkLog(ctx context.Context, pool *pgxpool.Pool, store *post
 	return nil
 }
 
-func (s *settings) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
+func (s *settings) checkFindings(ctx context.Context, pool *pgxpool.Pool, suspicionsCount bool) error {
 	findings, err := findingstore.ListWithErasures(ctx, pool, s.schema)
 	if err := printResult(s, findings, err, s.printFindings); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(findings, func(f findingstore.Stored) bool { return !f.Accepted }) {
+	if slices.ContainsFunc(findings, func(f findingstore.Stored) bool { return !f.Accepted && (suspicionsCount || !f.Suspicion) }) {
 		return errors.New("check: a finding is open: apply its remedy, or add its code to Config.Accept")
 	}
 	return nil
@@ -100,6 +109,9 @@ func (s *settings) printFindings(out io.Writer, findings []findingstore.Stored, 
 		}
 		err = printf(out, "%s %s\n  cause:  %s\n  remedy: %s\n  from:   %s, checked %s\n",
 			state, f.ID(), f.Cause, s.hint(f.Remedy), f.Program, f.CheckedAt.UTC().Format(time.RFC3339))
+		if f.Suspicion && !f.Accepted {
+			err = printLine(out, "  note:   a suspicion, which counts only with --fail-on suspicion")
+		}
 	}
 	if len(findings) == 0 {
 		err = printLine(out, "no findings")

@@ -21,6 +21,9 @@ import (
 // exitProblem means that a problem matched --fail-on.
 const exitProblem = 3
 
+// onSuspicion is the value of --fail-on that makes suspicions count.
+const onSuspicion = "suspicion"
+
 const statusHelp = `Show whether anything needs attention, each problem with its remedy, and the
 state of all consumers, sagas and schedules.
 
@@ -36,6 +39,9 @@ a warning if some work is late or waits for an operator. A missing worker is
 critical after 30s, even without lag. Lag is a warning after 1m and critical
 after 10m. Lines marked info need no attention and never trigger --fail-on.
 They include each speed-up that is off in a live process.
+
+A suspicion is something that a correct program can show too. It matches only
+--fail-on suspicion, or the kinds saga_not_completing and process_failing.
 
 A cause such as a locked table has one line, and the problems that it explains
 have none. They still match --fail-on. The command waits for no lock: it names
@@ -86,12 +92,15 @@ func statusCommand(s *settings) *cobra.Command {
 				report.Problems = overview.Merge(report.Reading).Problems
 				report.Status, report.Summary = report.Headline()
 			}
+			if s.json {
+				report.Problems = report.ProblemsForScripts()
+			}
 			return cmp.Or(printResult(s, report, err, f.print), f.failure(report.Reading))
 		},
 	}
 	cmd.Flags().DurationVar(&f.over, "over", 0, "measure rates over this interval; 0 takes one reading (default 1s if a consumer is behind)")
 	cmd.Flags().BoolVar(&f.segments, "segments", false, "show one row per segment; JSON always includes segments")
-	cmd.Flags().Func("fail-on", "exit with code 3 on any problem in this comma-separated `LIST`; warning includes critical. Values: "+
+	cmd.Flags().Func("fail-on", "exit with code 3 on any problem in this comma-separated `LIST`; suspicion includes warning, which includes critical. Values: "+
 		strings.Join(failConditions(), ", "), f.addFailOn)
 	s.addOutputFlag(cmd)
 	return cmd
@@ -116,7 +125,7 @@ func measure(ctx context.Context, read func() (overview.Reading, error), over ti
 }
 
 func failConditions() []string {
-	all := []string{string(overview.Warning), string(overview.Critical)}
+	all := []string{onSuspicion, string(overview.Warning), string(overview.Critical)}
 	for _, kind := range overview.Kinds() {
 		all = append(all, string(kind))
 	}
@@ -136,14 +145,25 @@ func (f *statusFlags) addFailOn(list string) error {
 
 // failure returns an error for the most urgent problem that matches --fail-on, or nil.
 func (f *statusFlags) failure(r overview.Reading) error {
-	for _, p := range r.AllAttention() {
+	for _, p := range append(r.AllAttention(), r.Suspicions()...) {
 		for _, name := range f.failOn {
-			if name == string(overview.Warning) || name == string(p.Severity) || name == string(p.Kind) {
+			if matchesCondition(p, name) {
 				return &exitError{exitProblem, fmt.Errorf("--fail-on %s: %s", name, p.Summary)}
 			}
 		}
 	}
 	return nil
+}
+
+// matchesCondition takes a suspicion, or a problem that needs attention.
+func matchesCondition(p overview.Problem, name string) bool {
+	switch {
+	case name == onSuspicion:
+		return true
+	case p.Suspicion:
+		return name == string(p.Kind) && p.Kind.IncludesSuspicions()
+	}
+	return name == string(overview.Warning) || name == string(p.Severity) || name == string(p.Kind)
 }
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {

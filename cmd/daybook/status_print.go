@@ -24,7 +24,7 @@ func printProblems(out io.Writer, r overview.Reading) {
 		if isFirstLine {
 			p.Summary += " " + p.Remedy
 		}
-		printf(out, "%s: %s\n", strings.ToUpper(string(p.Severity)), p.Summary)
+		printf(out, "%s: %s\n", strings.ToUpper(p.Label()), p.Summary)
 		if p.Detail != "" {
 			printf(out, "  Detail: %s\n", sanitize(p.Detail, 300))
 		}

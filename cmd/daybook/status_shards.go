@@ -48,7 +48,10 @@ func (f *statusFlags) showShards(ctx context.Context, s *settings) error {
 	}
 	all := overview.Merge(readings...)
 	report.Status, report.Summary = all.Headline()
-	report.Problems = all.Problems
+	report.Problems = all.ProblemsForScripts()
+	for i, shard := range report.Shards {
+		report.Shards[i].Problems = shard.ProblemsForScripts()
+	}
 	report.SpeedupsOff = all.SpeedupsOff
 	err := printResult(s, report, nil, func(out io.Writer, r shardsReport, _ time.Time) (err error) {
 		printProblems(out, all)

@@ -72,9 +72,9 @@ func TestPauseThatCannotCarryOverIsReported(t *testing.T) {
 	status, err := overview.Read(t.Context(), pool, "")
 	livetest.Check(t, err)
 	if !slices.ContainsFunc(status.Problems, func(p overview.Problem) bool {
-		return p.Severity == overview.Warning && strings.Contains(p.Summary, "the pause does not hold")
+		return p.Suspicion && strings.Contains(p.Summary, "the pause does not hold")
 	}) {
-		t.Errorf("status has no warning: %+v", status.Problems)
+		t.Errorf("status has no suspicion: %+v", status.Problems)
 	}
 	resumeCommandType(t, pool, "hook")
 	if got := reported(); strings.Contains(got, "hook") {

@@ -27,7 +27,7 @@ func problemsOfKind(t *testing.T, pool *pgxpool.Pool, kind overview.Kind) []over
 	t.Helper()
 	r, err := overview.Read(t.Context(), pool, "")
 	livetest.Check(t, err)
-	return slices.DeleteFunc(r.Attention(), func(p overview.Problem) bool { return p.Kind != kind })
+	return slices.DeleteFunc(append(r.Attention(), r.Suspicions()...), func(p overview.Problem) bool { return p.Kind != kind })
 }
 
 func TestStatusWarnsOfASagaThatHasStoppedCompleting(t *testing.T) {

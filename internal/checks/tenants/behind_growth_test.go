@@ -29,9 +29,9 @@ func TestStatusFollowsAGrowingBacklog(t *testing.T) {
 	warns := func() bool {
 		reading, err := overview.Read(t.Context(), f.pool, "daybook")
 		livetest.Check(t, err)
-		attention = reading.Attention()
+		attention = reading.Problems
 		return slices.ContainsFunc(attention, func(p overview.Problem) bool {
-			return p.Severity == overview.Warning && p.Subject.Tenant == "acme" && strings.Contains(p.Summary, "has been growing")
+			return p.Suspicion && p.Subject.Tenant == "acme" && strings.Contains(p.Summary, "has been growing")
 		})
 	}
 

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,14 @@ func TestMissingWorkersHaveOneLineWithTheirCause(t *testing.T) {
 		r.diagnose()
 		if p := r.Problems[0]; len(r.Problems) != 1 || len(p.Explains) != 2 || !strings.Contains(p.Summary+p.Remedy, c.want) {
 			t.Errorf("%s: got %+v, want one problem with %q that explains the lag and the timer", name, r.Problems, c.want)
+		}
+		r.Shard = "east"
+		listed := Merge(r).ProblemsForScripts()
+		isLag := func(p Problem) bool {
+			return p.Kind == Lagging && p.Subject.Consumer == "orders" && p.Subject.Shard == "east" && p.ExplainedBy == WorkerMissing
+		}
+		if listed[0].Kind != WorkerMissing || !slices.ContainsFunc(listed, isLag) {
+			t.Errorf("%s: scripts get %+v, want the cause, and then the lag", name, listed)
 		}
 	}
 }

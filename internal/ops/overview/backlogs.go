@@ -59,8 +59,8 @@ func (r *Reading) grows(b progress.TenantBacklog) bool {
 	})
 }
 
-// checkTenantBacklogs names the tenants that are behind. That needs attention only if it grows or lasts, and is never
-// critical, because the other tenants go on.
+// checkTenantBacklogs names the tenants that are behind. That needs attention only if it lasts, and is never
+// critical, because the other tenants go on. Growth is a suspicion until then, because a burst may be about to end.
 func (r *Reading) checkTenantBacklogs(c Consumer) {
 	named := slices.Clone(c.TenantsBehind[:min(len(c.TenantsBehind), maxTenantsNamed)])
 	if i := slices.IndexFunc(c.TenantsBehind, func(b TenantBacklog) bool { return b.Growing }); i >= maxTenantsNamed {
@@ -80,10 +80,11 @@ func (r *Reading) checkTenantBacklogs(c Consumer) {
 		}
 		arrives := r.copies[b.Tenant].State == tenancy.Arriving || r.arriving() == b.Tenant // its events keep their times
 		if b.Growing && !arrives {
+			about.Suspicion = b.Events.Age < longLimit
 			summary += ". This backlog has been growing"
 			remedy = "The tenant's events have arrived faster than they are applied. If that goes on, make the handler faster, raise its Segments, or let the tenant send less. The other tenants go on."
 		}
-		r.report(about, escalate((b.Growing || b.Events.Age >= longLimit) && !arrives, Info, Warning), Lagging, summary+".", remedy)
+		r.report(about, escalate(b.Events.Age >= longLimit && !arrives, Info, Warning), Lagging, summary+".", remedy)
 	}
 }
 

@@ -28,6 +28,7 @@ func (r *Reading) absorb() {
 		for j, p := range r.Problems {
 			if j != i && !gone[i] && !gone[j] && cause.explains(p) {
 				gone[j] = true
+				p.ExplainedBy = cause.Kind
 				cause.symptoms = append(append(cause.symptoms, p), p.symptoms...)
 			}
 		}
@@ -49,8 +50,9 @@ func (p *Problem) quoteSymptoms() {
 	for _, s := range p.symptoms {
 		if s.Severity.rank() > p.Severity.rank() {
 			p.Severity = s.Severity
+			p.Suspicion = false
 		}
-		if s.Severity != Info && s.Kind != p.Kind && !slices.Contains(p.Explains, s.Kind) {
+		if (s.Severity != Info || s.Suspicion) && s.Kind != p.Kind && !slices.Contains(p.Explains, s.Kind) {
 			p.Explains = append(p.Explains, s.Kind)
 		}
 		if s.effect != "" {
@@ -87,6 +89,26 @@ func (r Reading) AllAttention() []Problem {
 			}
 		}
 	}
+	return all
+}
+
+// ProblemsForScripts returns the lines, and the problems that a missing or failing worker or receiver explains. Scripts
+// look those up by kind and subject, as for the lag of one consumer.
+func (r Reading) ProblemsForScripts() []Problem {
+	all := slices.Clone(r.Problems)
+	for _, cause := range r.Problems {
+		for _, s := range cause.symptoms {
+			if !cause.Kind.row().listsEffects || !s.ExplainedBy.row().listsEffects {
+				continue
+			}
+			s.quoteSymptoms()
+			if shard := cause.Subject.Shard; shard != "" {
+				s = s.ofShard(shard)
+			}
+			all = append(all, s)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Problem) int { return b.urgency() - a.urgency() })
 	return all
 }
 

@@ -68,7 +68,7 @@ func (r *Reading) checkDeaths() {
 			len(series), Span(about.Age), safetext.Shorten(processName(last), 100))
 		about.effect = fmt.Sprintf("a process has died %d times in %s", len(series), Span(about.Age))
 		r.blameKiller(last)
-		r.report(about, Warning, ProcessFailing, summary,
+		r.suspect(about, ProcessFailing, summary,
 			"Read its last output, and look for a lack of memory or a failing liveness probe. If it is meant to end, let App.Run return first. See `daybook worker list`.")
 		return
 	}

@@ -24,13 +24,16 @@ func TestFindingsAreOneProblem(t *testing.T) {
 		"info findings The application has 1 finding: it may fail.":                 {risk, accepted},
 		"warning findings The application has 2 findings, among them: rows differ.": {risk, harm},
 		"warning findings The application has 2 findings, among them: rows leak.":   {risk, {Code: "tenant-security-missing", Cause: "rows leak"}},
-		"warning findings The application has 2 findings, among them: rows move.":   {risk, {Code: "handler-reads-current", Cause: "rows move"}},
-		"info findings The application has 1 finding: rows may move.":               {{Code: "handler-reads-current", Cause: "rows may move", Guess: true}},
+		"suspicion findings The application has 1 unproven finding: rows may move.": {{Code: "handler-reads-current", Cause: "rows may move", Guess: true}},
+
+		"suspicion findings The application has 1 unproven finding: rows move.info findings The application has 1 finding: it may fail.": {
+			risk, {Code: "handler-reads-current", Cause: "rows move"},
+		},
 	} {
 		livetest.Check(t, findingstore.Store{DB: s.owner, Schema: "daybook"}.Replace(t.Context(), findingstore.Audit, findings))
 		var got string
 		for _, p := range s.read().Problems {
-			got += fmt.Sprintf("%s %s %s", p.Severity, p.Kind, p.Summary)
+			got += fmt.Sprintf("%s %s %s", p.Label(), p.Kind, p.Summary)
 		}
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

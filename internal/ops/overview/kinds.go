@@ -59,6 +59,10 @@ type kindRow struct {
 	harmless bool
 	// publicDetail is set if Problem.Detail is no error text, which could quote a personal value.
 	publicDetail bool
+	// inferred is set if inference is the kind's purpose, so that an operator who names it asks for its suspicions.
+	inferred bool
+	// listsEffects is set if the problems that this kind explains keep their entries in JSON.
+	listsEffects bool
 }
 
 const statusRunbook = "status-reports-a-problem"
@@ -76,13 +80,13 @@ var kindRows = []kindRow{
 	{kind: SafeHeadStalled, runbook: "all-consumers-are-stalled", publicDetail: true},
 	{kind: CrashLoop, runbook: statusRunbook},
 	{kind: ConsumerStopped, runbook: "a-worker-is-down"},
-	{kind: WorkerFailing, runbook: statusRunbook},
-	{kind: WorkerMissing, runbook: "a-worker-is-down", publicDetail: true},
+	{kind: WorkerFailing, runbook: statusRunbook, listsEffects: true},
+	{kind: WorkerMissing, runbook: "a-worker-is-down", publicDetail: true, listsEffects: true},
 	{kind: HandlerMissing, runbook: statusRunbook},
-	{kind: ProcessFailing, runbook: "one-process-fails"},
-	{kind: BreakerOpen, runbook: statusRunbook},
+	{kind: ProcessFailing, runbook: "one-process-fails", inferred: true, listsEffects: true},
+	{kind: BreakerOpen, runbook: statusRunbook, listsEffects: true},
 	{kind: WorkFailing, runbook: "work-keeps-failing"},
-	{kind: NotCompleting, runbook: "a-saga-has-stopped-completing"},
+	{kind: NotCompleting, runbook: "a-saga-has-stopped-completing", inferred: true},
 	{kind: TenantStuck, runbook: statusRunbook},
 	{kind: OutboxStale, runbook: "the-outbox-keeps-growing"},
 	{kind: TimersOverdue, runbook: "timers-or-schedules-are-late"},
@@ -135,3 +139,6 @@ func (k Kind) DegradesHealth() bool { return !k.row().harmless }
 // HasPublicDetail reports whether the detail of a problem is free of error texts, unless it repeats the reason of a
 // consumer for which [Consumer.QuotesError] is true.
 func (k Kind) HasPublicDetail() bool { return k.row().publicDetail }
+
+// IncludesSuspicions reports whether a flag or an alert that names k also selects its suspicions.
+func (k Kind) IncludesSuspicions() bool { return k.row().inferred }

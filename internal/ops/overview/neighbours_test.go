@@ -15,14 +15,16 @@ import (
 func secondsAgo(n int) time.Time { return time.Unix(1e9-int64(n), 0) }
 
 // wantOnly expects one problem with a text, or none if that is empty.
-func wantOnly(t *testing.T, name string, r Reading, want string) {
+func wantOnly(t *testing.T, name string, r Reading, label, want string) {
 	t.Helper()
 	r.At = secondsAgo(0)
 	r.diagnose()
-	switch got := r.Attention(); {
+	switch got := append(r.Attention(), r.Suspicions()...); {
 	case want == "" && len(got) == 0:
 	case want == "" || len(got) != 1 || !strings.Contains(got[0].Summary, want) || strings.Contains(got[0].Summary+got[0].Remedy, "secret"):
 		t.Errorf("%s: got %+v, want %q", name, got, want)
+	case got[0].Label() != label:
+		t.Errorf("%s: got the label %s, want %s", name, got[0].Label(), label)
 	}
 }
 
@@ -64,9 +66,9 @@ func TestProcessThatFailsBesideAHealthyOne(t *testing.T) {
 		r := Reading{Processes: []report.Process{
 			{Host: "web", PID: 1, State: report.Alive, Attempts: c.own}, {Host: "web", PID: 2, State: report.Alive, Attempts: c.others},
 		}}
-		wantOnly(t, name, r, c.want)
+		wantOnly(t, name, r, "warning", c.want)
 		r.Processes[0].State = report.Stopped
-		wantOnly(t, name+", stopped", r, "")
+		wantOnly(t, name+", stopped", r, "", "")
 	}
 }
 
@@ -76,7 +78,7 @@ func TestFailingWorkerNamesItsProcessBesideAHealthyOne(t *testing.T) {
 	wantOnly(t, "appends", Reading{Processes: []report.Process{
 		{Host: "web", PID: 1, State: report.Alive, Workers: []report.Worker{failing}},
 		{Host: "web", PID: 2, State: report.Alive, Workers: []report.Worker{{Kind: report.Append, Progress: secondsAgo(1)}}},
-	}}, "This happens only in process web/1.")
+	}}, "critical", "This happens only in process web/1.")
 }
 
 func TestProcessThatKeepsDying(t *testing.T) {
@@ -101,7 +103,7 @@ func TestProcessThatKeepsDying(t *testing.T) {
 		"it has survived":         {processes: processes{lost(9000, 80), lost(75, 65), lost(60, 50), ran(report.Alive, "a", 45, 1)}},
 		"it was removed":          {processes: processes{lost(9000, 170), lost(165, 155), lost(150, 140)}},
 	} {
-		wantOnly(t, name, Reading{Processes: append(c.processes, ran(report.Alive, "a", 9000, 1))}, c.want)
+		wantOnly(t, name, Reading{Processes: append(c.processes, ran(report.Alive, "a", 9000, 1))}, "suspicion", c.want)
 	}
 }
 
@@ -125,7 +127,7 @@ func TestDeadLetterExplainsTheDeathsThatItCaused(t *testing.T) {
 		}
 		r.Processes = append(r.Processes, report.Process{Host: "web", State: report.Alive, Started: secondsAgo(20), Seen: secondsAgo(1)})
 		r.diagnose()
-		if _, got := r.Headline(); got != c.want {
+		if got := r.Problems[len(r.Problems)-1].Summary; got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -90,7 +90,8 @@ type Reading struct {
 	windows        []lateEvents
 	waiting        []typeWait
 	pauses         []pausedType
-	findings       []findingstore.Stored // not accepted
+	findings       []findingstore.Stored // neither accepted nor suspicions
+	suspected      []findingstore.Stored // not accepted
 	keptDuplicates []string              // the unique keys whose duplicates are accepted
 	missingHistory finding.Finding       // set even if the finding is accepted
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/privileges"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -22,7 +21,7 @@ type Severity string
 // The severities, in rising order.
 const (
 	OK       Severity = "ok"       // nothing needs attention
-	Info     Severity = "info"     // deliberate, or likely to resolve without help
+	Info     Severity = "info"     // deliberate, only suspected, or likely to resolve without help
 	Warning  Severity = "warning"  // some work is late or waits for an operator
 	Critical Severity = "critical" // processing has stopped, or data may be inconsistent
 )
@@ -43,6 +42,10 @@ type Problem struct {
 	Age    time.Duration `json:"age_ns,omitempty"`
 	// Explains lists the kinds of the problems that this one causes. They have no line of their own.
 	Explains []Kind `json:"explains,omitempty"`
+	// ExplainedBy is the kind of the cause whose line stands for this problem. See [Reading.ProblemsForScripts].
+	ExplainedBy Kind `json:"explained_by,omitempty"`
+	// Suspicion is set if a correct program can look the same. The severity is then Info.
+	Suspicion bool `json:"suspicion,omitempty"`
 
 	waits  bool   // a lock or a missing standby would explain the problem
 	effect string // a clause about the harm, which the line of the cause quotes
@@ -130,7 +133,7 @@ func (r *Reading) diagnose() {
 
 func (r *Reading) rankProblems() {
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
-		return cmp.Or(b.Severity.rank()-a.Severity.rank(), a.Kind.rank()-b.Kind.rank(), cmp.Compare(b.Age, a.Age))
+		return cmp.Or(b.urgency()-a.urgency(), a.Kind.rank()-b.Kind.rank(), cmp.Compare(b.Age, a.Age))
 	})
 }
 
@@ -166,6 +169,8 @@ func (r *reader) readFindings(ctx context.Context) error {
 			if f.Accepted {
 				r.keptDuplicates = append(r.keptDuplicates, f.Subject)
 			}
+		} else if !f.Accepted && f.Suspicion {
+			r.suspected = append(r.suspected, f)
 		} else if !f.Accepted {
 			r.findings = append(r.findings, f)
 		}
@@ -177,23 +182,27 @@ func (r *reader) readFindings(ctx context.Context) error {
 // Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
 	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
-		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == flow.CodeAnswerEarly ||
-		f.Code == findingstore.SnapshotsNotErased || f.Code == privileges.OpenGrant || f.Code == findingstore.PauseBypassed ||
-		f.Code == findingstore.HandlerReadsCurrent && !f.Guess
+		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == findingstore.SnapshotsNotErased
 }
 
 func (r *Reading) checkFindings() {
 	if f := r.missingHistory; f.Code != "" {
 		r.report(Problem{}, Critical, HistoryMissing, "History is missing: "+f.Cause+".", "To repair the log, "+f.Remedy+".")
 	}
-	if len(r.findings) == 0 {
-		return
+	const remedy = "See the remedies with `daybook check --findings`."
+	if len(r.findings) > 0 {
+		first := r.findings[max(slices.IndexFunc(r.findings, isHarmful), 0)]
+		r.report(Problem{}, escalate(isHarmful(first), Info, Warning), Findings, describeFindings(len(r.findings), "finding", first), remedy)
 	}
-	first := r.findings[max(slices.IndexFunc(r.findings, isHarmful), 0)]
-	lead := "The application has 1 finding"
-	if n := len(r.findings); n > 1 {
-		lead = fmt.Sprintf("The application has %d findings, among them", n)
+	if len(r.suspected) > 0 {
+		r.suspect(Problem{}, Findings, describeFindings(len(r.suspected), "unproven finding", r.suspected[0]), remedy)
 	}
-	r.report(Problem{}, escalate(isHarmful(first), Info, Warning), Findings,
-		fmt.Sprintf("%s: %s.", lead, safetext.Shorten(first.Cause, 200)), "See the remedies with `daybook check --findings`.")
+}
+
+func describeFindings(n int, noun string, first findingstore.Stored) string {
+	lead := "The application has " + count(n, noun)
+	if n > 1 {
+		lead += ", among them"
+	}
+	return fmt.Sprintf("%s: %s.", lead, safetext.Shorten(first.Cause, 200))
 }

@@ -48,8 +48,7 @@ func Merge(shards ...Reading) Reading {
 	var first string
 	for _, r := range shards {
 		for _, p := range r.Problems {
-			p.Subject.Shard, p.Summary = r.Shard, fmt.Sprintf("Shard %s: %s", r.Shard, p.Summary)
-			all.Problems = append(all.Problems, p)
+			all.Problems = append(all.Problems, p.ofShard(r.Shard))
 		}
 		if absent = append(absent, r.knownShards...); all.cluster == "" {
 			all.cluster, first = r.cluster, r.Shard
@@ -68,6 +67,12 @@ func Merge(shards ...Reading) Reading {
 		!slices.ContainsFunc(shards, func(r Reading) bool { return r.cluster == "" }))
 	all.rankProblems()
 	return all
+}
+
+func (p Problem) ofShard(name string) Problem {
+	p.Subject.Shard = name
+	p.Summary = fmt.Sprintf("Shard %s: %s", name, p.Summary)
+	return p
 }
 
 const recoverMove = "Recover the target of its move to a time after the move, or the source to a time before it."

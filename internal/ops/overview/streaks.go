@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// This file has the rule that judges outcomes: a saga that used to complete and has stopped is a problem, even if each
-// refusal is legitimate.
+// This file has the rule that judges outcomes: a saga that used to complete and has stopped is shown. That is a suspicion,
+// because each refusal may be legitimate.
 //
 // The rule orders instances by their start. Their ends mislead: after the last order of the day, only abandoned carts end.
 
@@ -203,7 +203,7 @@ func (r *Reading) problemOfStreak(saga string, s streak) Problem {
 		of = fmt.Sprintf("a sample of %d instances", s.total)
 	}
 	first := slices.MinFunc(s.lost, func(a, b fate) int { return a.ended.Compare(b.ended) })
-	p := Problem{Severity: Warning, Kind: NotCompleting, Subject: Subject{Saga: saga, Tenant: s.tenant}, Detail: s.reason, Age: r.age(first.ended)}
+	p := Problem{Severity: Info, Suspicion: true, Kind: NotCompleting, Subject: Subject{Saga: saga, Tenant: s.tenant}, Detail: s.reason, Age: r.age(first.ended)}
 	outcome, step := flow.SplitOutcome(s.outcome)
 	since := fmt.Sprintf("%dh", p.Age/time.Hour+1)
 	list := suggest("daybook saga list %s --outcome %s --since %s", saga, string(outcome), since)
@@ -218,7 +218,7 @@ func (r *Reading) problemOfStreak(saga string, s streak) Problem {
 	if s.code == flow.CodeDeadline || step == "" {
 		suspect = "what should answer the saga, such as a webhook"
 	}
-	p.Remedy = OnShard(r.Shard, fmt.Sprintf("Check %s, and the last deployment. List the instances with %s. The warning ends when a new instance succeeds.",
+	p.Remedy = OnShard(r.Shard, fmt.Sprintf("Check %s, and the last deployment. List the instances with %s. The suspicion ends when a new instance succeeds.",
 		suspect, list))
 	return p
 }

@@ -71,7 +71,7 @@ func TestSagaThatHasStoppedCompleting(t *testing.T) {
 		"no longer used":               {history: history{good, all(45, 90, 70, declinedOrder)}},
 	} {
 		s.exec(append(history{"DELETE FROM sagas"}, c.history...)...)
-		problems := s.read().Attention()
+		problems := onlySuspicions(t, s.read())
 		switch {
 		case c.want == "" && len(problems) == 0:
 		case c.want == "" || len(problems) != 1 || problems[0].Kind != overview.NotCompleting || !strings.Contains(problems[0].Summary, c.want):
@@ -80,4 +80,13 @@ func TestSagaThatHasStoppedCompleting(t *testing.T) {
 			t.Errorf("%s: a stored reason is outside Detail: %+v", name, problems[0])
 		}
 	}
+}
+
+// onlySuspicions returns the suspicions of a reading that must be OK and healthy.
+func onlySuspicions(t *testing.T, r overview.Reading) []overview.Problem {
+	t.Helper()
+	if status, summary := r.Headline(); status != overview.OK || overview.FirstBlockingProblem(r) != nil {
+		t.Errorf("got %s: %s, want OK", status, summary)
+	}
+	return r.Suspicions()
 }
