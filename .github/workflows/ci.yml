@@ -22,12 +22,13 @@ jobs:
       MODE: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'matrix' || 'gate' }}
     runs-on: ubuntu-24.04
     # The tests are written for Debian's packages. --init reaps the processes that crash tests leave behind. With
-    # 8 GB of shared memory free, .ci/run keeps the test databases there.
+    # 8 GB of shared memory free, .ci/run keeps the test databases there. Tests also run programs from there, which
+    # Docker's own mount of /dev/shm forbids.
     container:
       image: debian:12
-      options: --init --shm-size=10g
+      options: --init --tmpfs /dev/shm:rw,exec,size=10g
     # .ci/run stops itself earlier, and prints what failed.
-    timeout-minutes: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 355 || 100 }}
+    timeout-minutes: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 355 || 70 }}
     steps:
       - name: Install what the following actions need
         run: |
@@ -43,6 +44,7 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - uses: mamba-org/setup-micromamba@v2
+        if: env.MODE == 'matrix'
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba

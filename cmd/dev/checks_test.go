@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -95,5 +96,34 @@ func TestTypesBehindAliasesAreCompared(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+// A quick test that neither `make test` nor the suites select would be missing from the gate.
+func TestGateSelectsEveryPackageOnce(t *testing.T) {
+	t.Parallel()
+	d := &dev{root: "../.."}
+	all, err := d.selectPackages(t.Context(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	quick, err := d.selectPackages(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	gate := slices.Concat(quick, suites)
+	slices.Sort(gate)
+	slices.Sort(all)
+	if !slices.Equal(gate, all) {
+		t.Errorf("the gate tests %q, and make long %q", gate, all)
+	}
+}
+
+func TestLongNeverDropsTheRaceDetector(t *testing.T) {
+	t.Setenv("CGO_ENABLED", "0")
+	var out strings.Builder
+	code := run(t.Context(), []string{"long", "--race", "--", "./internal/backoff"}, &out, &out)
+	if code != 1 || !strings.Contains(out.String(), "the race detector cannot run") {
+		t.Errorf("got exit code %d and %q, want a refusal", code, &out)
 	}
 }

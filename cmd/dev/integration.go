@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,7 +20,7 @@ RabbitMQ, Redis, PgBouncer, Chromium, Prometheus, Patroni and etcd must be insta
 (on Debian, apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus
 patroni python3-etcd etcd-server procps). The tests
 start their own, on 127.0.0.1, and need no running service. RabbitMQ 4, DuckDB,
-rclone and SeaweedFS come from conda-forge; see CONTRIBUTING.md.
+rclone and SeaweedFS come from conda-forge. ".ci/run install" installs them all.
 
 The database is chosen as for "dev test". Pass -race to use the race detector.
 Tests run at 10 % of their full size; FULL=1 runs them at full size. With -short,
@@ -36,21 +34,8 @@ every test runs, but the drill and the broker tortures use a fixed sample.`,
 func (d *dev) integration(ctx context.Context, args []string) error {
 	return d.withTestServer(ctx, func(env []string) error {
 		env, args := withFastBuild(env, args)
-		err := d.executeTests(ctx, "integration", env, integrationArgs(args))
-		return errors.Join(err, refuseSkippedFunctions(d.skipped))
+		return d.executeTests(ctx, "integration", env, integrationArgs(args))
 	})
-}
-
-// refuseSkippedFunctions returns an error for each test function that was skipped as a whole. The gate runs the
-// integration tests only with -short, so it would never run such a function.
-func refuseSkippedFunctions(skipped []testName) error {
-	var errs []error
-	for _, name := range skipped {
-		if !strings.Contains(name.test, "/") {
-			errs = append(errs, fmt.Errorf("dev: %s of %s was skipped: an integration test may call testscale.Long only in subtests", name.test, name.pkg))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // integrationArgs returns the go test command line. Only two packages run at once, because each starts many processes

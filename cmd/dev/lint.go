@@ -16,19 +16,22 @@ import (
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 
 func (d *dev) lintCommand() *cobra.Command {
-	var latestOnly bool
+	var allReleases bool
 	cmd := &cobra.Command{
 		Use:   "lint",
 		Short: "Check format, build, vet, staticcheck, go.mod, file sizes and API compatibility",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if latestOnly {
-				return d.lint(cmd.Context(), []string{release.Commit})
+			releases := []string{release.Commit}
+			if allReleases {
+				releases = append(releases, release.Fourth, release.Third, release.Second, release.First)
 			}
-			return d.lint(cmd.Context(), []string{release.Commit, release.Third, release.Second, release.First})
+			return d.lint(cmd.Context(), releases)
 		},
 	}
-	cmd.Flags().BoolVar(&latestOnly, "latest-release", false, "compare the API only with the latest release, which includes that of the earlier ones")
+	cmd.Flags().BoolVar(&allReleases, "all-releases", false, "compare the API with every release, and not only with the latest")
+	cmd.Flags().Bool("latest-release", true, "")
+	_ = cmd.Flags().MarkDeprecated("latest-release", "it is the default") // the flag exists
 	return cmd
 }
 

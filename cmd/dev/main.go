@@ -5,9 +5,7 @@
 //	go run ./cmd/dev checkout [ARGS]   process orders with sagas and check the totals
 //	go run ./cmd/dev orders            import a small order log, rebuild its read models and print the report
 //	go run ./cmd/dev test [-- ARGS]    run the quick tests; ARGS go to go test
-//	go run ./cmd/dev long [FILE]       run the long tests too, or only those that test --skipped FILE left out
-//	go run ./cmd/dev quick-race        run the quick tests of the concurrent packages with the race detector
-//	go run ./cmd/dev torture [-- ARGS] run all tests with the race detector
+//	go run ./cmd/dev long [-- ARGS]    run the long tests too; --race adds the race detector
 //	go run ./cmd/dev integration       run the tests with real brokers, PgBouncer, a standby, Chromium and Prometheus
 //	go run ./cmd/dev stop              stop the development server
 //	go run ./cmd/dev url               print the development database's URL, for psql
@@ -17,7 +15,7 @@
 //	go run ./cmd/dev figures [GROUP]   run the benchmarks and compare the results with their bounds
 //
 // The examples and tests look for a PostgreSQL server and print the one they use. Package internal/testkit/pgserver
-// describes the search order. With --postgres18, test, long, quick-race and torture start PostgreSQL 18 instead.
+// describes the search order. With --postgres18, test and long start PostgreSQL 18 instead.
 //
 // dev exits with the code of the program that it ran, or with 130 after Ctrl-C (0 for demo). go run prints any code
 // other than 0, and exits with 1 itself.
@@ -68,7 +66,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root.SetOut(out)
 	root.SetErr(errOut)
 	root.AddCommand(d.runCommand(), d.demoCommand(), d.checkoutCommand(), d.ordersCommand(),
-		d.testCommand(), d.longCommand(), d.quickRaceCommand(), d.tortureCommand(), d.precompileCommand(), d.integrationCommand(),
+		d.testCommand(), d.longCommand(), d.integrationCommand(),
 		d.stopCommand(), d.urlCommand(), d.lintCommand(), d.vulncheckCommand(), d.fuzzCommand(), d.figuresCommand())
 
 	cmd, err := root.ExecuteContextC(ctx)
@@ -90,10 +88,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 
 // dev holds the state that all commands share.
 type dev struct {
-	root        string     // directory of the main module
-	env         []string   // added to the environment of every program that is started
-	postgres18  bool       // tests use PostgreSQL 18 instead of the first server found
-	skipped     []testName // the tests and subtests that have been skipped
-	passed      []testName // those that have passed
+	root        string   // directory of the main module
+	env         []string // added to the environment of every program that is started
+	postgres18  bool     // tests use PostgreSQL 18 instead of the first server found
 	out, errOut io.Writer
 }

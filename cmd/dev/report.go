@@ -19,8 +19,7 @@ const (
 )
 
 // executeTests runs a go test command line, prints what go test prints, and then lists the slowest tests. If the
-// command line asks for another form of output, that output is passed through. Otherwise it adds to d.skipped
-// and d.passed.
+// command line asks for another form of output, that output is passed through.
 func (d *dev) executeTests(ctx context.Context, dir string, env, argv []string) error {
 	if argv[1] != "test" || hasFlag(argv, "v", "json", "list", "bench", "fuzz", "c", "n", "cover", "coverprofile", "coverpkg") {
 		return d.execute(ctx, dir, env, argv...)
@@ -30,8 +29,6 @@ func (d *dev) executeTests(ctx context.Context, dir string, env, argv []string) 
 	reporting.out = report
 	err := reporting.execute(ctx, dir, env, slices.Insert(slices.Clone(argv), 2, "-json")...)
 	report.finish()
-	d.skipped = append(d.skipped, report.skipped...)
-	d.passed = append(d.passed, report.passed...)
 	return err
 }
 
@@ -56,8 +53,6 @@ type testReport struct {
 	partial []byte                 // the start of a line whose end has not been written yet
 	running map[string]*packageRun // by import path
 	seconds map[testName]float64   // of the top-level tests
-	skipped []testName             // tests and subtests
-	passed  []testName
 }
 
 type testName struct{ pkg, test string }
@@ -108,12 +103,6 @@ func (r *testReport) add(e testEvent) {
 		delete(r.running, e.Package)
 	case ended:
 		run.end(e.Test, e.Action != "fail")
-		switch e.Action {
-		case "skip":
-			r.skipped = append(r.skipped, testName{e.Package, e.Test})
-		case "pass":
-			r.passed = append(r.passed, testName{e.Package, e.Test})
-		}
 		// The time of a test leaves out its parallel subtests, so the slowest of them stands for it.
 		top, _, _ := strings.Cut(e.Test, "/")
 		name := testName{e.Package, top}

@@ -17,7 +17,7 @@ import (
 )
 
 func (d *dev) testCommand() *cobra.Command {
-	var skippedFile string
+	var withSuites bool
 	cmd := d.withServerFlag(&cobra.Command{
 		Use:   "test [-- ARGS]",
 		Short: "Run the quick tests of every package; ARGS go to go test",
@@ -32,17 +32,13 @@ DAYBOOK_DATABASE_URL is ignored.
 Tests run at 1 % of their full size, without the race detector. Long tests run
 only when -run selects them or FULL=1 is set; "dev long" runs them all.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if skippedFile == "" {
-				return d.test(cmd.Context(), args)
+			if withSuites {
+				args = append(args, suites...)
 			}
-			if len(args) > 0 {
-				return fmt.Errorf("dev: --skipped needs a run of all quick tests, but the arguments are %q: leave out one of the two", args)
-			}
-			err := d.test(cmd.Context(), nil)
-			return errors.Join(err, writeSkipped(skippedFile, d.skipped))
+			return d.test(cmd.Context(), args)
 		},
 	})
-	cmd.Flags().StringVar(&skippedFile, "skipped", "", "list the skipped tests in `FILE`, for \"dev long FILE\"")
+	cmd.Flags().BoolVar(&withSuites, "suites", false, "test the suites of internal/checks that a quick run of all packages leaves out")
 	return cmd
 }
 
@@ -63,21 +59,19 @@ func quickScale() string {
 	return "DAYBOOK_TEST_SCALE=" + cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01")
 }
 
-// longPackages count as long tests as a whole. They hold only tests and are slow to compile. In the first four, nearly
-// every test starts an App.
-var longPackages = []string{
-	modulePath + "/internal/checks/choices",
-	modulePath + "/internal/checks/e2e",
-	modulePath + "/internal/checks/operations",
-	modulePath + "/internal/checks/tenants",
-	modulePath + "/internal/checks/valuetest",
-}
+const (
+	checks = "github.com/daybook-go/daybook/internal/checks/"
 
-// upgradeTests build earlier releases. make upgrades runs them, so runs of all packages on PostgreSQL 18 leave them out.
-const upgradeTests = "github.com/daybook-go/daybook/internal/checks/release"
+	// upgradeTests build earlier releases, and sourceTests use no server. A run of all packages on PostgreSQL 18 leaves
+	// both out.
+	upgradeTests = checks + "release"
+	sourceTests  = checks + "archtest"
+	// releasedTests run the tests of earlier releases. They are not part of a run of all packages.
+	releasedTests = checks + "released"
+)
 
-// sourceTests read the source and use no server, so runs of all packages on PostgreSQL 18 leave them out too.
-const sourceTests = "github.com/daybook-go/daybook/internal/checks/archtest"
+// suites test the whole module, and are slow to compile. `make test` leaves their quick tests to `make check`.
+var suites = []string{checks + "e2e", upgradeTests, checks + "tenants", checks + "valuetest", checks + "operations", checks + "choices"}
 
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
 // broker clients.
@@ -96,7 +90,9 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 func (d *dev) selectPackages(ctx context.Context, quick bool) ([]string, error) {
 	packages, err := d.testedPackages(ctx)
 	return slices.DeleteFunc(packages, func(pkg string) bool {
-		return quick && slices.Contains(longPackages, pkg) || d.postgres18 && (pkg == upgradeTests || pkg == sourceTests)
+		return strings.HasPrefix(pkg, releasedTests) ||
+			quick && slices.Contains(suites, pkg) ||
+			d.postgres18 && (pkg == upgradeTests || pkg == sourceTests)
 	}), err
 }
 

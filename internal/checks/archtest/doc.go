@@ -1,4 +1,3 @@
 // Package archtest tests the structure of the module: layers and forbidden imports (rules.go), table ownership
 // (tables_test.go), the modules that users download (weight_test.go), documentation of exported names and unwanted text.
-// It also reports the sizes of packages and files.
 package archtest

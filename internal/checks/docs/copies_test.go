@@ -86,7 +86,7 @@ func TestReferenceApplications(t *testing.T) {
 			module = module.in(module.dir, "GOWORK="+filepath.Join(module.dir, "go.work"))
 			module.run(t, `go work init . "$CLONE"`)
 			module.run(t, copyStep(t, "\n(go vet .+)"))
-			if testscale.Factor() >= 0.1 || app.name == "orders" { // the gate's sample
+			if testscale.Factor() >= 0.1 || app.name == "orders" { // a small run tests one copy
 				module.run(t, copyStep(t, "\n(go test .+)")+" -vet=off") // it would analyse all dependencies again
 			}
 			module.run(t, copyStep(t, app.name+" [|] `(go run [^`]+)"), app.prints)
