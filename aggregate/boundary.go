@@ -27,7 +27,9 @@ type boundary struct {
 	stored  []string                                // types, and the types that they replace
 	evolve  func(stateBox, any, time.Time) stateBox // changes the state in place, as that of [folding] does
 	timed   bool                                    // evolve uses the time
-	cache   *boundaryCache
+
+	userEvolve any // the application's function
+	cache      *boundaryCache
 }
 
 // NewBoundary returns a boundary over the events in catalog that are [eventstore.Tagged] with the name tag. If types
@@ -41,6 +43,7 @@ func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.
 	}
 	b := NewTimedBoundary(tag, untimed, catalog, types...)
 	b.core.timed = false
+	b.core.userEvolve = evolve
 	return b
 }
 
@@ -52,6 +55,7 @@ func NewTimedBoundary[S, E any](tag string, evolve func(state S, event E, record
 	types ...eventstore.AnyEventType) *Boundary[S] {
 	b := &Boundary[S]{core: boundary{tag: tag, catalog: catalog, timed: true}}
 	if evolve != nil {
+		b.core.userEvolve = evolve
 		b.core.evolve = func(state stateBox, event any, at time.Time) stateBox {
 			pointer := open[S](state)
 			typed, _ := event.(E) // the replay checks also pass nil

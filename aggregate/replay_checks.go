@@ -14,10 +14,15 @@ func (w *Work) checker() *replaycheck.Checker {
 	return cmp.Or(w.abilities.ReplayChecker(), replaycheck.Of(w.observer))
 }
 
+// ReplayFold describes the type's Evolve for a comparison with replays. It exists for package aggregatetest; applications
+// do not need it.
+func (t *Type[S, E]) ReplayFold() replaycheck.Fold { return t.core.replayFold() }
+
 func (t *definition) replayFold() replaycheck.Fold {
 	return replaycheck.Fold{
-		Subject: replaycheck.Subject{Kind: "aggregate", Name: t.category},
-		Catalog: t.catalog,
+		Subject:  replaycheck.Subject{Kind: "aggregate", Name: t.category},
+		Catalog:  t.catalog,
+		Function: t.userEvolve,
 		Start: func() replaycheck.Run {
 			state := t.state.clone(stateBox{})
 			return replaycheck.Evolving(t.catalog, func() any { return state.pointer }, func(event any) { t.evolve(state, event) })
@@ -59,5 +64,5 @@ func (b *boundary) replayFold(key tagging.Key) replaycheck.Fold {
 			},
 		}
 	}
-	return replaycheck.Fold{Subject: replaycheck.Subject{Kind: "boundary", Name: b.tag}, Catalog: b.catalog, Start: start}
+	return replaycheck.Fold{Subject: replaycheck.Subject{Kind: "boundary", Name: b.tag}, Catalog: b.catalog, Start: start, Function: b.userEvolve}
 }

@@ -35,13 +35,13 @@ type Scenario[S, E any] struct {
 func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
 	s := &Scenario[S, E]{t: t, typ: typ}
-	s.journal.Fold = s.replayFold()
+	s.journal.Fold = typ.ReplayFold()
 	t.Cleanup(func() {
 		t.Helper()
 		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then, ThenError or ThenState")
 		}
-		checkReplays(t, s.journal.History)
+		reportFaults(t, s.journal.replays.Finish())
 	})
 	return s
 }
@@ -73,7 +73,7 @@ func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S
 		}
 		s.journal.add(recorded)
 	}
-	s.journal.end(&s.state)
+	s.journal.end(s.t, &s.state)
 	return s
 }
 
@@ -185,7 +185,7 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 		}
 		s.journal.add(recorded)
 	}
-	s.journal.end(&s.state)
+	s.journal.end(s.t, &s.state)
 }
 
 func (s *Scenario[S, E]) requireChecked(step string) {

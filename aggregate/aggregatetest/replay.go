@@ -1,35 +1,23 @@
 package aggregatetest
 
 import (
-	"context"
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
-// checkReplays runs when the test ends, so that the test sees no further calls of its functions.
-func checkReplays(t testing.TB, histories ...replaycheck.History) {
+func reportFaults(t testing.TB, faults []replaycheck.Fault) {
 	t.Helper()
-	for _, fault := range replaycheck.Verify(context.Background(), histories...) {
+	for _, fault := range faults {
 		t.Errorf("aggregatetest: %s", fault.Explain())
 	}
-}
-
-func (s *Scenario[S, E]) replayFold() replaycheck.Fold {
-	start := func() replaycheck.Run {
-		var state S
-		return replaycheck.Evolving(s.typ.Catalog(), func() any { return &state }, func(payload any) {
-			event, _ := payload.(E)
-			state = s.typ.Fold(state, event)
-		})
-	}
-	return replaycheck.Fold{Subject: replaycheck.Subject{Kind: "aggregate", Name: s.typ.Category()}, Catalog: s.typ.Catalog(), Start: start}
 }
 
 // journal records the events of a scenario, and the state that they have led to.
 type journal struct {
 	replaycheck.History
+	replays  replaycheck.Series
 	diverged bool // the state has changed outside Evolve, as when a test sorts a slice of it
 }
 
@@ -41,10 +29,13 @@ func (j *journal) begin(state any) {
 
 func (j *journal) add(e eventstore.RecordedEvent) { j.Events = append(j.Events, e) }
 
-func (j *journal) end(state any) {
+// end compares the state with replays. It does so at once, because a test may restore its variables before its cleanup.
+func (j *journal) end(t testing.TB, state any) {
+	t.Helper()
 	if !j.diverged {
 		j.Live = replaycheck.Capture(state)
 	}
+	reportFaults(t, j.replays.Verify(j.Events, func() []replaycheck.History { return []replaycheck.History{j.History} }))
 }
 
 // checking is an observer that has a unit of work checked.

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/aggregatetest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 type taken struct{ Cents int }
@@ -230,5 +231,56 @@ func TestReplayIsInvisibleDuringTheTest(t *testing.T) {
 	s.When(c.decide).Then(taken{10})
 	if folds != 3 || decisions != 1 {
 		t.Errorf("%d folds and %d decisions, want 3 and 1", folds, decisions)
+	}
+}
+
+func TestReplaysPrecedeTheTestsDeferredCalls(t *testing.T) {
+	t.Parallel()
+	rate := 2
+	defer func() { rate = 0 }()
+	c := tillCase{evolve: storing(func() any {
+		if rate == 0 {
+			t.Error("Evolve was called after the test had returned")
+		}
+		return rate
+	})}
+	c.alone(t)
+	c.inWork(t)
+	c.asBoundary(t)
+}
+
+func TestEvolveGetsOnlyWhatProductionPasses(t *testing.T) {
+	t.Parallel()
+	strict := func(s till, e any) till {
+		switch e.(type) {
+		case taken:
+		default:
+			t.Errorf("Evolve got %T", e)
+		}
+		return s
+	}
+	for _, evolve := range []func(till, any) till{strict, func(s till, e any) till { return strict(s, e) }} {
+		c := tillCase{evolve: evolve}
+		c.alone(t)
+		c.inWork(t)
+		c.asBoundary(t)
+	}
+}
+
+func TestLongScenarioFoldsEachEventALimitedNumberOfTimes(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	foldsOf := func(steps int) (folds int) {
+		count := func() { folds++ }           // in Evolve itself, this would postpone the replays
+		synctest.Test(t, func(t *testing.T) { // without a clock, every check makes all its replays
+			s := aggregatetest.For(t, aggregate.Define("till", func(n int, _ any) int { count(); return n + 2 }, tillEvents))
+			for range steps {
+				s.Given(taken{1})
+			}
+		})
+		return folds
+	}
+	if short, long := foldsOf(200), foldsOf(800); long > 4*short {
+		t.Errorf("200 steps take %d folds, and 800 take %d", short, long)
 	}
 }

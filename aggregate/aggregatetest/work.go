@@ -25,6 +25,7 @@ type WorkScenario struct {
 	at    time.Time           // of the next events; zero for the real time
 
 	checker *replaycheck.Checker
+	replays replaycheck.Series
 	log     []eventstore.RecordedEvent
 
 	unchecked bool // the outcome of the last When has not been checked yet
@@ -48,7 +49,7 @@ func ForWork(t testing.TB) *WorkScenario {
 		if s.unchecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then or ThenError")
 		}
-		checkReplays(t, s.checker.Histories(s.log)...)
+		reportFaults(t, s.replays.Finish())
 	})
 	return s
 }
@@ -169,6 +170,7 @@ func (s *WorkScenario) run(step string, run func(*aggregate.Work) error) {
 		s.appended, s.end = append(s.appended, e), e.Position
 	}
 	s.log = append(s.log, s.appended...)
+	reportFaults(s.t, s.replays.Verify(s.log, func() []replaycheck.History { return s.checker.Histories(s.log) }))
 }
 
 func (s *WorkScenario) check(step string) {

@@ -24,7 +24,7 @@ type Run struct {
 	Apply func(eventstore.RecordedEvent) error
 	// State returns the current state.
 	State func() any
-	// Evolve folds a decoded event, which may be nil. It is nil unless one function receives the events of all types.
+	// Evolve folds a decoded event. It is nil unless one function receives the events of all types.
 	Evolve func(payload any, e eventstore.RecordedEvent)
 }
 
@@ -33,6 +33,8 @@ type Fold struct {
 	Subject Subject
 	Catalog *eventstore.Catalog
 	Start   func() Run
+	// Function is the application's function behind Run.Evolve, or nil.
+	Function any
 }
 
 // History is a fold with the events to replay.
@@ -47,16 +49,19 @@ type History struct {
 
 // Verify replays each history several times, and returns at most one fault for each subject. A replay ends at an event
 // that fails or panics, because the live code reports those itself.
-func Verify(ctx context.Context, histories ...History) (faults []Fault) {
-	faulty := map[Subject]bool{}
-	var clock clockWatch
+func Verify(ctx context.Context, histories ...History) []Fault {
+	return new(Series).verify(ctx, spareTime, histories)
+}
+
+func (s *Series) verify(ctx context.Context, spare time.Duration, histories []History) (faults []Fault) {
+	s.setUp()
 	for _, h := range histories {
-		if faulty[h.Subject] || len(h.Events) == 0 {
+		if s.faulty[h.Subject] || len(h.Events) == 0 {
 			continue
 		}
-		v := verification{History: h, sampled: sample(h.Events)}
-		if fault := v.run(ctx, &clock, spareTime/time.Duration(len(histories))); fault != nil {
-			faulty[h.Subject] = true
+		v := verification{History: h, sampled: sample(h.Events), sources: s.sources}
+		if fault := v.run(ctx, &s.clock, spare/time.Duration(len(histories))); fault != nil {
+			s.faulty[h.Subject] = true
 			faults = append(faults, *fault)
 		}
 	}
@@ -78,6 +83,7 @@ func sample(events []eventstore.RecordedEvent) (indexes []int) {
 type verification struct {
 	History
 	sampled []int
+	sources readings
 }
 
 // step is the state around a sampled event. before is set only for a fold with Run.Evolve.
@@ -136,8 +142,8 @@ func (v verification) impure(index int, d difference, first string) *Fault {
 		d.show(first, "replay"))
 }
 
-// probePointer tells an event that Evolve ignores on purpose from one that it expects as a pointer. In the second case,
-// Evolve treats the event like one of no known type, and the pointer differently.
+// probePointer tells an event that Evolve ignores on purpose from one that it expects as a pointer. Production never
+// passes the pointer, and a default branch may end the program. Evolve therefore gets it only if its source asks for it.
 func (v verification) probePointer(ctx context.Context, index int, s step) *Fault {
 	if !s.before.complete || !s.after.complete || !compare(s.before, s.after).isTrivial() {
 		return nil
@@ -147,13 +153,13 @@ func (v verification) probePointer(ctx context.Context, index int, s step) *Faul
 		return nil
 	}
 	event := reflect.ValueOf(payloads[0])
+	if !v.sources.of(v.Function).branches.onlyPointer(event.Type()) {
+		return nil
+	}
 	pointer := reflect.New(event.Type())
 	pointer.Elem().Set(event)
 	d := compareResults(s.after, v.substitute(ctx, index, pointer.Interface()))
 	if len(d) == 0 {
-		return nil
-	}
-	if unknown := v.substitute(ctx, index, nil); !unknown.complete || !unknown.Equal(s.after) {
 		return nil
 	}
 	return newFault(codePointer, v.Subject,
@@ -164,7 +170,7 @@ func (v verification) probePointer(ctx context.Context, index int, s step) *Faul
 
 // substitute returns the state after the event at index, if Evolve receives payload in its place.
 func (v verification) substitute(ctx context.Context, index int, payload any) Image {
-	defer func() { _ = recover() }() // Evolve may reject a type that it does not know
+	defer func() { _ = recover() }()
 	run := v.Start()
 	for _, e := range v.Events[:index] {
 		if ctx.Err() != nil || run.Apply(e) != nil {

@@ -53,7 +53,7 @@ func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkReplays(t, v, &h, replaycheck.Capture(rows))
+	checkReplays(t, new(replaycheck.Series), v, &h, replaycheck.Capture(rows))
 	return rows
 }
 
@@ -64,6 +64,8 @@ type Scenario[K comparable, S any] struct {
 	pool *pgxpool.Pool
 	view projection.View[K, S]
 	h    history
+
+	replays replaycheck.Series
 }
 
 // For installs v and returns a scenario for it. The database must be migrated and must not be shared with other tests.
@@ -72,9 +74,7 @@ func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.Vie
 	if err := projection.Install(t.Context(), pool, v); err != nil {
 		t.Fatal(err)
 	}
-	s := &Scenario[K, S]{t: t, pool: pool, view: v}
-	checkReplays(t, v, &s.h, replaycheck.Image{})
-	return s
+	return &Scenario[K, S]{t: t, pool: pool, view: v}
 }
 
 // Given adds events to a stream, such as "account-ada". It accepts the same events as [In].
@@ -101,6 +101,7 @@ func (s *Scenario[K, S]) Then(want map[K]S) *Scenario[K, S] {
 	for _, line := range compare(got, want) {
 		s.t.Error(line)
 	}
+	checkReplays(s.t, &s.replays, s.view, &s.h, replaycheck.Image{})
 	return s
 }
 

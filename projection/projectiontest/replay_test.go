@@ -40,3 +40,16 @@ func TestViewThatDiffersInAReplayFails(t *testing.T) {
 		projectiontest.For(t, pgtest.New(t), view).Given("till-1", paid{3}).Then(map[string]sum{"1": {3}})
 	})
 }
+
+func TestReplaysPrecedeTheTestsDeferredCalls(t *testing.T) {
+	t.Parallel()
+	rate := int64(2)
+	defer func() { rate = 1 }()
+	view := sums
+	view.Folds = []projection.Fold[string, sum]{
+		projection.On(projection.ByStream, func(_ sum, e projection.Event[paid]) sum { return sum{rate * e.Payload.Cents} }),
+	}
+	if got := projectiontest.Fold(t, view, projectiontest.In("till-1", paid{3})); got["1"].Cents != 6 {
+		t.Errorf("got %v, want 6 cents", got)
+	}
+}

@@ -9,25 +9,16 @@ import (
 	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
-// maxRepeats limits the calls that a scenario repeats at the end of the test.
-const maxRepeats = 100
-
 func (s *Scenario) subject() replaycheck.Subject {
 	return replaycheck.Subject{Kind: "saga", Name: s.def.Name()}
 }
 
-// checkPurity fails the test if a function changes a state that it may only read, or if a repeated call has another result.
+// checkPurity fails the test if a function changes a state that it may only read.
 func (s *Scenario) checkPurity() {
 	s.t.Helper()
 	if m, ok := s.parts.Machine.(flow.Guardable); ok {
 		s.parts.Machine = m.Guarded(s.guardState)
 	}
-	s.t.Cleanup(func() {
-		s.t.Helper()
-		for _, fault := range replaycheck.Verify(context.Background(), s.repeats...) {
-			s.t.Errorf("sagatest: %s", fault.Explain())
-		}
-	})
 }
 
 func (s *Scenario) guardState(function string, state any) (done func()) {
@@ -43,12 +34,10 @@ func (s *Scenario) ownPayload(in flow.Input) flow.Input {
 	return in
 }
 
-// repeatLater repeats a call at the end of the test. That finds what two calls in a row can miss, such as a clock that is
+// repeat fails the test if further calls differ. That finds what two calls in a row can miss, such as a clock that is
 // read in seconds, or the order of a small map. input names the call's input.
-func (s *Scenario) repeatLater(input string, call func() (any, error)) {
-	if len(s.repeats) == maxRepeats {
-		return
-	}
+func (s *Scenario) repeat(input string, call func() (any, error)) {
+	s.t.Helper()
 	start := func() replaycheck.Run {
 		var result any
 		return replaycheck.Run{
@@ -59,11 +48,14 @@ func (s *Scenario) repeatLater(input string, call func() (any, error)) {
 			},
 		}
 	}
-	s.repeats = append(s.repeats, replaycheck.History{
+	histories := []replaycheck.History{{
 		Fold:    replaycheck.Fold{Subject: s.subject(), Catalog: s.parts.Events, Start: start},
 		Events:  []eventstore.RecordedEvent{{EventData: eventstore.EventData{Type: input}}},
 		Earlier: s.events,
-	})
+	}}
+	for _, fault := range s.repeats.Verify(s.events, func() []replaycheck.History { return histories }) {
+		s.t.Errorf("sagatest: %s", fault.Explain())
+	}
 }
 
 // outcome is what the functions of a definition determine.
@@ -89,11 +81,12 @@ func outcomeOf(state any, fx flow.Effects) outcome {
 }
 
 func (s *Scenario) repeatReaction(method string, in flow.Input, run func() (*flow.Instance, flow.Effects, error)) {
+	s.t.Helper()
 	input := method
 	if in.Event != nil {
 		input = in.Event.Type
 	}
-	s.repeatLater(input, func() (any, error) {
+	s.repeat(input, func() (any, error) {
 		i, fx, err := run()
 		if err != nil {
 			return nil, err
@@ -104,8 +97,9 @@ func (s *Scenario) repeatReaction(method string, in flow.Input, run func() (*flo
 
 // repeatEvent repeats the functions that receive an event without a state: those of keys, or those of a reactor.
 func (s *Scenario) repeatEvent(e *eventstore.RecordedEvent) {
+	s.t.Helper()
 	s.events = append(s.events, *e)
-	s.repeatLater(e.Type, func() (any, error) {
+	s.repeat(e.Type, func() (any, error) {
 		payload := s.ownPayload(flow.Input{Event: e}).Payload
 		if s.parts.Reactor != nil {
 			commands, err := s.parts.Reactor.Commands(context.Background(), s.preparer, flow.EventPart{Event: e, Payload: payload})

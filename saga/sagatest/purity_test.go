@@ -73,3 +73,17 @@ func TestFoldMayChangeTheMapOfItsEvent(t *testing.T) {
 	sagatest.For(t, d).Given(tally{map[string]float64{"a": 1}}).ThenState(tally{map[string]float64{"a": 2}})
 	sagatest.For(t, d).Given(tally{map[string]float64{"a": math.NaN()}}).ThenAwaits("first")
 }
+
+func TestRepeatsPrecedeTheTestsDeferredCalls(t *testing.T) {
+	t.Parallel()
+	restored := false
+	defer func() { restored = true }()
+	sagatest.For(t, defineTalk(func(p *saga.Process[talk]) {
+		p.Steps[0].If = func(talk) bool {
+			if restored {
+				t.Error("the condition was called after the test had returned")
+			}
+			return true
+		}
+	})).Given(asked{}).ThenAwaits("first")
+}

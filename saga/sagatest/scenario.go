@@ -48,8 +48,8 @@ type Scenario struct {
 	preparer     preparer
 
 	events       []eventstore.RecordedEvent
-	repeats      []replaycheck.History // see repeatLater
-	changedState *replaycheck.Fault    // see guardState
+	repeats      replaycheck.Series // see repeat
+	changedState *replaycheck.Fault // see guardState
 }
 
 // For returns a scenario in which no instance has started yet. An invalid definition fails the test.
