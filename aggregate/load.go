@@ -321,6 +321,11 @@ func (r *repository) foldRest(ctx context.Context, state *loaded, stream eventst
 	if err != nil || found {
 		return err
 	}
+	if !r.abilities.IsOwn() { // a wrapper may translate the IDs of one read only; a single read needs no comparison
+		*state, err = r.replay(ctx, stream, eventstore.Range{})
+		state.unusable = from.unusable
+		return err
+	}
 	return fmt.Errorf("%w: version %d was lost during the load: load the aggregate again", eventstore.ErrBusy, from.version)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
@@ -39,6 +40,9 @@ type repository struct {
 	generations cacheGenerations
 	erasures    *erasureTracker
 	useQueues   bool
+
+	wrapped       atomic.Pointer[ability.Set] // what hidden has found
+	translatesIDs atomic.Bool                 // see [command.findTranslatedIDs]
 }
 
 // Option configures a [Repository]. See [WithSnapshots], [WithCache], [WithObserver], [WithRetry] and [WithoutLanes].
@@ -143,6 +147,7 @@ func (r *repository) introduce(config repositoryConfig, uncopyable error) {
 	}
 	tell(r.abilities)
 	r.hidden = r.abilities.FindHidden(func(hidden *ability.Set) {
+		r.wrapped.Store(hidden)
 		r.reportWrapper(hidden, config)
 		tell(hidden)
 	})

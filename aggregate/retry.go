@@ -138,6 +138,8 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 			return receipt, err
 		case joined.NeedsNewTx(ctx, cause.err):
 			return receipt, fmt.Errorf("aggregate: %s: %w: retry the whole transaction", c.operation, cause.err)
+		case c.findTranslatedIDs(ctx, cause.err):
+			n--
 		case n > retry.Retries:
 			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, n, cause.err)
 		case inTx, c.contested && c.conflicting != nil: // a turn already keeps the processes apart

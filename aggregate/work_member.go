@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/replaycheck"
@@ -27,6 +29,7 @@ type member struct {
 	resumePoint   resumePoint // an immutable copy of base; valid if canMerge
 	canMerge      bool
 	outdated      bool               // base is known to be behind the stream
+	translated    bool               // the repository was known to read translated event IDs when base was set
 	guard         *replaycheck.Guard // see guardState
 }
 
@@ -88,6 +91,7 @@ func (m *member) setBase(base loaded) {
 	m.base = base
 	m.base.state = stateBox{} // decisions change the box in place
 	m.hasBase = true
+	m.translated = m.repository.translatesIDs.Load()
 }
 
 func (m *member) decide(decide decider) error {
@@ -136,11 +140,19 @@ func (m *member) isTouched() bool { return m.hasBase }
 func (m *member) write() (eventstore.Write, bool) {
 	write := eventstore.To(m.id, eventstore.Exactly(m.base.version), m.pending...)
 	write.NewIDs, write.Closes, write.PeriodStart = true, m.closes, m.periodStart
-	write.Follows = streamend.Event{ID: m.base.lastID, Version: int64(m.base.version), Position: m.base.lastRead}
+	write.Follows = streamend.Event{ID: m.followed(), Version: int64(m.base.version), Position: m.base.lastRead}
 	if key := m.repository.typ.partitionKey; key != nil {
 		write.PartitionKey = key(tenancy.Trim(m.work.tenant, m.id.ID))
 	}
 	return write, m.hasBase
+}
+
+// followed returns the ID by which the member's append names the event before it, or uuid.Nil.
+func (m *member) followed() uuid.UUID {
+	if m.translated {
+		return uuid.Nil
+	}
+	return m.base.lastID
 }
 
 func (m *member) committed(ctx context.Context) {

@@ -72,7 +72,7 @@ type ConflictError struct {
 func (e *ConflictError) Error() string {
 	if e.Actual > 0 && e.Expected == Exactly(e.Actual) {
 		return fmt.Sprintf("eventstore: conflict on stream %q: version %d is now another event, as after a failover or restore: "+
-			"retry the command; a wrapper of the store that changes event IDs must clear Write.Follows.ID", e.Stream, e.Actual)
+			"retry the command", e.Stream, e.Actual)
 	}
 	return fmt.Sprintf("eventstore: conflict on stream %q: expected %s, found version %d", e.Stream, e.Expected, e.Actual)
 }
