@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
 
@@ -104,6 +105,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 		return ref.decide(decide)
 	}
 	receipt, err := c.execute(ctx)
+	keydetail.NoteCall(ctx, c.effect(receipt, err), err)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	result := Result[stateBox]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}

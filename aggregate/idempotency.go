@@ -130,6 +130,8 @@ type commandKey struct {
 	resends int // the limit for resending an unconfirmed append
 	// unidentified is a stored refusal whose code does not identify its error; see [command.identifyRefusal].
 	unidentified *eventstore.Outcome
+	// refusedByHandler is set if the key already had a refusal that names no stream, as those of [StoreRefusal] do.
+	refusedByHandler bool
 }
 
 func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
@@ -207,6 +209,7 @@ func (k *commandKey) storeOutcome(ctx context.Context, retry Retry, outcome even
 // [KeyRefusal] and [KeyRepeated].
 func (k *commandKey) markStored(outcome eventstore.Outcome) {
 	k.stored = true
+	k.refusedByHandler = outcome.Repeated && outcome.Kind == eventstore.OutcomeRefused && len(outcome.Streams) == 0
 	if usage := k.option.usage; usage != nil {
 		if outcome.Kind == eventstore.OutcomeRefused {
 			usage.refusal.Store(&outcome.Code)

@@ -144,3 +144,16 @@ func StoreRefusal(ctx context.Context, store eventstore.OnceAppender, d refusals
 	k.markStored(stored)
 	return nil
 }
+
+// effect returns what a call that has ended with receipt and err means for the handler that has made it.
+func (c *command) effect(receipt Receipt, err error) refusals.Effect {
+	for _, events := range receipt.events {
+		if events > 0 {
+			return refusals.Evident
+		}
+	}
+	if errors.Is(err, eventstore.ErrUnconfirmed) || c.key != nil && c.key.refusedByHandler {
+		return refusals.Possible
+	}
+	return refusals.NoEffect
+}

@@ -132,6 +132,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	c.uses = new(cacheUses)
 	defer c.uses.end()
 	receipt, err := c.execute(ctx)
+	keydetail.NoteCall(ctx, c.effect(receipt, err), err)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)
 	if handler != nil && c.work != nil && !c.work.hasEvents() { // the handler may have used it to read

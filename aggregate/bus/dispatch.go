@@ -55,6 +55,10 @@ type dispatchState struct {
 	spent bool
 	// declared has the code of a refusal that is not stored under the key.
 	declared keydetail.Declared
+	// handled is set once the handler has been called.
+	handled bool
+	// recognized is set if the last run counts as refused only because of the type or the declaration of its error.
+	recognized bool
 }
 
 // Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
@@ -218,7 +222,8 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey boo
 	}
 	c.To = "" // the address is in Target from here on
 	c.state = &dispatchState{bus: b, route: r, base: ctx, stage: stage.Offered(ctx, c.ID)}
-	if queued := keydetail.QueuedFrom(ctx); queued.Type == r.name {
+	queued := keydetail.QueuedFrom(ctx)
+	if queued.Type == r.name {
 		c.state.queued = true
 		c.state.identity = queued.Identity
 	}
@@ -232,7 +237,10 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey boo
 		ctx, cancel = context.WithTimeout(ctx, left)
 		defer cancel()
 	}
-	return b.chain(ctx, c)
+	state := c.state // middleware may overwrite *c
+	reply, err := b.chain(ctx, c)
+	state.reportEffect(queued, reply, err)
+	return reply, err
 }
 
 // execute is the innermost Handler of the chain. It checks the deadline and calls the registered handler.
@@ -246,6 +254,8 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		return Reply{}, notStartedError(c, err)
 	}
 	handlerCtx := handlerContext(ctx, c)
+	state.handled = true
+	saysRefused := false
 	defer func() {
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
@@ -286,9 +296,11 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		} else if code, stored := aggregate.KeyRefusal(handlerCtx); err != nil && stored && !errors.As(err, new(*PanicError)) {
 			reply.Refused, reply.Code, reply.Stored = true, code, true // the same values that a repeat gets
 		}
+		state.recognized = reply.Refused && !saysRefused && !own
 	}()
 	defer b.recoverPanic(ctx, c, &err)
 	reply, err = state.route.handle(handlerCtx, c.withServerFields())
+	saysRefused = reply.Refused
 	if err != nil {
 		return state.refuseIfDeclared(handlerCtx, reply, err)
 	}

@@ -18,7 +18,8 @@ const maxCode = 200
 // of valid text. The result wraps err and has the same text. Refuse returns nil if err is nil.
 //
 // The error of an aggregate's decision is already a refusal. So is a handler's error that [aggregate.Refuses] declares,
-// except in the function of a saga.Call.
+// except in the function of a saga.Call. That declaration does not say that the handler had no effect, so a saga undoes
+// its step.
 func Refuse(code string, err error) error {
 	if err == nil {
 		return nil
@@ -28,8 +29,8 @@ func Refuse(code string, err error) error {
 
 // Permanent marks a handler's error as a failure that retries cannot fix. An asynchronous command then fails at once.
 // Unlike a refusal, the command may have had external effects, so a saga undoes its step. This holds even if err is
-// the refusal of another command or append. A decision has no effects, so a refusal that is stored under the command's
-// own key remains a refusal.
+// the refusal of another command or append. A refusal that is stored under the command's own key remains a refusal
+// to the sender, but its step is undone too.
 //
 // The result wraps err and has the same text. Permanent returns nil if err is nil.
 func Permanent(err error) error {

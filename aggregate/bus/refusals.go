@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/refusals"
 )
 
@@ -28,6 +29,7 @@ func (s *dispatchState) refuseIfDeclared(ctx context.Context, reply Reply, err e
 	} else if !ok {
 		return reply, err
 	}
+	keydetail.NoteCall(ctx, refusals.Possible, nil) // a declaration says nothing of what the handler did first
 	if s.keyed {
 		switch storeErr := aggregate.StoreRefusal(ctx, s.outcomes, declared); {
 		case errors.Is(storeErr, eventstore.ErrReusedKey): // a refusal would say that the first call had no effect

@@ -40,7 +40,9 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 		return eventstore.AppendResult{}, nil
 	}
 	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && lacksEventIDs(writes) && ctx.Value(lockedKey{s}) == nil {
-		return s.appendInAttempt(ctx, attempt, writes)
+		result, err := s.appendInAttempt(ctx, attempt, writes)
+		keydetail.NoteWrite(ctx, err)
+		return result, err
 	}
 	return s.append(ctx, nil, writes)
 }
@@ -61,6 +63,7 @@ func (s *Store) append(ctx context.Context, link *chain.Link, writes []eventstor
 		} else {
 			result, err = s.resolveDuplicate(ctx, db, p, err)
 		}
+		keydetail.NoteWrite(ctx, err)
 	}
 	if !mustDecideAgain(err) {
 		failed = err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -62,6 +63,9 @@ func (s *Store) appendOnceObserved(ctx context.Context, link *chain.Link, claim 
 	defer span.End(&failed)
 	start := time.Now()
 	got, err := s.appendOnce(ctx, link, claim, outcome, writes)
+	if len(writes) > 0 && got.Kind == eventstore.OutcomeDone {
+		keydetail.NoteWrite(ctx, err)
+	}
 	if !mustDecideAgain(err) {
 		failed = err
 		s.observe(start, writes, got.Repeated, err)

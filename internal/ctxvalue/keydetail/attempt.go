@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // AttemptScope is the scope of the keys that an [Attempt] derives. It is stored.
@@ -157,6 +158,8 @@ type Queued struct {
 	Type string
 	// Identity is that of the handler's [Attempt].
 	Identity string
+	// Effect, unless it is nil, receives what the handler may have done, before Dispatch returns.
+	Effect *refusals.Effect
 }
 
 // WithQueued returns the context in which a dispatcher dispatches a command. The command's handler does not inherit q.
