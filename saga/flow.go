@@ -98,6 +98,9 @@ const (
 	ReplyExpired = flow.ReplyExpired
 	// ReplyFailed means that the dispatcher gave up on the command. It has no effect in the store and never will, but
 	// its external effects are unknown.
+	//
+	// A refusal arrives as ReplyFailed, with its code, if its handler has written something first. So does an error
+	// that a handler returns without bus.Refuse, if the flow sends an undo or another command only after a failure.
 	ReplyFailed = flow.ReplyFailed
 )
 

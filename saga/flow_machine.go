@@ -203,6 +203,9 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		fx.fx.Ignored++
 		return nil
 	}
+	if r.State == flow.ReplyRefused && o.Direction == flow.Do && o.Intent == s.Intent && s.State == flow.Waiting {
+		r = m.weighRefusal(fx, s, r)
+	}
 	if s.Call {
 		return m.onCallReply(fx, s, o, &r)
 	}

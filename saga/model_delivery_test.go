@@ -4,6 +4,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // deliver delivers a random message in flight. Some messages are delivered twice.
@@ -47,7 +48,11 @@ func (w *model) deliver() error {
 	if m.reply == flow.ReplyFailed && m.origin.Direction == flow.Do && w.chance(20) {
 		defer func() { w.queue = append(w.queue, message{redrive: true, origin: m.origin}) }()
 	}
-	return w.react(flow.Input{Reply: &flow.Reply{Command: m.origin.ID, State: m.reply}, Origin: m.origin})
+	reply := &flow.Reply{Command: m.origin.ID, State: m.reply}
+	if _, acted := w.effective[m.origin.ID]; acted && m.reply == flow.ReplyRefused {
+		reply.Effect = refusals.Possible
+	}
+	return w.react(flow.Input{Reply: reply, Origin: m.origin})
 }
 
 // receive acts as the dispatcher and the handler of a command. A duplicate gets the first result.
@@ -104,6 +109,8 @@ func (w *model) do(c flow.Command, o flow.Origin) flow.ReplyState {
 		w.queue = append(w.queue, message{external: true, origin: o})
 	case state == flow.ReplyDone && hasAnswers && w.chance(20):
 		w.queue = append(w.queue, message{event: modelBusy{}, origin: o})
+	case state == flow.ReplyRefused && w.undoable(step) && w.chance(50): // the handler refuses after its effect
+		w.effective[c.ID] = true
 	case state == flow.ReplyRefused && hasAnswers && len(step.Refused) > 0:
 		state = flow.ReplyDone
 		w.queue = append(w.queue, message{event: modelRefused{}, origin: o})

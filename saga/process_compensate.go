@@ -237,6 +237,9 @@ func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 	for n := range t.lateEvents(s.Name) {
 		delete(t.i.Extra, lateEventKey(s.Name, n))
 	}
+	if code, ok := t.i.Extra[refusedExtra+s.Name]; ok {
+		return t.onRefusalUndone(step, s, code)
+	}
 	if t.i.State == flow.Running && s.Again {
 		s.Again = false
 		t.scheduleRetry(step, s)

@@ -60,7 +60,7 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 	command, _ := s.command()
 	plan := &stepPlan{
 		name: s.Name, kind: command.kind, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
-		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
+		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0, earlier: s.Earlier,
 		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
 	}
 	if s.Optional {

@@ -137,7 +137,7 @@ func (t *transition) successText() string {
 	if t.in.Event != nil {
 		return t.in.Event.Type
 	}
-	if r := t.in.Reply; r != nil && r.State == flow.ReplyFailed { // a late reply
+	if r := t.in.Reply; r != nil && r.State != flow.ReplyDone { // a late reply
 		return r.Reason
 	}
 	return flow.ExecutedText
@@ -171,6 +171,10 @@ func (t *transition) onReply() error {
 	if r.State == flow.ReplyDone {
 		return t.onExecuted(step, s)
 	}
+	refusedByHand := s.State == flow.Refused && step.answers[s.Text].fold == nil // otherwise the text is an event's type
+	if r.Effect.NeedsUndo() && o.Intent == s.Intent && refusedByHand && step.undo.isSet() && !undoSent(s) {
+		return t.onLateEffect(step, s)
+	}
 	if o.Intent != s.Intent || s.State != flow.Waiting {
 		t.fx.Ignored++
 		return nil
@@ -178,10 +182,10 @@ func (t *transition) onReply() error {
 	if r.State == flow.ReplyFailed || s.Answered { // a refusal cannot take back a success event
 		return t.onUnknownOutcome(step, s, text)
 	}
-	s.KeyIntent = 0
 	if r.State == flow.ReplyRefused {
-		t.foldRefusal(step, r.Code)
+		return t.onRefusedReply(step, s, text)
 	}
+	s.KeyIntent = 0
 	return t.refuse(step, s, text)
 }
 

@@ -50,7 +50,8 @@ type stepPlan struct {
 	onRefusal         func(state any, item, code string) any // or nil
 	onDeadline        func(state any) any                    // or nil
 	answers           map[string]answerPlan                  // by event type
-	succeedsOnReply   bool                                   // Succeeded is empty, so a successful reply completes the step
+	earlier           EarlierAnswers
+	succeedsOnReply   bool // Succeeded is empty, so a successful reply completes the step
 	deadline          time.Duration
 	retry             Retry
 	nothingToUndo     string

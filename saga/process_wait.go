@@ -13,14 +13,27 @@ const untilTimer = "/until"
 // Wait returns the Do of a step that sends nothing, and waits for one of its Succeeded or Refused events:
 //
 //	{Name: "review", Do: saga.Wait[Order](), Succeeded: answers{saga.OnKey(byOrder, Order.approved)},
-//		Deadline: 48 * time.Hour, NothingToUndo: "only waits"}
+//		Earlier: saga.IgnoreEarlier, Deadline: 48 * time.Hour, NothingToUndo: "only waits"}
 //
 // The step needs a Deadline, and its answers must be matched with [OnKey]. An answer that arrives before the step starts
-// is kept for it.
+// is kept for it. [Step.Earlier] says whether that includes an answer from before the start of the instance.
 //
 // At the deadline, the saga compensates. The step's Undo is sent only if it has succeeded, however late: for example, to
 // return a bank transfer. After the pivot, a missed deadline makes the instance stuck until the event arrives.
 func Wait[S any]() Command[S] { return Command[S]{kind: flow.KindWait} }
+
+// EarlierAnswers is the type of [Step.Earlier].
+type EarlierAnswers int
+
+const (
+	// CountEarlier suits a key that names one piece of work, such as an order whose payment may be recorded first. The
+	// first instance of a key takes a success or refusal from before its start event, in whatever stream. Such an answer
+	// is kept for a day, and is reported as dropped if no instance starts by then.
+	CountEarlier EarlierAnswers = iota + 1
+	// IgnoreEarlier suits a key that has a past, such as an account whose old payments settle no new debt. Only the
+	// answers that follow the start event count.
+	IgnoreEarlier
+)
 
 // Until returns the Do of a step that pauses until the time that f returns. f is called when the step starts, and must
 // be pure: derive the time from an event. If the time is zero or has passed, the step does not pause.

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // recorder collects the effects of one input on one instance. All kinds of machine use it.
@@ -50,6 +51,16 @@ func (r *recorder) note(kind, step, text string) {
 func (r *recorder) ignore(step, text string) {
 	r.fx.Ignored++
 	r.note("ignored", step, text)
+}
+
+// presumeNoEffect reports that a refused step is not undone, unless it is known to have had no effect.
+func (r *recorder) presumeNoEffect(step string, refusal *flow.Reply) {
+	switch {
+	case refusal.Effect == refusals.NonePresumed:
+		r.fx.Guesses = append(r.fx.Guesses, flow.GuessAt{Guess: flow.GuessOnlyWrite, Step: step})
+	case refusal.Effect.NeedsUndo():
+		r.fx.Guesses = append(r.fx.Guesses, flow.GuessAt{Guess: flow.GuessNothingToUndo, Step: step})
+	}
 }
 
 // endStep records how a step or its undo has ended. What an operator decides is no result of the step's work.

@@ -25,9 +25,15 @@ func (m *baseMachine) routing() flow.Routing {
 
 func (m *processMachine) routing() flow.Routing {
 	r := m.baseMachine.routing()
+	r.Awaited = map[string]flow.Awaited{}
 	for eventType, step := range m.byKey {
-		if step.kind == flow.KindWait && step.answers[eventType].outcome == succeeded {
-			r.Awaited = append(r.Awaited, eventType)
+		switch {
+		case step.earlier == CountEarlier:
+			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierCounted}
+		case step.earlier == IgnoreEarlier:
+			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierIgnored}
+		case step.kind == flow.KindWait && step.answers[eventType].outcome == succeeded:
+			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierGuessed}
 		}
 	}
 	return r

@@ -58,6 +58,7 @@ func (c *stepValidator[S]) checkName(step *Step[S]) {
 // checkGroup checks a group of concurrent steps, which is at index n of Process.Steps.
 func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 	c.checkName(g)
+	c.checkEarlier(g)
 	if len(g.Together) == 0 {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
@@ -108,6 +109,7 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	c.checkAnswers(step)
 	c.checkEach(step)
 	c.checkOptional(step)
+	c.checkEarlier(step)
 	if command.kind == flow.KindUntil {
 		c.checkUntil(step)
 	} else {
@@ -181,6 +183,16 @@ func (c *stepValidator[S]) checkWait(n int, step *Step[S]) {
 	}
 	if n == c.pivot && !step.Undo.isSet() && step.NothingToUndo == "" {
 		c.addError(step.Name, "set Undo, or say in NothingToUndo why none is needed", "the step is a Wait, and its event may still arrive after the deadline")
+	}
+}
+
+func (c *stepValidator[S]) checkEarlier(step *Step[S]) {
+	switch command, _ := step.command(); {
+	case step.Earlier == 0:
+	case step.Earlier != CountEarlier && step.Earlier != IgnoreEarlier:
+		c.addError(step.Name, "use saga.CountEarlier or saga.IgnoreEarlier", "field Earlier is %d", step.Earlier)
+	case command.kind != flow.KindWait:
+		c.addError(step.Name, "remove Earlier", "field Earlier: only a Wait can take an answer from before the start")
 	}
 }
 

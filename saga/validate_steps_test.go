@@ -28,6 +28,8 @@ func TestUnsafeBasketDefinitionsAreRefused(t *testing.T) {
 		"no command whose events On":          func(p *process) { p.Steps[reviewStep].Succeeded = basketAnswers{saga.On(countFold[basketApproved])} },
 		"no command that could fail":          func(p *process) { p.Steps[reviewStep].Retry.Attempts = 3 },
 		"neither Undo nor NothingToUndo":      func(p *process) { p.Steps[reviewStep].NothingToUndo = "" },
+		"only a Wait can take":                func(p *process) { p.Steps[chargeStep].Earlier = saga.CountEarlier },
+		"field Earlier is 7":                  func(p *process) { p.Steps[chargeStep].Earlier = 7 },
 		"can only be the Do":                  func(p *process) { p.Steps[chargeStep].Undo = saga.Wait[basket]() },
 		"OnDeadline and no Deadline":          func(p *process) { p.Steps[chargeStep].OnDeadline = func(b basket) basket { return b } },
 		"Until has no function":               func(p *process) { p.Steps[graceStep].Do = saga.Until[basket](nil) },

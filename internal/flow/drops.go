@@ -52,7 +52,8 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		f.Code = CodeAnswerEarly
 		noun = "answer"
 		reason = "the start event was recorded later"
-		f.Remedy = "record the start event first, or let it carry what is already known; `daybook saga answer` delivers an answer to a running instance"
+		f.Remedy = "record the start event first, let it carry what is already known, or " + earlierRemedy +
+			"; `daybook saga answer` delivers an answer to a running instance"
 	default:
 		f.Code = CodeAnswerUnmatched
 		noun = "answer"

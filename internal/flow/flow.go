@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // Ref identifies one run of a saga instance.
@@ -184,7 +185,7 @@ type ReplyState string
 // The results of a command.
 const (
 	ReplyDone    ReplyState = "done"
-	ReplyRefused ReplyState = "refused" // the handler rejected it permanently; it had no effect
+	ReplyRefused ReplyState = "refused" // the handler rejected it permanently; see Reply.Effect
 	ReplyExpired ReplyState = "expired" // it never ran, and never will
 	ReplyFailed  ReplyState = "failed"  // it has no effect in the store and never will; external effects are unknown
 )
@@ -203,6 +204,8 @@ type Reply struct {
 	Result, ContentType string
 	// Failures counts the failed attempts of the command, whatever its result. It is only shown to operators.
 	Failures int
+	// Effect is what the handler of a refused command may have done.
+	Effect refusals.Effect
 }
 
 // Action is an operator's request for one instance.
@@ -313,6 +316,8 @@ type Effects struct {
 	Duplicate bool
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
+	// Guesses lists what the reaction has decided without a declaration.
+	Guesses []GuessAt
 	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].
 	Result any
 }

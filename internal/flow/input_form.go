@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // inputForm is the stored form of an input. Its tags must not change.
@@ -27,15 +28,16 @@ type originForm struct {
 }
 
 type replyForm struct {
-	Command     string    `msgpack:"command"`
-	State       string    `msgpack:"state"`
-	Code        string    `msgpack:"code,omitempty"`
-	Reason      string    `msgpack:"reason"` // always written: an erasure redacts the first key of this name, which must not be in Result
-	At          time.Time `msgpack:"at"`
-	Attempts    int       `msgpack:"attempts,omitempty"`
-	ContentType string    `msgpack:"content_type,omitempty"`
-	Result      []byte    `msgpack:"result,omitempty"`
-	Failures    int       `msgpack:"failures,omitempty"`
+	Command     string          `msgpack:"command"`
+	State       string          `msgpack:"state"`
+	Code        string          `msgpack:"code,omitempty"`
+	Reason      string          `msgpack:"reason"` // always written: an erasure redacts the first key of this name, which must not be in Result
+	At          time.Time       `msgpack:"at"`
+	Attempts    int             `msgpack:"attempts,omitempty"`
+	ContentType string          `msgpack:"content_type,omitempty"`
+	Result      []byte          `msgpack:"result,omitempty"`
+	Failures    int             `msgpack:"failures,omitempty"`
+	Effect      refusals.Effect `msgpack:"effect,omitempty"`
 }
 
 type eventForm struct {
@@ -70,7 +72,7 @@ func EncodeInput(s Input, causation string) ([]byte, error) {
 		f.Event = encodeEvent(s.Event)
 	case s.Reply != nil:
 		r := s.Reply
-		f.Reply = &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At, r.Attempts, r.ContentType, []byte(r.Result), r.Failures}
+		f.Reply = &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At, r.Attempts, r.ContentType, []byte(r.Result), r.Failures, r.Effect}
 	}
 	return eventstore.Msgpack.Marshal(f)
 }
@@ -114,7 +116,7 @@ func DecodeInput(body []byte) (s Input, causation string, err error) {
 	if r := f.Reply; r != nil && err == nil {
 		s.Reply = &Reply{
 			State: ReplyState(r.State), Code: r.Code, Reason: r.Reason, At: r.At.UTC(),
-			Attempts: r.Attempts, ContentType: r.ContentType, Result: string(r.Result), Failures: r.Failures,
+			Attempts: r.Attempts, ContentType: r.ContentType, Result: string(r.Result), Failures: r.Failures, Effect: r.Effect,
 		}
 		s.Reply.Command, err = uuid.Parse(r.Command)
 	}

@@ -1,11 +1,6 @@
 package flow
 
-import (
-	"slices"
-	"time"
-
-	"github.com/daybook-go/daybook/eventstore"
-)
+import "github.com/daybook-go/daybook/eventstore"
 
 // KeySource says where the key of a new instance comes from. Its values are stored.
 type KeySource string
@@ -22,7 +17,7 @@ const (
 type Routing struct {
 	KeySources map[string]KeySource // by the type of the start event
 	ByKey      bool                 // some events find their instance by a key
-	Awaited    []string             // the types that are the success of a Wait
+	Awaited    map[string]Awaited   // by type, the answers of waits that have a rule for an event before the start
 }
 
 // OnlyEventIDs reports whether the key of every instance is the ID of its start event. No answer can then precede a start.
@@ -33,22 +28,6 @@ func (r Routing) OnlyEventIDs() bool {
 		}
 	}
 	return len(r.KeySources) > 0
-}
-
-// raceWindow is how long before a start event an answer may be recorded, and still be taken for a race with it.
-const raceWindow = time.Hour
-
-// Raced reports whether an event was recorded shortly before a start event.
-func Raced(earlier, start *eventstore.RecordedEvent) bool {
-	return start.RecordedAt.Sub(earlier.RecordedAt) <= raceWindow
-}
-
-// Counts reports whether the first run of a key receives an answer that precedes its start event in the log.
-//
-// The order of two streams is a matter of chance. Within one stream it is not: the aggregate knew the answer when it
-// decided on the start, as an account knows its last deposit when it is overdrawn.
-func (r Routing) Counts(answer, start *eventstore.RecordedEvent) bool {
-	return slices.Contains(r.Awaited, answer.Type) && answer.ShortStream() != start.ShortStream() && Raced(answer, start)
 }
 
 // TargetChecker is a [Machine] whose instance key can be the target of a command.

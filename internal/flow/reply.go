@@ -14,3 +14,10 @@ const CodeLate = "late_return"
 
 // Late reports whether a dispatcher has marked the reply with [CodeLate].
 func (r *Reply) Late() bool { return r.Code == CodeLate && r.State != ReplyRefused }
+
+// AsFailure returns a refusal as a failure with the same code and reason.
+func (r *Reply) AsFailure() *Reply {
+	failure := *r
+	failure.State = ReplyFailed
+	return &failure
+}

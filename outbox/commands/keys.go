@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -20,12 +21,13 @@ import (
 func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence keydetail.Fence) (bus.Reply, error) {
 	request := append(append([]byte(c.Type), 0), c.Data...)
 	ctx = aggregate.ContextWithIdempotencyKey(ctx, wire.KeyOf(c), aggregate.InScope(wire.ScopeOf(c)), aggregate.ForRequest(request))
-	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c)}, fence)
+	var effect refusals.Effect
+	ctx = keydetail.WithQueued(ctx, keydetail.Queued{Type: c.Type, Identity: d.identityOf(c), Effect: &effect}, fence)
 	reply, err := d.bus.Dispatch(ctx, c)
 	if aggregate.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
 		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
 	}
-	return reply, err
+	return reply, withEffect(reply, err, effect)
 }
 
 // identityOf returns the text from which the writes of c's handler derive their keys. It is equal for the commands that

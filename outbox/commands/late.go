@@ -36,7 +36,7 @@ type lateReturn struct {
 	abandoned bool
 }
 
-// unknownLateResult stands for every late return that is neither a success nor a refusal.
+// unknownLateResult stands for every late return that is neither a success nor a refusal without an effect.
 var unknownLateResult = result{state: bus.OperationFailed, reason: "its handler kept running, and may have had effects"}
 
 // lateReturnOf returns the late return of a handler that has returned reply and err.
@@ -51,7 +51,7 @@ func lateReturnOf(e *entry, reply bus.Reply, err error, abandoned bool) lateRetu
 // reportUncommitted reports the results that this process has lost the right to commit.
 func (d *Dispatcher) reportUncommitted(finished []*entry) {
 	for _, e := range finished {
-		if e.result.state == bus.OperationDone || e.result.state == bus.OperationFailed {
+		if e.result.state == bus.OperationDone || e.result.state == bus.OperationFailed || e.result.effect.NeedsUndo() {
 			d.reportLate(lateReturn{of: e, result: *e.result})
 		}
 	}
@@ -62,7 +62,7 @@ func (d *Dispatcher) reportUncommitted(finished []*entry) {
 func (d *Dispatcher) reportLate(late lateReturn) {
 	e, succeeded := late.of, late.result.state == bus.OperationDone
 	harmless := late.result.state == bus.OperationRefused || late.result.handlerSkipped || d.bus.RouteInfo(e.command.Type).Pure
-	if harmless || !e.fromSaga && !(succeeded && late.abandoned) {
+	if harmless && !late.result.effect.NeedsUndo() || !e.fromSaga && !(succeeded && late.abandoned) {
 		return
 	}
 	if !succeeded {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -122,6 +123,9 @@ func replyHeaders(e *entry) (headers map[string]string) {
 	}
 	if e.fromSaga && !e.late && e.retry.failures > 0 { // a late reply follows one that has counted them
 		set(wire.HeaderFailures, strconv.Itoa(e.retry.failures))
+	}
+	if e.fromSaga && e.result.effect != refusals.NoEffect {
+		set(wire.HeaderEffect, string(e.result.effect))
 	}
 	sent, names := e.command.Metadata.Headers, []string{instrument.HeaderBaggage}
 	if sent[eventstore.HeaderTraceparent] != "" && !(instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {

@@ -92,6 +92,7 @@ func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, k
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	call := q.beginCall(ctx, "enqueue")
 	id, err := q.enqueue(ctx, c)
+	keydetail.NoteWrite(ctx, err)
 	endCall(ctx, call, pgsql.MarkOwn(err))
 	if err != nil {
 		return uuid.Nil, fmt.Errorf("commands: enqueue %q: %w", c.Type, pgsql.MarkOwn(err))

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/crash"
@@ -82,10 +83,18 @@ type result struct {
 	// finalized means that the command was cancelled under its key as far as possible, or that its saga prevents a
 	// rerun.
 	finalized bool
+	// effect is what the handler of a refused command may have done.
+	effect refusals.Effect
 }
 
 // classify converts the return values of a dispatch into a result. It reports false if the error may be transient.
 func classify(reply bus.Reply, err error) (result, bool) {
+	res, final := classifyState(reply, err)
+	res.effect = effectIn(err)
+	return res, final
+}
+
+func classifyState(reply bus.Reply, err error) (result, bool) {
 	withCode := func(state bus.OperationState, code string) (result, bool) {
 		return result{state: state, code: code, reason: err.Error()}, true
 	}

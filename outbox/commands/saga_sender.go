@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -199,6 +200,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	}
 	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: wire.AttemptsOf(e)}
 	reply.Failures = wire.FailuresOf(e)
+	reply.Effect = refusals.Effect(e.Metadata.Headers[wire.HeaderEffect])
 	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls have such results, and a saga reads no others
 		return reply, nil
 	}

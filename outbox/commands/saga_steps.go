@@ -145,7 +145,7 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 	}
 	res, err := d.runAttempts(ctx, e, budget.timeout, undone)
 	if err != nil || !res.expiredEarlier {
-		return res, err
+		return d.withEarlierAttempts(e, res), err
 	}
 	// An undo or another dispatcher has cancelled the command. The saga's row may explain why, so read it again.
 	for outages := (backoff.Exponential{}); ; {

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -191,7 +192,12 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 		return result{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	case kind == eventstore.OutcomeRefused:
 		refused := &aggregate.RefusedError{Code: code, Text: reason}
-		return result{state: bus.OperationRefused, code: code, reason: refused.Error(), stored: true}, true, nil
+		res := result{state: bus.OperationRefused, code: code, reason: refused.Error(), stored: true}
+		// The run that stored the refusal has left no word of its effects. That of an aggregate's command names one stream.
+		if d.hasOwnHandler(c) || stream == "" && !d.bus.RouteInfo(c.Type).Pure {
+			res.effect = refusals.Possible
+		}
+		return res, true, nil
 	case kind != eventstore.OutcomeDone:
 		return result{}, false, nil
 	}

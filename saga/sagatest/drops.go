@@ -23,7 +23,7 @@ func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input
 	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
 }
 
-// keepPreceding keeps an event that is delivered before the first start. Only the success of a Wait can count.
+// keepPreceding keeps an event that is delivered before the first start. Only the answer of a Wait can count.
 func (s *Scenario) keepPreceding(method string, e routedEvent) {
 	s.t.Helper()
 	if checker, ok := s.parts.Machine.(flow.TargetChecker); ok && checker.LacksTarget(e.Event, e.Payload) {
@@ -31,7 +31,7 @@ func (s *Scenario) keepPreceding(method string, e routedEvent) {
 		s.fatalf("%s: %s: %s", method, f.Cause, f.Remedy)
 	}
 	const format = "%s: %T is not a start event, and no instance has started: deliver a start event first"
-	if len(e.keys) == 0 || !slices.Contains(s.parts.Routing.Awaited, e.Event.Type) {
+	if _, awaited := s.parts.Routing.Awaited[e.Event.Type]; len(e.keys) == 0 || !awaited {
 		s.fatalf(format, method, e.Payload)
 	}
 	s.preceding = append(s.preceding, e)
@@ -48,12 +48,16 @@ func (s *Scenario) deliverPreceding(method string) {
 	for _, e := range s.preceding {
 		e.Now = s.now
 		e.ByKey = true
-		switch {
+		switch answer := s.parts.Routing.Preceding(e.Event, s.startEvent); {
 		case !slices.Contains(e.keys, s.instance.Key):
 			s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, e.Payload, e.keys[0], s.instance.Key)
-		case s.parts.Routing.Counts(e.Event, s.startEvent):
+		case answer.Earlier == flow.EarlierGuessed:
+			g := flow.GuessEarlierCounts
+			s.t.Logf("sagatest: %s: saga %q, key %q, step %q: %s: %s", method, s.def.Name(), s.instance.Key, answer.Step, g.Cause, g.Remedy)
 			s.react(method, e.Input)
-		default:
+		case answer.Earlier == flow.EarlierCounted:
+			s.react(method, e.Input)
+		case answer.Earlier == flow.EarlierDropped:
 			s.reportDrop(method, flow.AnswerEarly, e.Input)
 		}
 	}

@@ -83,3 +83,30 @@ func TestDropsAreLoggedByDefault(t *testing.T) {
 		t.Errorf("got the log %q, want %q", tb.log, want)
 	}
 }
+
+func TestEarlierAnswersAreDeclaredOrLogged(t *testing.T) {
+	t.Parallel()
+	start := func(earlier saga.EarlierAnswers, age time.Duration) (*sagatest.Scenario, string) {
+		tb := &loggingTB{TB: t}
+		s := sagatest.For(tb, defineTalk(func(p *saga.Process[talk]) {
+			awaitSeen(p)
+			p.Steps[0].Earlier = earlier
+		})).FailOnDrops()
+		s.In("eye-7").Given(seen{"1"}).After(age).In("talk-1").Given(asked{})
+		return s, tb.log
+	}
+	s, log := start(0, time.Minute)
+	s.ThenCompleted()
+	for _, want := range []string{`saga "talk", key "1"`, "saga.CountEarlier", "saga.IgnoreEarlier"} {
+		if !strings.Contains(log, want) {
+			t.Errorf("got the log %q, want %q", log, want)
+		}
+	}
+	s, counted := start(saga.CountEarlier, 5*time.Hour)
+	s.ThenCompleted()
+	s, ignored := start(saga.IgnoreEarlier, time.Minute)
+	s.ThenAwaits("seen")
+	if counted+ignored != "" {
+		t.Errorf("declared waits have logged %q and %q", counted, ignored)
+	}
+}

@@ -217,6 +217,9 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	t.counts[Reactions]++
 	t.results = append(t.results, fx.Ended...)
 	t.counts[Ignored] += int64(fx.Ignored)
+	for _, g := range fx.Guesses {
+		t.guesses = append(t.guesses, guess{g, inst.Key})
+	}
 	if fx.Unmatched != "" {
 		t.counts[Unmatched]++
 	}

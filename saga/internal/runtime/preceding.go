@@ -12,7 +12,7 @@ import (
 )
 
 // An early event can also precede the start event in the log, as when a provider's webhook is recorded before the order.
-// It either counts, by the rule of [flow.Routing.Counts], or is reported as dropped.
+// [flow.Routing.Preceding] says whether it counts, is ignored or is reported as dropped.
 
 // maxPreceding limits the stored events before its start that a run examines. A busy key can have thousands.
 const maxPreceding = 100
@@ -49,19 +49,31 @@ func (p *eventPlan) admitPreceding(run startedRun, e *eventstore.RecordedEvent, 
 	if err != nil || len(parts) == 0 {
 		return false, err
 	}
-	counts := func(part flow.EventPart) bool { return p.routing.Counts(part.Event, run.start) }
-	if run.first && run.machine == p.newest && slices.ContainsFunc(parts, counts) {
+	counted := max(0, slices.IndexFunc(parts, func(part flow.EventPart) bool { return p.routing.Preceding(part.Event, run.start).Counts() }))
+	answer := p.routing.Preceding(parts[counted].Event, run.start)
+	if run.first && run.machine == p.newest && answer.Counts() {
+		if answer.Earlier == flow.EarlierGuessed {
+			p.guesses = append(p.guesses, guess{flow.GuessAt{Guess: flow.GuessEarlierCounts, Step: answer.Step}, run.Key})
+		}
 		return true, nil
 	}
-	if !run.first && (!p.doubtsLateEvents() || !flow.Raced(e, run.start)) { // it was meant for the run before
+	forRunBefore := !run.first && (!p.doubtsLateEvents() || !flow.Raced(e, run.start))
+	if forRunBefore && answer.Earlier != flow.EarlierCounted {
 		return false, nil
 	}
-	p.drop(flow.AnswerEarly, run.Key, parts[0].Event)
+	p.dropPreceding(run.Key, parts[counted].Event)
 	if !p.mustBuffer(run.instance) && run.state != nil {
 		entry := flow.Entry{Kind: "ignored", Text: parts[0].Event.Type + ", which was recorded before the start event"}
 		p.record(run.instance, input{Input: flow.Input{Event: e}, index: index}, flow.Effects{Ignored: 1, History: []flow.Entry{entry}})
 	}
 	return false, nil
+}
+
+// dropPreceding reports an answer that precedes the start of its run, unless its wait declares that it ignores those.
+func (p *eventPlan) dropPreceding(key string, e *eventstore.RecordedEvent) {
+	if p.routing.Awaited[e.Type].Earlier != flow.EarlierIgnored {
+		p.drop(flow.AnswerEarly, key, e)
+	}
 }
 
 // doubtsLateEvents reports whether an event that follows the end of a run may be meant for the next one. For a delayed
@@ -88,7 +100,7 @@ func (p *eventPlan) deliverOvertaken(ctx context.Context, tx pgx.Tx, routed *rou
 			return err
 		}
 		if start == nil {
-			p.drop(flow.AnswerEarly, key, rt.Event)
+			p.dropPreceding(key, rt.Event)
 			continue
 		}
 		first = first && p.Now.Sub(e.RecordedAt) < p.cfg.KeepEnded // a run that received an older event may have been removed

@@ -85,6 +85,7 @@ type Saga struct {
 	unmatchedLog  logLimiter
 	dropLog       dropLog
 	refusals      refusalWatch
+	usualGuesses  sync.Map // has each flow.GuessAt that is logged only once
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool

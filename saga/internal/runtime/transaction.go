@@ -40,6 +40,7 @@ type txn struct {
 	counts  [counters]int64
 	stuck   []stuckChange
 	drops   []drop
+	guesses []guess
 	results []flow.StepEnd
 	removed int // the number of buffered inputs removed
 	sent    announcement
@@ -135,6 +136,7 @@ func (t *txn) Committed() {
 		t.totals[c].Add(n)
 	}
 	t.logDrops(t.drops)
+	t.logGuesses(t.guesses)
 	t.logStuck(t.stuck)
 	t.countSteps(t.results)
 	if t.appended != nil {

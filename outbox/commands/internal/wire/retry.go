@@ -16,6 +16,9 @@ const (
 	HeaderAttempts = headerPrefix + "attempts"
 	// HeaderFailures is set on the reply to a saga's command that had failed attempts, whatever its result.
 	HeaderFailures = headerPrefix + "failures"
+	// HeaderEffect is set on the reply to a saga's command that was refused, and whose handler may have had an effect. It
+	// is a refusals.Effect.
+	HeaderEffect = headerPrefix + "effect"
 )
 
 // SetRetryHeader adds HeaderRetry, unless r is zero.

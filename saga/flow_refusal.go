@@ -1,0 +1,54 @@
+package saga
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/refusals"
+)
+
+// weighRefusal returns the reply that a flow receives for the refusal of an awaited command. ReplyRefused promises that
+// nothing needs an undo, so a refusal that may follow an effect is a failure to a flow that compensates failures.
+func (m *flowMachine) weighRefusal(fx *Effects, s *flow.Step, r flow.Reply) flow.Reply {
+	switch {
+	case r.Effect == refusals.Evident, r.Effect == refusals.Possible && s.Call:
+		return *r.AsFailure()
+	case r.Effect == refusals.NoEffect, !s.Call && len(m.replies) == 0, flowEnded(fx.i): // the last two make it stuck
+		return r
+	case r.Effect == refusals.Possible && m.compensatesFailure(fx, s, r):
+		return *r.AsFailure()
+	}
+	fx.presumeNoEffect(s.Name, &r)
+	return r
+}
+
+// compensatesFailure reports whether the flow would send something after the failure of a command that it does not send
+// after its refusal, apart from the command itself. A flow declares its undos nowhere else.
+func (m *flowMachine) compensatesFailure(fx *Effects, s *flow.Step, refusal flow.Reply) bool {
+	onFailure := m.commandsAfter(fx, s, refusal.AsFailure())
+	onRefusal := m.commandsAfter(fx, s, &refusal)
+	return slices.ContainsFunc(onFailure, func(c flow.Command) bool {
+		retries := c.Step == s.Name && c.Direction == flow.Do
+		return !retries && !slices.ContainsFunc(onRefusal, func(other flow.Command) bool { return other.ID == c.ID })
+	})
+}
+
+// commandsAfter returns the commands with which a copy of the instance reacts to a reply. A reaction that fails sends none.
+func (m *flowMachine) commandsAfter(fx *Effects, s *flow.Step, r *flow.Reply) []flow.Command {
+	defer func() { _ = recover() }()
+	state, err := m.copyState(fx.i.Data)
+	if err != nil {
+		return nil
+	}
+	copied := *fx.i
+	copied.Steps = slices.Clone(copied.Steps)
+	copied.Extra = maps.Clone(copied.Extra)
+	copied.Data = state
+	trial := m.newEffects(fx.ctx, fx.prep, &copied, fx.in)
+	reply := Reply{Name: s.Name, Attempt: s.Intent, State: r.State, Code: r.Code, Reason: r.Reason}
+	if trial.run(m.replies, reactionInput{reply: reply}) != nil || trial.prepareCalls() != nil {
+		return nil
+	}
+	return trial.fx.Commands
+}
