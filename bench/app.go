@@ -67,8 +67,9 @@ func withApp(proxied bool, measure appMeasure) func(context.Context, *env) ([]fi
 	}
 }
 
-// compareRates warms up both sides and divides their rates. The App's time runs until its view is current.
-func (c *appContest) compareRates(ctx context.Context, name string, bound float64, rate func(*contestant) (float64, error)) (figure, error) {
+// compareRates warms up both sides and returns the ratio of their rates, and the App's own rate. The App's time runs
+// until its view is current.
+func (c *appContest) compareRates(ctx context.Context, name string, bound float64, rate func(*contestant) (float64, error)) ([]figure, error) {
 	sides := []side{
 		{c.own.name, func() (float64, error) {
 			return c.app.rateUntilCurrent(ctx, func() (float64, error) { return rate(c.own) })
@@ -77,14 +78,17 @@ func (c *appContest) compareRates(ctx context.Context, name string, bound float6
 	}
 	for _, s := range sides {
 		if _, err := s.measure(); err != nil {
-			return figure{}, err
+			return nil, err
 		}
 	}
 	rates, err := compare(name+" (per second)", sides...)
 	if err != nil {
-		return figure{}, err
+		return nil, err
 	}
-	return newFigure("app", name, "", againstPgx, bound, true, divide(rates[0], rates[1])), nil
+	return []figure{
+		newFigure("app", name, "", againstPgx, bound, true, divide(rates[0], rates[1])),
+		newFigure("app", name+", per second", "", "", 0, true, rates[0]),
+	}, nil
 }
 
 // fill gives each side streams that have 20 events in the middle round, if each round and the warm-up add one.
@@ -103,12 +107,12 @@ func (c *appContest) fill(ctx context.Context, streams int) (map[*contestant][]u
 func appAppends(targets ...rateTarget) appMeasure {
 	return func(ctx context.Context, c *appContest) (figures []figure, _ error) {
 		for _, target := range targets {
-			f, err := c.compareRates(ctx, fmt.Sprintf("append, 3 events, %d callers", target.callers), target.bound,
+			rates, err := c.compareRates(ctx, fmt.Sprintf("append, 3 events, %d callers", target.callers), target.bound,
 				func(one *contestant) (float64, error) { return one.appendRate(ctx, target.callers, slot/2) })
 			if err != nil {
 				return figures, err
 			}
-			figures = append(figures, f)
+			figures = append(figures, rates...)
 		}
 		return figures, nil
 	}
@@ -126,12 +130,12 @@ func appCommands(suffix string, targets ...rateTarget) appMeasure {
 			if err != nil {
 				return figures, err
 			}
-			f, err := c.compareRates(ctx, fmt.Sprintf("command, load 20 and append 1, %d callers%s", target.callers, suffix), target.bound,
+			rates, err := c.compareRates(ctx, fmt.Sprintf("command, load 20 and append 1, %d callers%s", target.callers, suffix), target.bound,
 				func(one *contestant) (float64, error) { return one.commandRate(ctx, target.callers, ids[one]) })
 			if err != nil {
 				return figures, err
 			}
-			figures = append(figures, f)
+			figures = append(figures, rates...)
 		}
 		return figures, nil
 	}
@@ -166,7 +170,10 @@ func appDiskFigure(ctx context.Context, c *appContest) ([]figure, error) {
 		growth = append(growth, (after-before)/float64(streams*rounds))
 	}
 	fmt.Printf("  bytes per command: App %.0f, pgx %.0f\n", growth[0], growth[1])
-	return []figure{newFigure("app", "bytes on disk per command without a key", "", againstPgx, 1.5, false, divide(growth[:1], growth[1:]))}, nil
+	return []figure{
+		newFigure("app", "bytes on disk per command without a key", "", againstPgx, 1.5, false, divide(growth[:1], growth[1:])),
+		newFigure("app", "size of such a command", " bytes", "", 0, true, growth[:1]),
+	}, nil
 }
 
 // tableBytesSQL sums the size of the hand-written table if $1 is true, and otherwise that of all other tables.

@@ -47,7 +47,7 @@ func fanoutFigures(ctx context.Context, e *env) ([]figure, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(figures, newFigure("fanout", "idle statements, 30 projections", "/s", "a fixed limit", 10, false, idle)), nil
+	return append(figures, newFigure("fanout", "idle statements, 30 projections", "/s", "", 10, false, idle)), nil
 }
 
 // fanoutViews returns copies of totals, followed by views whose event is never appended.

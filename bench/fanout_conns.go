@@ -41,7 +41,7 @@ func connectionFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	return []figure{
 		newFigure("fanout", "peak connections, 120 views and 3 sagas", "", "the default MaxConns", 16, false, activePeaks),
-		newFigure("fanout", "peak connections of a standby, no command backlog", "", "a fixed limit", 4, false, standbyPeaks),
+		newFigure("fanout", "peak connections of a standby, no command backlog", "", "", 4, false, standbyPeaks),
 	}, nil
 }
 

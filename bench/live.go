@@ -53,7 +53,7 @@ func watchFigures(ctx context.Context, c *appContest) ([]figure, error) {
 	peaks, err := peakConnections(ctx, c.env, "watchers", func() error { _, err := watched(); return err })
 	return []figure{
 		newFigure("live", name, "", "no watchers", 0.85, true, divide(rates[0], rates[1])),
-		newFigure("live", "peak connections of 1,000 watchers", "", "a fixed limit", 2, false, peaks),
+		newFigure("live", "peak connections of 1,000 watchers", "", "", 2, false, peaks),
 	}, err
 }
 

@@ -7,7 +7,7 @@
 //	go run . peers/load,app        a list of entries and groups
 //	go run . -quick peers/load     one short round; figures.json is not written
 //
-// figures.json is saved after each entry, so an interrupted run keeps its results.
+// figures.json and the tables that show it are saved after each entry, so an interrupted run keeps its results.
 package main
 
 import (
@@ -33,6 +33,7 @@ import (
 	"github.com/daybook-go/daybook/bench/service"
 	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/checks/figures"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
@@ -50,44 +51,7 @@ var (
 )
 
 // figure is one line of the report.
-type figure struct {
-	Group    string    `json:"group"`
-	Entry    string    `json:"entry,omitempty"`
-	Name     string    `json:"name"`
-	Measured float64   `json:"measured"`
-	Rounds   []float64 `json:"rounds"`
-	Unit     string    `json:"unit"`
-	// Bound is the lowest acceptable value if AtLeast is set, and otherwise the highest. A figure without a target has a
-	// lowest value of 0.
-	Bound   float64 `json:"bound"`
-	AtLeast bool    `json:"at_least"`
-	OK      bool    `json:"ok"`
-	Against string  `json:"against"`
-}
-
-func (f figure) String() string {
-	verdict, sign := "ok", "≤"
-	if !f.OK {
-		verdict = "short"
-	}
-	if f.AtLeast {
-		sign = "≥"
-	}
-	target := fmt.Sprintf("%s %.2f%s  %-5s", sign, f.Bound, f.Unit, verdict)
-	if f.AtLeast && f.Bound == 0 {
-		target = "no target"
-	}
-	return fmt.Sprintf("%-58s %9.2f%s  %s  [%s]  against %s", f.Group+": "+f.Name, f.Measured, f.Unit, target,
-		strings.Join(texts(f.Rounds), " "), f.Against)
-}
-
-func texts(values []float64) []string {
-	list := make([]string, len(values))
-	for i, v := range values {
-		list[i] = fmt.Sprintf("%.2f", v)
-	}
-	return list
-}
+type figure = figures.Figure
 
 func newFigure(group, name, unit, against string, bound float64, atLeast bool, values []float64) figure {
 	m := median(values)
@@ -282,13 +246,16 @@ func run(ctx context.Context, only string) error {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	fmt.Printf("PostgreSQL %s, fsync on, server and clients on this machine\n", server.Version())
-	var failed error
+	machine := figures.ThisMachine(server.Version())
+	fmt.Printf("%s, fsync on, server and clients on this machine\n", machine)
+	var failed, unpublished error
 	total, short := 0, 0
 	for _, g := range selected {
 		list, err := runGroup(ctx, server, g)
 		if err == nil && !*quick {
-			err = save(reportFile, g.name, list)
+			err = save(reportFile, g.name, machine, list)
+			// Only the last attempt counts, because a table may name a new figure of a later entry.
+			unpublished = figures.Publish("..")
 		}
 		if err != nil {
 			fmt.Printf("%s failed: %v\n", g.name, err)
@@ -305,7 +272,7 @@ func run(ctx context.Context, only string) error {
 		}
 	}
 	fmt.Printf("%d figures, %d short\n", total, short)
-	return failed
+	return errors.Join(failed, unpublished)
 }
 
 func runGroup(ctx context.Context, server *pgserver.Server, g group) ([]figure, error) {

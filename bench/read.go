@@ -85,7 +85,7 @@ func readFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	return []figure{
 		newFigure("read", "log in Go, decoded", "", "psql, COPY … TO STDOUT (FORMAT binary) of the same rows", 0.4, true, ratios),
-		newFigure("read", "memory while reading 1,000,000 events", " MiB", "a fixed limit", 64, false, []float64{peak}),
+		newFigure("read", "memory while reading 1,000,000 events", " MiB", "", 64, false, []float64{peak}),
 	}, nil
 }
 

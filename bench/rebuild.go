@@ -77,7 +77,7 @@ func viewRebuildFigures(ctx context.Context, r rebuilds, n int) (_ []figure, err
 	fmt.Printf("  view with a key per event %.0f/s\n", wide)
 	return []figure{
 		newFigure("rebuild", fmt.Sprintf("view, %d events, %d keys", n, n/20), "", againstRead, 0.7, true, views),
-		newFigure("rebuild", fmt.Sprintf("peak heap of a view with %d keys", n), " MiB", "a fixed limit", 256, false, []float64{heap}),
+		newFigure("rebuild", fmt.Sprintf("peak heap of a view with %d keys", n), " MiB", "", 256, false, []float64{heap}),
 		newFigure("rebuild", fmt.Sprintf("time per event at %d events", n), "×", "a tenth of the events and keys", 1.25, false, growth),
 	}, nil
 }

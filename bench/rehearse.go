@@ -46,8 +46,8 @@ func rehearsalFigures(ctx context.Context, r rebuilds, n int) ([]figure, error) 
 	}
 	return []figure{
 		newFigure("rebuild", fmt.Sprintf("time of a rehearsal, %d events", n), "×", "a rebuild of the same view", 1.5, false, divide(times[0], times[1])),
-		newFigure("rebuild", fmt.Sprintf("peak heap of a rehearsal, %d events", n), " MiB", "a fixed limit", 256, false, []float64{heap}),
-		newFigure("rebuild", fmt.Sprintf("peak heap of a rehearsal, %d streams and rows", n), " MiB", "a fixed limit", 256, false, []float64{streamsHeap}),
+		newFigure("rebuild", fmt.Sprintf("peak heap of a rehearsal, %d events", n), " MiB", "", 256, false, []float64{heap}),
+		newFigure("rebuild", fmt.Sprintf("peak heap of a rehearsal, %d streams and rows", n), " MiB", "", 256, false, []float64{streamsHeap}),
 	}, nil
 }
 

@@ -1,43 +1,33 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strings"
+
+	"github.com/daybook-go/daybook/internal/checks/figures"
 )
 
 const reportFile = "figures.json"
 
-// save replaces the figures of one entry in the report.
-func save(file, name string, figures []figure) error {
-	var stored []figure
-	data, err := os.ReadFile(file)
-	if err == nil {
-		err = json.Unmarshal(data, &stored)
-	}
+// save replaces the figures of one entry in the report, whether the new ones are better or worse.
+func save(file, name string, machine figures.Machine, measured []figure) error {
+	stored, err := figures.Load(file)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("read %s: %w", file, err)
+		return err
 	}
-	stored = slices.DeleteFunc(stored, func(f figure) bool { return path.Join(f.Group, f.Entry) == name })
-	for _, f := range figures {
+	stored = slices.DeleteFunc(stored, func(f figure) bool { return f.Path() == name })
+	for _, f := range measured {
+		f.Machine = machine
 		f.Group, f.Entry, _ = strings.Cut(name, "/")
 		// The figure may have been stored before its group was split into entries.
 		stored = slices.DeleteFunc(stored, func(old figure) bool { return old.Group == f.Group && old.Name == f.Name && old.Entry != f.Entry })
 		stored = append(stored, f)
 	}
 	rank := func(f figure) int {
-		return slices.IndexFunc(groups, func(g group) bool { return strings.HasPrefix(g.name+"/", path.Join(f.Group, f.Entry)+"/") })
+		return slices.IndexFunc(groups, func(g group) bool { return strings.HasPrefix(g.name+"/", f.Path()+"/") })
 	}
 	slices.SortStableFunc(stored, func(a, b figure) int { return rank(a) - rank(b) })
-	if data, err = json.MarshalIndent(stored, "", "  "); err != nil {
-		return err
-	}
-	if err := os.WriteFile(file+".new", append(data, '\n'), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(file+".new", file)
+	return stored.Save(file)
 }

@@ -14,7 +14,7 @@ func wholeServiceFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	return []figure{
 		newFigure("service", "command rate, a whole service", "", "a default App", 0.22, true, divide(rates, baseline)),
-		newFigure("service", "commands a second, a whole service", "", "no target", 0, true, rates),
+		newFigure("service", "commands a second, a whole service", "", "", 0, true, rates),
 	}, nil
 }
 

@@ -109,5 +109,5 @@ func idleAppFigure(ctx context.Context, e *env) (figure, error) {
 		}
 		return ctx.Err()
 	})
-	return newFigure("status", "idle statements, App with 30 views", "/s", "a fixed limit", 10, false, rates), err
+	return newFigure("status", "idle statements, App with 30 views", "/s", "", 10, false, rates), err
 }

@@ -37,7 +37,7 @@ func viewFigures(ctx context.Context, e *env) ([]figure, error) {
 	}
 	return []figure{
 		newFigure("views", "time for 3,000 appends to one row's list", "×", "a counter view of the same events", 3, false, ratios),
-		newFigure("views", "peak heap for 70 events of 4 MiB", " MiB", "a fixed limit", 128, false, heaps),
+		newFigure("views", "peak heap for 70 events of 4 MiB", " MiB", "", 128, false, heaps),
 	}, nil
 }
 

@@ -53,7 +53,7 @@ func Growth(ctx context.Context, size, rounds int) (results []Result, _ error) {
 			results = append(results, r)
 		}
 		if p.tenants {
-			results = append(results, Result{Name: "events that an erasure adds to another tenant's load", Against: "a fixed limit",
+			results = append(results, Result{Name: "events that an erasure adds to another tenant's load",
 				Rounds: []float64{float64(max(small.extraReplays, large.extraReplays))}})
 		}
 	}

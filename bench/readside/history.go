@@ -92,7 +92,7 @@ func (s Sizes) History(ctx context.Context, rig ledger.Rig) ([]ledger.Result, er
 	}
 	return []ledger.Result{
 		{Name: "rate of history files", Against: "daybook export", Bound: 0.7, Rounds: ratios(rates[0], rates[1])},
-		{Name: "peak heap of history files in MiB, " + atLarge, Against: "a fixed limit", Bound: 128, AtMost: true, Rounds: large.heaps},
+		{Name: "peak heap of history files in MiB, " + atLarge, Bound: 128, AtMost: true, Rounds: large.heaps},
 		{Name: "time of a run with 1000 new events, " + atLarge, Against: atSmall, Bound: 2, AtMost: true, Rounds: ratios(times[0], times[1])},
 	}, nil
 }

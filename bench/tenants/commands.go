@@ -50,7 +50,7 @@ func Commands(ctx context.Context, c *contest) ([]Result, error) {
 		{Name: "command rate, 1,000 tenants", Against: "one tenant", Bound: 0.9, Rounds: rates},
 		{Name: "peak connections, 1,000 tenants", Against: "one tenant", Bound: 1, AtMost: true, Rounds: connections},
 		{Name: "idle statements, 1,000 tenants", Against: "one tenant", Bound: 1.1, AtMost: true, Rounds: idle},
-		{Name: "DDL statements for adding 1,000 tenants", Against: "a fixed limit", AtMost: true, Rounds: []float64{many.ddl}},
+		{Name: "DDL statements for adding 1,000 tenants", AtMost: true, Rounds: []float64{many.ddl}},
 	}, errors.Join(checkCounts(ctx, many.sent.Load(), many.pool), checkCounts(ctx, one.sent.Load(), one.pool))
 }
 
