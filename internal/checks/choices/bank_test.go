@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -38,8 +39,9 @@ type program struct {
 	personalField   bool // of each withdrawal
 	unexportedState bool
 	snapshots       bool
-	broker          *apptest.Recorder // receives all events
-	addedPartitions int               // between the opening of the accounts and the workload
+	earlier         saga.EarlierAnswers // if it is set, a payout waits for its approval
+	broker          *apptest.Recorder   // receives all events
+	addedPartitions int                 // between the opening of the accounts and the workload
 }
 
 func programOf(t *testing.T, chosen ...choice) program {
@@ -155,7 +157,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		registerAccounts(b, accounts, func(a account) account { return a })
 		stateFolds = projection.StateOf(accounts)
 	}
-	registerPayroll(b.app)
+	registerPayroll(b.app, b.earlier)
 	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
@@ -227,14 +229,31 @@ func (b *bank) withdraw(payer string, a account, cents int64) ([]event, error) {
 	return []event{withdrawn{cents}}, nil
 }
 
-var payrollEvents = eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"))
+type approval struct{}
 
-func registerPayroll(app *daybook.App) {
-	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ payroll) int { return n + 1 }, payrollEvents))
-	daybook.Command(app, "payroll.order", payrolls, func(c payroll, _ int) ([]payroll, error) { return []payroll{c}, nil })
+var payrollEvents = eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"), eventstore.TypeOf[approval]("approval.given"))
+
+func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers) {
+	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ any) int { return n + 1 }, payrollEvents))
+	daybook.Command(app, "payroll.order", payrolls, func(c payroll, _ int) ([]any, error) {
+		switch earlier {
+		case saga.CountEarlier:
+			return []any{approval{}, c}, nil
+		case saga.IgnoreEarlier:
+			return []any{approval{}, c, approval{}}, nil
+		}
+		return []any{c}, nil
+	})
 	process := saga.Process[payroll]{
 		Name: "payout", Version: 1, Events: payrollEvents,
 		Start: saga.StartOn(func(e saga.Event[payroll]) payroll { return e.Payload }),
+	}
+	if earlier != 0 {
+		byStream := saga.KeyOf(func(e saga.Event[approval]) string { return e.Stream.ID })
+		process.Steps = append(process.Steps, saga.Step[payroll]{
+			Name: "approval", Do: saga.Wait[payroll](), Earlier: earlier, Deadline: time.Hour, NothingToUndo: "only waits",
+			Succeeded: []saga.Answer[payroll]{saga.OnKey(byStream, func(p payroll, _ saga.Event[approval]) payroll { return p })},
+		})
 	}
 	for n := range payees {
 		process.Steps = append(process.Steps, saga.Step[payroll]{

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 )
 
 var (
@@ -61,6 +62,8 @@ var choices = []choice{
 	{name: "unexported state", apply: func(p *program) { p.unexportedState = true }},
 	{name: "snapshots", apply: func(p *program) { p.snapshots = true }, refuses: "unexported state", cause: "byCurrency"},
 	{name: "receivers", apply: func(p *program) { p.receivers = true }},
+	{name: "earlier answers count", apply: func(p *program) { p.earlier = saga.CountEarlier }},
+	{name: "earlier answers are ignored", overrides: "earlier answers count", apply: func(p *program) { p.earlier = saga.IgnoreEarlier }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
 	{name: "many partitions", apply: func(p *program) { p.addedPartitions = 24 }},
 }
