@@ -64,6 +64,7 @@ func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
 		}, {
 			Name: "review", If: Order.needsReview, Deadline: reviewWithin,
 			Do:            saga.Wait[Order](),
+			Earlier:       saga.IgnoreEarlier,
 			Succeeded:     answers{saga.OnKey(approved, Order.approved)},
 			Refused:       answers{saga.OnKey(rejected, Order.rejected)},
 			OnDeadline:    Order.notReviewed,

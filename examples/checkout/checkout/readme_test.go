@@ -19,7 +19,7 @@ func TestShortFormIsValid(t *testing.T) {
 		Steps: steps{
 			{Name: "reserve", Each: Order.skus, Do: saga.SendEach(Order.reserve), Undo: saga.SendEach(Order.release),
 				Succeeded: answers{saga.On(Order.reserved)}, Refused: answers{saga.On(Order.soldOut)}},
-			{Name: "review", If: Order.needsReview, Do: saga.Wait[Order](), Deadline: 48 * time.Hour,
+			{Name: "review", If: Order.needsReview, Do: saga.Wait[Order](), Earlier: saga.IgnoreEarlier, Deadline: 48 * time.Hour,
 				Succeeded: answers{saga.OnKey(approved, Order.approved)}, NothingToUndo: "only waits"},
 			{Name: "pay", Do: saga.Call(card.charge, nil), Undo: saga.Call(card.refund, nil),
 				Succeeded: answers{saga.OnKey(paid, Order.paid)}},

@@ -49,7 +49,7 @@ func ticketSaga(office BoxOffice) saga.Definition {
 			},
 			{
 				Name: "review", If: Basket.large, Do: saga.Wait[Basket](), Succeeded: inStream[BasketApproved](),
-				Deadline: 48 * time.Hour, NothingToUndo: "only waits",
+				Earlier: saga.IgnoreEarlier, Deadline: 48 * time.Hour, NothingToUndo: "only waits",
 			},
 			{Name: "grace", Do: saga.Until(Basket.graceEnds)},
 			{Name: "issue", Do: saga.Call(office.Issue, nil), Pivot: true},
