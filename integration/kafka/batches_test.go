@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -184,6 +186,26 @@ func TestKeysHaveThePartitionsOfSaramasProducer(t *testing.T) {
 		brokertest.Taken(t, b, "orders", msg)
 		if c.PartitionInfo("orders", partition).HighWatermark != offset+2 {
 			t.Errorf("key %d is not in partition %d", key, partition)
+		}
+	}
+}
+
+// This test is not parallel, because it replaces the default logger.
+func TestFlushSettingsWithoutEffectAreLogged(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	for field, configure := range map[string]func(*sarama.Config){
+		"Frequency":   func(s *sarama.Config) { s.Producer.Flush.Frequency = 5 },
+		"Messages":    func(s *sarama.Config) { s.Producer.Flush.Messages = 5 },
+		"Bytes":       func(s *sarama.Config) { s.Producer.Flush.Bytes = 5 },
+		"MaxMessages": func(s *sarama.Config) { s.Producer.Flush.MaxMessages = 5 },
+	} {
+		var log livetest.LogBuffer
+		slog.SetDefault(log.Logger())
+		b, err := kafka.New("kafka://127.0.0.1", kafka.Config{Configure: configure}) // never connects
+		livetest.Check(t, err)
+		livetest.Check(t, b.Close())
+		if strings.Contains(log.String(), "have no effect") != (field != "MaxMessages") {
+			t.Errorf("%s: got the log %q, want a warning unless the field applies", field, &log)
 		}
 	}
 }

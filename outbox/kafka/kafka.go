@@ -21,6 +21,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"regexp"
 	"slices"
@@ -41,7 +42,8 @@ type Config struct {
 	// TLS enables TLS with these settings, such as a private CA or a client certificate.
 	TLS *tls.Config
 	// Configure changes the client's settings last, for example the SASL mechanism or Producer.MaxMessageBytes.
-	// The publisher never waits for more messages, so of Producer.Flush only MaxMessages applies.
+	// The publisher never waits for more messages, so of Producer.Flush only MaxMessages applies. New logs a warning
+	// to the default logger if another of its fields is set.
 	Configure func(*sarama.Config)
 	// NoCreate makes a missing topic an error.
 	NoCreate bool
@@ -84,6 +86,10 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	}
 	if err := s.Validate(); err != nil {
 		return nil, err
+	}
+	if flush := s.Producer.Flush; flush.Frequency > 0 || flush.Messages > 0 || flush.Bytes > 0 {
+		slog.Warn("kafka: these fields of Producer.Flush have no effect, because the publisher sends what is waiting as one batch",
+			"Frequency", flush.Frequency, "Messages", flush.Messages, "Bytes", flush.Bytes, "remedy", "remove them; Producer.Flush.MaxMessages limits a batch")
 	}
 	client := broker.Dial("kafka", Classify, func(ctx context.Context) (broker.Driver, error) { return open(ctx, servers, s, cfg) })
 	client.Batch = maxBatch
