@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 
 const (
@@ -37,6 +39,9 @@ func askCLI(ctx context.Context, out io.Writer) (string, error) {
 	cmd, err := findCLI(ctx, module)
 	if ctx.Err() != nil {
 		return "", ctx.Err()
+	}
+	if err != nil && module == daybookModule {
+		return findShared(ctx, out)
 	}
 	if err != nil {
 		return "", fmt.Errorf("database: %s is not set, and the daybook command, which starts a local server, is not available:\n%w\n%s", Variable, err, remedies)
@@ -67,6 +72,16 @@ func askCLI(ctx context.Context, out io.Writer) (string, error) {
 	if url == "" { // pgx would connect to its default server
 		return "", fmt.Errorf("database: %s printed no URL\n%s", cmd, remedies)
 	}
+	return url, nil
+}
+
+// findShared does the work of `daybook dev url --shared`, for a binary that runs away from its source.
+func findShared(ctx context.Context, out io.Writer) (string, error) {
+	url, release, err := pgserver.ForRun(ctx, out)
+	if err != nil {
+		return "", fmt.Errorf("database: %w", err)
+	}
+	release() // the server keeps running
 	return url, nil
 }
 

@@ -60,7 +60,6 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
 	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
 	{"outbox", module + "eventstore/postgres", "the relay takes the log as an interface"},
-	{"examples/shared/database", module + "internal/testkit", "a copied application asks the CLI for a server, and links no launcher"},
 	{"examples/ledger/journal", pgx, "a domain compiles without PostgreSQL"},
 	{"examples/ledger/account", pgx, "a domain compiles without PostgreSQL"},
 	{"examples/ledger/entry", pgx, "a domain compiles without PostgreSQL"},

@@ -95,6 +95,8 @@ func TestReferenceApplications(t *testing.T) {
 			// The binary finds the same data from another directory, without the go command.
 			module.run(t, `go run -exec "$BIN/keep" . program-$APP`)
 			repository.in(t.TempDir()).run(t, `PATH="$BIN"; program-`+app.name+" "+app.next, app.nextPrints)
+			repository.in(t.TempDir()).run(t, `! PATH="$PWD" "$BIN/program-`+app.name+`" `+app.next,
+				"DAYBOOK_DATABASE_URL is not set", "go get -tool", "go install")
 		})
 	}
 }
@@ -117,7 +119,7 @@ func checkExamplesInRepository(t *testing.T, repository terminal) {
 
 	elsewhere := repository.in(t.TempDir())
 	elsewhere.run(t, `PATH="$BIN"; ledger balances`, balance)
-	elsewhere.run(t, `! PATH="$PWD" "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not set", "go get -tool", "go install")
+	elsewhere.run(t, `PATH="$PWD" "$BIN/ledger" balances`, balance)
 	elsewhere.run(t, `DAYBOOK_DATABASE_URL="$("$BIN/daybook" dev url --shared)&pool_max_conns=20" PATH="$PWD" "$BIN/ledger" balances`,
 		balance, "PostgreSQL: DAYBOOK_DATABASE_URL")
 	elsewhere.run(t, `! DAYBOOK_DATABASE_URL=nonsense "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not a connection URL")
