@@ -126,6 +126,7 @@ func (t *transition) startStep(step *stepPlan) error {
 // sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
 func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Carried, s.Answered = false, s.Answered && s.KeyIntent > 0 // an answer is valid for all calls with its key
+	delete(t.i.Extra, refusedExtra+s.Name)                       // it stays if a release that does not know it has finished the undo
 	err := t.send(s, flow.Do, step.send, step.retry)
 	if s.KeyIntent > 0 && step.undo.isSet() {
 		t.i.Extra[keyExtra(step.name, s.Intent)] = strconv.Itoa(s.KeyIntent)

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
@@ -26,8 +27,10 @@ func (s *dispatchState) effect(reply Reply, err error) refusals.Effect {
 	}
 	mark, marked := errors.AsType[*sentinel.Refusal](err)
 	switch {
-	case s.route.isFailure(err):
+	case s.route.isFailure(err) && errors.As(err, new(*sentinel.Permanent)):
 		return refusals.Evident
+	case s.route.isFailure(err):
+		return cmp.Or(ofCalls, refusals.Possible)
 	case marked && !s.declared.FromCall(mark): // the mark of a decision or of another command speaks only for that
 		return refusals.NoEffect
 	case ofCalls.NeedsUndo():

@@ -53,7 +53,7 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		noun = "answer"
 		reason = "the start event was recorded later"
 		f.Remedy = "record the start event first, let it carry what is already known, or " + earlierRemedy +
-			"; `daybook saga answer` delivers an answer to a running instance"
+			", which holds for the first run of a key; `daybook saga answer` delivers an answer to a running instance"
 	default:
 		f.Code = CodeAnswerUnmatched
 		noun = "answer"

@@ -14,7 +14,7 @@ type GuessAt struct {
 	Step string
 }
 
-const effectRemedy = "return the error with bus.Refuse if the handler has had no effect, and otherwise with bus.Permanent"
+const effectRemedy = "return the error with bus.Refuse if the handler has had no effect, and otherwise with bus.Permanent, which can make it a fault"
 
 // The guesses.
 var (

@@ -52,4 +52,5 @@ func (s *Set) Match(err error) (Declaration, bool) {
 }
 
 // Remedy is logged beside an error of a handler that may be an undeclared refusal.
-const Remedy = "if this error is a business refusal, return it with bus.Refuse, or declare it with aggregate.Refuses"
+const Remedy = "if this error is a business refusal, declare it with aggregate.Refuses, or return it with bus.Refuse " +
+	"if the handler has had no effect; after the handler's own append, use bus.Permanent"

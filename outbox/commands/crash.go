@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
@@ -56,6 +57,9 @@ func (d *Dispatcher) callHandler(ctx context.Context, c bus.Command, e *entry, t
 			return bus.Reply{}, err
 		}
 		defer end()
+		if e != nil {
+			e.noteAttempt(refusals.Possible)
+		}
 	}
 	return d.callBus(ctx, c, e, timeout, d.dispatch)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -62,7 +63,8 @@ type entry struct {
 	// copyResult is the success of an earlier copy of a saga's command, which may not be committed yet.
 	copyResult *result
 	// lastError is that of the latest attempt in this process.
-	lastError error
+	lastError     error
+	earlierEffect refusals.Effect // see [entry.noteAttempt]
 
 	reportedRunning, retryLogged, failureLogged bool
 }
@@ -147,6 +149,7 @@ func (e *entry) restore(c queue.Claimed, now time.Time) {
 		e.retry.pauses = c.Pauses
 		e.retry.paused = c.Paused
 		e.retryLogged = true
+		e.noteAttempt(refusals.Possible) // the table does not say what the attempts have written
 	}
 	if c.Hung.Through != 0 {
 		e.budget = timeBudget{timeout: c.Hung.Left, hung: true, through: c.Hung.Through}

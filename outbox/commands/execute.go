@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/refusals"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
@@ -140,6 +141,10 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				return d.finalizeAttempts(ctx, e, res, err)
 			}
 			return res, nil
+		}
+		e.noteAttempt(res.effect)
+		if panicked || errors.Is(err, service.ErrAbandoned) {
+			e.noteAttempt(refusals.Possible)
 		}
 		if errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) && d.cfg.WaitForHandler > 0 {
 			if err := d.handOverIfWaiting(ctx, d.unreadableHandover(e, err)); err != nil {

@@ -41,6 +41,9 @@ func (r *inspection) compensationCause(e Explanation) string {
 			if verb != "expired" {
 				verb = "was " + verb
 			}
+			if stored := r.step(s.Name); stored != nil && stored.UndoIntent > 0 && stored.Undoes >= stored.Intent {
+				verb += " and undone"
+			}
 			text += formatCause(s.Name, verb, why)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -17,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 var errNoCover = errors.New("no cover")
@@ -45,6 +48,7 @@ var chargingStart = saga.StartOn(func(e saga.Event[apptest.Placed]) charging { r
 // cashier runs sagas whose charge is refused.
 type cashier struct {
 	app     *daybook.App
+	pool    *pgxpool.Pool
 	wallets *aggregate.Repository[apptest.Order, apptest.Event]
 	log     livetest.LogBuffer
 	undone  sync.Map // by the saga's scope and the order
@@ -98,6 +102,11 @@ func (c *cashier) charge(ctx context.Context, order string) (bus.Reply, error) {
 		paid, _ := apptest.Events.Encode(apptest.Paid{})
 		_, first = c.app.Store().Append(ctx, eventstore.To(eventstore.NewStreamID("wallet", "raw"), eventstore.AnyVersion, paid))
 		err = c.decide(ctx, order, errNoCover)
+	case "debited-earlier":
+		if _, again := c.retried.Load(command.ID); !again {
+			return bus.Reply{}, errors.Join(debit(), errors.New("the provider is down"))
+		}
+		err = c.decide(ctx, order, bus.Refuse("cover", errNoCover))
 	case "repeated": // the second delivery finds the refusal of the first
 		err = errNoCover
 		if _, again := c.retried.Load(command.ID); again {
@@ -124,7 +133,7 @@ func (c *cashier) loseFirstReply(next bus.Handler) bus.Handler {
 func startCashier(t *testing.T, definitions ...saga.Definition) *cashier {
 	c := new(cashier)
 	cfg := daybook.Config{Logger: c.log.Logger(), MaxConns: apptest.FewConns, Middleware: []bus.Middleware{c.loseFirstReply}}
-	daybooktest.Start(t, cfg, func(app *daybook.App) {
+	started := daybooktest.Start(t, cfg, func(app *daybook.App) {
 		c.app = app
 		apptest.RegisterOrders(app)
 		c.wallets = daybook.Aggregate(app, aggregate.Define("wallet", apptest.Order.Evolve, apptest.Events, aggregate.Refuses("cover", errNoCover)))
@@ -140,6 +149,7 @@ func startCashier(t *testing.T, definitions ...saga.Definition) *cashier {
 		}, bus.WithoutKey())
 		app.Sagas(definitions...)
 	})
+	c.pool = started.Pool
 	return c
 }
 
@@ -169,7 +179,7 @@ func TestRefusedStepIsUndoneIfItMayHaveHadAnEffect(t *testing.T) {
 	both := []string{"keyed", "keyless"}
 	undoneBy := map[string][]string{
 		"declared": both, "repeated": both, "permanent": both, "debited": both, "debited-then-marked-by-decision": both,
-		"sent": both, "enqueued": both, "appended": both,
+		"sent": both, "enqueued": both, "appended": both, "debited-earlier": both,
 		"decided": {"keyless"}, "forwarded": nil, "marked": nil, "debited-then-marked": nil,
 	}
 	for order := range undoneBy {
@@ -186,6 +196,10 @@ func TestRefusedStepIsUndoneIfItMayHaveHadAnEffect(t *testing.T) {
 				t.Errorf("%s %s: got the step %+v and the state %+v, want a refusal with its code", name, order, step, p.State)
 			}
 		}
+	}
+	why, err := admin.Explain(t.Context(), c.pool, "keyed", "declared")
+	if text := fmt.Sprint(why); err != nil || !strings.Contains(text, "charge was refused and undone") {
+		t.Errorf("got the explanation %s and %v, want the refusal and the undo", text, err)
 	}
 	livetest.Eventually(t, "each saga with a handler has warned once", func() bool {
 		return strings.Count(c.log.String(), "the refusal of its only write") == len(both)
