@@ -54,7 +54,7 @@ matrix: ## nightly, and before a release: every check; it goes on after a failur
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)
 
-figures: ## run the benchmarks and compare the results with their bounds; ONLY=peers,relays/free limits it
+figures: ## run the benchmarks, store the results and rewrite their tables; ONLY=peers,relays/free limits it
 	go run ./cmd/dev figures $(ONLY)
 
 stop: ## stop the development server and keep its data
