@@ -46,7 +46,7 @@ integration: ## the tests with brokers, PgBouncer, standbys and other servers; A
 	go run ./cmd/dev integration -- $(DETECTOR) $(ARGS)
 
 released: ## the tests of earlier releases, unchanged, against this library
-	go run ./cmd/dev test $(SERVER) -- -run=. $(ARGS) ./internal/checks/released
+	go run ./cmd/dev test $(SERVER) -- -v -run=. $(ARGS) ./internal/checks/released
 
 matrix: ## nightly, and before a release: every check; it goes on after a failure
 	$(MAKE) --keep-going lint-all long released torture18 integration sweeps newest-go vulncheck
