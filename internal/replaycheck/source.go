@@ -38,8 +38,23 @@ func (r readings) of(function any) reading {
 // A pointer's name begins with a star.
 type branches map[string]bool
 
+// anyType stands for a type parameter in [branches].
+const anyType = "?"
+
 // onlyPointer reports whether there is a branch for the pointer to a type, and none for its value.
-func (b branches) onlyPointer(t reflect.Type) bool { return b["*"+t.Name()] && !b[t.Name()] }
+func (b branches) onlyPointer(t reflect.Type) bool {
+	return (b["*"+t.Name()] || b["*"+anyType]) && !b[t.Name()] && !b[anyType]
+}
+
+// generalize marks the branches that name one of the type parameters.
+func (b branches) generalize(parameters []*ast.Field) {
+	for _, field := range parameters {
+		for _, name := range field.Names {
+			b[anyType] = b[anyType] || b[name.Name]
+			b["*"+anyType] = b["*"+anyType] || b["*"+name.Name]
+		}
+	}
+}
 
 func readSource(code uintptr) reading {
 	compiled := runtime.FuncForPC(code)
@@ -53,11 +68,18 @@ func readSource(code uintptr) reading {
 		return reading{}
 	}
 	var innermost ast.Node = file
+	var typeParameters []*ast.Field
 	for n := range ast.Preorder(file) {
-		switch n.(type) {
-		case *ast.FuncDecl, *ast.FuncLit:
-			if positions.Position(n.Pos()).Line <= line && line <= positions.Position(n.End()).Line {
-				innermost = n
+		if line < positions.Position(n.Pos()).Line || line > positions.Position(n.End()).Line {
+			continue
+		}
+		switch n := n.(type) {
+		case *ast.FuncLit:
+			innermost = n
+		case *ast.FuncDecl:
+			innermost = n
+			if n.Type.TypeParams != nil {
+				typeParameters = n.Type.TypeParams.List
 			}
 		}
 	}
@@ -65,6 +87,7 @@ func readSource(code uintptr) reading {
 	if len(r.branches) == 0 {
 		r.branches = branchesIn(file)
 	}
+	r.branches.generalize(typeParameters)
 	return r
 }
 
