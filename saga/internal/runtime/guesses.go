@@ -1,6 +1,10 @@
 package runtime
 
-import "github.com/daybook-go/daybook/internal/flow"
+import (
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
 
 // guess is a use of a [flow.Guess], to be logged after the commit.
 type guess struct {
@@ -10,7 +14,7 @@ type guess struct {
 
 // logGuesses logs the guesses of a committed transaction.
 func (sg *Saga) logGuesses(guesses []guess) {
-	for _, g := range guesses {
+	for _, g := range slices.Compact(guesses) { // one run can take many earlier answers
 		if g.Usual {
 			step, _ := flow.SplitItem(g.Step)
 			if sg.newest.Kind() != "process" { // a flow can make up any number of names
