@@ -92,7 +92,7 @@ type ReplyState = flow.ReplyState
 const (
 	// ReplyDone means that the command was executed.
 	ReplyDone = flow.ReplyDone
-	// ReplyRefused means that the handler rejected the command permanently. It had no effect.
+	// ReplyRefused means that the handler rejected the command permanently. It has no known effect.
 	ReplyRefused = flow.ReplyRefused
 	// ReplyExpired means that the command never ran, and never will.
 	ReplyExpired = flow.ReplyExpired

@@ -22,7 +22,7 @@ type Step[S any] struct {
 	//
 	// All items start at once. Each is stored as a step named "NAME:KEY", with its own answers, retries and deadline. The
 	// step is done when all items are, or if there are none. If an item is refused, the saga waits up to 10 s for the
-	// answers of the others, and then undoes together all that were not refused. See also Optional.
+	// answers of the others, and then undoes together all that may have had an effect. See also Optional.
 	//
 	// A list has at most [MaxItems] distinct keys, each with 1 to 200 bytes of printable text. Keys are stored
 	// unencrypted, so they must not be personal values. Any other list makes the instance stuck before an item starts.

@@ -23,7 +23,7 @@ const (
 	OperationRunning OperationState = "running"
 	// OperationDone means that the command succeeded.
 	OperationDone OperationState = "done"
-	// OperationRefused means that a business rule refused the command. Nothing was written.
+	// OperationRefused means that a business rule refused the command. The refused write stored nothing.
 	OperationRefused OperationState = "refused"
 	// OperationExpired means that the deadline passed before the command started. It never ran.
 	OperationExpired OperationState = "expired"

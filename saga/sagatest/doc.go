@@ -61,7 +61,7 @@
 //   - Only commands that can run count. A command that its own reaction has undone is not sent, and one whose method
 //     Validate fails cannot succeed.
 //   - Reactions are pure. Each runs twice on equal instances, and the test fails if the results differ. Reactions and
-//     key functions run again at the end of the test.
+//     key functions run again before their step returns.
 //   - Only folds change the state. The test fails if If, Each or the function that builds a command does.
 //   - Commands are checked. A command that no Then method has checked fails the test, at the next When or when the test ends.
 //     The saga's final command may be left to [Scenario.ThenCompleted] or [Scenario.ThenCompensated].
