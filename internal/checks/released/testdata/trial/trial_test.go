@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// TestOnlyAPassCounts runs this, to show that a skipped subtest of a release does not count as a pass.
 func TestSkips(t *testing.T) { t.Run("part", func(t *testing.T) { t.Skip() }) }
 
 func TestFails(t *testing.T) {
