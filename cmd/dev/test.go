@@ -71,7 +71,10 @@ const (
 )
 
 // suites test the whole module, and are slow to compile. `make test` leaves their quick tests to `make check`.
-var suites = []string{checks + "e2e", upgradeTests, checks + "tenants", checks + "valuetest", checks + "operations", checks + "choices"}
+var suites = []string{
+	checks + "e2e", upgradeTests, checks + "tenants", checks + "valuetest", checks + "operations",
+	checks + "choices", checks + "laws",
+}
 
 // runTests narrows ./... to the packages that have tests. go test would compile the others too, and with them the
 // broker clients.

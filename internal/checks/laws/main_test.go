@@ -1,0 +1,66 @@
+package laws
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"strconv"
+	"testing"
+
+	"go.uber.org/goleak"
+	"pgregory.net/rapid"
+
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+// children are the programs that the tests start as processes and kill, by their roles.
+var children = map[string]func(context.Context, livetest.Worker) error{
+	// Law 1.
+
+	// Law 2.
+
+	// Law 3.
+
+	// Law 4.
+
+	// Law 5.
+}
+
+func TestMain(m *testing.M) {
+	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
+		run, ok := children[w.Role]
+		if !ok {
+			return fmt.Errorf("laws: no child has the role %q", w.Role)
+		}
+		return run(ctx, w)
+	})
+	goleak.VerifyTestMain(m)
+}
+
+// check runs a property on generated programs. programs is their number at full size; the gate runs one in a hundred.
+// rapid takes its settings from flags, so a test that calls check must not be parallel.
+func check(t *testing.T, programs int, property func(*rapid.T)) {
+	t.Helper()
+	checks := testscale.N(programs)
+	if testing.Short() {
+		checks *= 5 // rapid divides by five
+	}
+	setDefault(t, "rapid.checks", strconv.Itoa(checks))
+	setDefault(t, "rapid.nofailfile", "true")
+	setDefault(t, "rapid.shrinktime", "10s")
+	if testscale.Factor() < 1 {
+		setDefault(t, "rapid.seed", "1")
+	}
+	rapid.Check(t, property)
+}
+
+// setDefault sets a flag, unless the command line has.
+func setDefault(t *testing.T, name, value string) {
+	t.Helper()
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
+	if !given {
+		livetest.Check(t, flag.Lookup(name).Value.Set(value))
+	}
+}
