@@ -44,11 +44,13 @@ func TestHandlerTablesHoldEachEventOnce(t *testing.T) {
 }
 
 func rebuildBalances(ctx context.Context, pool *pgxpool.Pool) error {
+	// region admin
 	ops := admin.New(pool, "") // the default schema
 	if err := ops.Rebuild(ctx, "balance"); err != nil {
 		return err
 	}
 	return ops.Wait(ctx, "balance", nil)
+	// endregion
 }
 
 func waitForBalances(ctx context.Context, db *sql.DB, token eventstore.Token) error {
@@ -96,7 +98,9 @@ func TestRebuildRestoresADamagedRow(t *testing.T) {
 	// region totals
 	q := projection.Query{Where: map[string]any{"cents": projection.Range{Min: 100}}, Limit: 20}
 	accounts, err := Balances.Count(ctx, pool, q, projection.AtLeast(token))
+	// endregion
 	check(t, err)
+	// region totals
 	var cents int64
 	err = Balances.Sum(ctx, pool, q, "cents", &cents, projection.AtLeast(token))
 	// endregion

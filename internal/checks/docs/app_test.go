@@ -70,7 +70,6 @@ func TestAppGuideRejectsAnInvalidCommand(t *testing.T) {
 }
 
 func commandAPI(app *daybook.App) (http.Handler, error) {
-	// region http
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
 	if err != nil {
 		return nil, err
@@ -79,7 +78,6 @@ func commandAPI(app *daybook.App) (http.Handler, error) {
 		IfMatch: commandhttp.Optional, Status: http.StatusCreated,
 		To: func(r *http.Request, _ Reserve) string { return r.PathValue("seat") },
 	})
-	// endregion
 	return api, nil
 }
 
@@ -109,7 +107,6 @@ func TestCommandsGuide(t *testing.T) {
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		resources = daybook.Aggregate(app, ResourceType)
 		daybook.Command(app, "resource.reserve", resources, Reserve.Decide)
-		// region handle
 		daybook.Handle(app, "resource.move", func(ctx context.Context, id string, c Move) (bus.Reply, error) {
 			receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
 				if err := resources.In(w, id).Decide(Release{c.Trip}.Decide); err != nil {
@@ -119,7 +116,6 @@ func TestCommandsGuide(t *testing.T) {
 			})
 			return bus.Reply{Token: receipt.Token}, err
 		})
-		// endregion
 	})
 	var states []string
 	report := func(o bus.Operation) { states = append(states, string(o.State)) }

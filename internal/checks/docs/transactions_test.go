@@ -7,24 +7,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// These snippets are compiled but not run. The packages daybook and aggregate test the same calls.
-
-func _(ctx context.Context, app *daybook.App, resources *aggregate.Repository[string, HolderChanged], from, to, trip string) error {
-	// region transact
-	_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-		if err := resources.In(w, from).Decide(Release{trip}.Decide); err != nil {
-			return err
-		}
-		return resources.In(w, to).Decide(Reserve{trip}.Decide)
-	})
-	// endregion
-	return err
-}
-
+// This snippet is compiled but not run. Package daybook tests the same calls.
 func _(ctx context.Context, pool *pgxpool.Pool, app *daybook.App, address string) error {
 	// region enqueue
 	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
