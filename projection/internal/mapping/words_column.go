@@ -98,11 +98,16 @@ func (cs Columns) limitWords(searched Columns, bytes int) {
 	}
 }
 
-// check returns an error if the words of v, a key or a state, exceed the limit.
+// check returns an error if the words of v, a key or a state, exceed the limit, or if the server would be slow to
+// compute them.
 func (l *wordLimit) check(v reflect.Value) error {
 	texts := make([]string, 0, 8)
 	for i := range l.columns {
 		texts = l.columns[i].appendTexts(texts, v)
+	}
+	if sortsTooManyMarks(texts) {
+		return fmt.Errorf("projection: field Search: the columns %q have long runs of combining marks, which PostgreSQL is too slow to sort: "+
+			"refuse such text in the command, or keep at most %d marks after each letter in the fold", l.names(), freeMarks)
 	}
 	if largestSize(texts) <= l.bytes {
 		return nil
@@ -114,11 +119,14 @@ func (l *wordLimit) check(v reflect.Value) error {
 	if size <= l.bytes {
 		return nil
 	}
-	var names []string
+	return fmt.Errorf("projection: field Search: the distinct words of the columns %q have %d bytes, more than %d: shorten the text in the fold", l.names(), size, l.bytes)
+}
+
+func (l *wordLimit) names() (names []string) {
 	for _, c := range l.columns {
 		names = append(names, c.Name)
 	}
-	return fmt.Errorf("projection: field Search: the distinct words of the columns %q have %d bytes, more than %d: shorten the text in the fold", names, size, l.bytes)
+	return names
 }
 
 // largestSize returns an upper bound for the bytes of the words of texts, without splitting them.
