@@ -5,11 +5,14 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // CheckPublications returns an error if t could not be written once it has inherited the replica identity and the
 // publications of another version's table. From PostgreSQL 18 on, a full identity includes generated columns, and the
-// server refuses updates unless they are published.
+// server refuses updates unless they are published. A subscriber, in turn, cannot receive a column that it generates.
 func (t *Table) CheckPublications(ctx context.Context, tx pgx.Tx, schema, table string) error {
 	if len(t.searched) == 0 {
 		return nil
@@ -19,8 +22,10 @@ func (t *Table) CheckPublications(ctx context.Context, tx pgx.Tx, schema, table 
 		return err
 	}
 	return fmt.Errorf("field Search: table %s has REPLICA IDENTITY FULL, and publication %s omits generated columns, so PostgreSQL would refuse "+
-		"the writes of the new version: use the default replica identity, or run ALTER PUBLICATION %[2]s SET (publish_generated_columns = stored)",
-		table, publication)
+		"the writes of the new version: run ALTER TABLE %s REPLICA IDENTITY DEFAULT; or, to keep the full identity, run "+
+		"ALTER PUBLICATION %[2]s SET (publish_generated_columns = stored), and make each generated column of that publication a plain one "+
+		"at each subscriber, as with ALTER TABLE %[4]s ALTER %[5]s DROP EXPRESSION",
+		table, publication, pgsql.Quote(schema, table), t.Quoted, control.SearchColumn)
 }
 
 // withoutGeneratedSQL names a publication that omits the generated columns of table $1.$2, if that has a full replica
