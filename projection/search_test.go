@@ -84,10 +84,10 @@ func TestSearchFindsWhatUsersType(t *testing.T) {
 		"k1":                   {"the", "CAFE", "cafe\u0301", "O'Brien", "brien caf", "strasse", "STRAẞE", "lodz", `!"cafe" & (of):* | \`, "k1"},
 		"k2":                   {"ada.king@exa", "example", "png", "foo_bar.p", "1e", "1e5", "3.1", "14"},
 		"k3":                   {"istanbul", "IGDIR", "οδος", "οδοσ", "հայ", "елк", "қаз", "Nguyễn"},
-		"k4":                   {"東京", "大阪", "한국", "abc", "time", "🎉", "❤", "محمد", "भाषा"},
+		"k4":                   {"東京", "京都", "大阪", "한국", "abc", "time", "🎉", "❤", "محمد", "भाषा"},
 		"k6":                   {"last", strings.Repeat("𠀀", 250)},
 		"k7":                   {"dune herb", "signed", "opera", "quoted under", "worm"},
-		"":                     {"er", "[erased]", "3w", "9z", "afe", "京都", "cafe | dune", "null", "valid", "nopera", "party 🍕", `'`, `\`, "&|!:*", "%", "\u0301"},
+		"":                     {"er", "[erased]", "3w", "9z", "afe", "都大", "cafe | dune", "null", "valid", "nopera", "party 🍕", `'`, `\`, "&|!:*", "%", "\u0301"},
 		"k1 k2 k3 k4 k5 k6 k7": {"", " \t\u3000", "k"},
 	} {
 		for _, text := range texts {
@@ -123,7 +123,7 @@ func TestSearchRefusesUnusableColumns(t *testing.T) {
 	}
 }
 
-// Existing tables keep their expression. A different one needs another fingerprint, and the present one must keep working.
+// Existing tables keep their expression. A different one may only add words, and the present one must keep working.
 func TestSearchFormatIsPinned(t *testing.T) {
 	t.Parallel()
 	d, err := searchedBooks().define()
@@ -131,7 +131,7 @@ func TestSearchFormatIsPinned(t *testing.T) {
 	if !strings.HasSuffix(d.fingerprint, `, Search("author" "key" "note" "tags" "title")`) {
 		t.Errorf("the fingerprint is %s", d.fingerprint)
 	}
-	if got := fmt.Sprintf("%x", sha256.Sum256([]byte(d.table.CreateSQL))); got != "13bcae88a5ab1f2b00a8e615ba4f76d66de1a7f9be9c57797325912357e92901" {
+	if got := fmt.Sprintf("%x", sha256.Sum256([]byte(d.table.CreateSQL))); got != "5993aa85f3037de9315275de26946558551fd6c975c24c340c72c0acd20e6348" {
 		t.Errorf("the table's definition has changed: its digest is %s", got)
 	}
 }
@@ -152,22 +152,33 @@ func TestSearchSplitsRowsAndQueriesAlike(t *testing.T) {
 	for _, span := range [][2]rune{{1, 0x3400}, {0xa4d0, 0xa7f0}, {0xa7f2, 0xac40}, {0xf900, 0x105c0},
 		{0x10c80, 0x10d00}, {0x118a0, 0x118e0}, {0x16e40, 0x16e80}, {0x1d400, 0x1d800}, {0x1e900, 0x1e960}, {0x1f000, 0x1f700}} {
 		for r := span[0]; r < span[1]; r++ {
-			texts = append(texts, "A"+string(r)+"z")
+			texts = append(texts, "A"+string(r)+"z 1@b"+string(r)+"2")
 		}
 	}
 	livetest.Exec(t, pool, "CREATE SCHEMA readmodels; "+d.table.CreateSQL)
 	rows, _ := pool.Query(t.Context(), `
 INSERT INTO readmodels.books_v1 (key, title, tags, note, pages) SELECT t, '', 'null', '{}', 0 FROM unnest($1::text[]) t
-RETURNING key, tsvector_to_array(_search)`, texts)
+RETURNING key, tsvector_to_array(_search), tsvector_to_array(`+strings.ReplaceAll(releasedWordsSQL, "{text}", "key")+`)`, texts)
 	var text string
-	var stored []string
-	_, err = pgx.ForEachRow(rows, []any{&text, &stored}, func() error {
+	var all, stored, queries []string
+	_, err = pgx.ForEachRow(rows, []any{&text, &all, &stored}, func() error {
 		if words := mapping.Words(text); !slices.Equal(words, stored) {
 			return fmt.Errorf("%+q has the words %+q in a query and %+q in a row", text, words, stored)
 		}
-		return nil
+		if slices.ContainsFunc(stored, func(word string) bool { return !slices.Contains(all, word) }) {
+			return fmt.Errorf("%+q has the words %+q, which lack one of %+q", text, all, stored)
+		}
+		count, err := mapping.NewCount(d.table, mapping.Query{Search: text})
+		if err == nil {
+			queries = append(queries, count.Args[0].(string))
+		}
+		return err
 	})
 	livetest.Check(t, err)
+	const missedSQL = "SELECT key FROM unnest($1::text[], $2::text[]) u(key, query) JOIN readmodels.books_v1 USING (key) WHERE NOT _search @@ query::tsquery"
+	if missed := livetest.QueryColumn[string](t, pool, missedSQL, texts, queries); len(missed) > 0 {
+		t.Errorf("%+q do not find themselves", missed)
+	}
 }
 
 func TestSearchCoversLongRowsOrFails(t *testing.T) {

@@ -14,7 +14,8 @@ import (
 )
 
 // PostgreSQL splits the text of a row into words, and Go splits the text of a query. Both take the same steps, which
-// use no locale, parser or dictionary. Tables store the expression and its results, so the steps must never change.
+// use no locale, parser or dictionary. Tables store the expression and its results, so the basic words of this file
+// must never change. Further rules can only add words; see [addedSQL].
 
 // maxWordLength is the number of characters of a word that the index holds. A tsvector allows 2,046 bytes. A query with a
 // longer word is refused, so no result depends on the remaining characters.
@@ -29,23 +30,35 @@ func wordsSQL(text string) string { return strings.ReplaceAll(wordsTemplate(), "
 // wordsTemplate is built once, because a read of another version builds its Table.
 var wordsTemplate = sync.OnceValue(func() string {
 	const text = `(({text}) COLLATE "C")`
-	replace := func(in, pattern, with string) string {
-		return "regexp_replace(" + in + ", '" + pattern + "', E'" + with + "', 'g')"
-	}
-	ascii := replace("lower("+text+")", erasedPattern+"|[^0-9a-z ]", " ")
+	ascii := replaceSQL("lower("+text+")", erasedPattern+"|[^0-9a-z ]", " ")
 
-	const normalized = "normalize(" + text + ", NFKD)"
-	other := replace(normalized, "["+ignoredClass+"]", "")
+	normalized := normalizeSQL(text)
+	other := replaceSQL(normalized, "["+ignoredClass+"]+", "")
 	other = "translate(lower(" + other + "), " + fromSQL(normalized) + ", '" + frequent + commonTo + rareTo + "')"
-	for pair := range slices.Chunk(ligatures, 2) {
-		other = "replace(" + other + ", '" + pair[0] + "', '" + pair[1] + "')"
-	}
-	other = replace(other, erasedPattern+"|[^"+wordClass+" ]", " ")
-	other = replace(other, "["+emojiClass+"]", ` \\& `)
+	other = replaceSQL(ligaturesSQL(other), erasedPattern+"|[^"+wordClass+" ]", " ")
+	other = replaceSQL(other, "["+emojiClass+"]", ` \& `)
 
-	spaced := "CASE WHEN octet_length(" + text + ") = length(" + text + ") THEN " + ascii + " ELSE " + other + " END"
+	spaced := ifASCII(text, ascii, other) + " || ' ' || " + addedSQL(text)
 	return "array_to_tsvector(array_remove(string_to_array(" + spaced + ", ' '), '')::varchar(" + strconv.Itoa(maxWordLength) + ")[]::text[])"
 })
+
+// replaceSQL replaces each match of pattern, which has no backslash.
+func replaceSQL(text, pattern, with string) string {
+	return "regexp_replace(" + text + ", '" + strings.ReplaceAll(pattern, "'", "''") + "', E'" + strings.ReplaceAll(with, `\`, `\\`) + "', 'g')"
+}
+
+func normalizeSQL(text string) string { return "normalize(" + text + ", NFKD)" }
+
+func ligaturesSQL(text string) string {
+	for pair := range slices.Chunk(ligatures, 2) {
+		text = "replace(" + text + ", '" + pair[0] + "', '" + pair[1] + "')"
+	}
+	return text
+}
+
+func ifASCII(text, then, otherwise string) string {
+	return "CASE WHEN octet_length(" + text + ") = length(" + text + ") THEN " + then + " ELSE " + otherwise + " END"
+}
 
 // fromSQL returns the list of characters to translate in a normalized text. PostgreSQL scans it for each character of the
 // text, so it starts with the frequent ones and ends after the last table that the text needs.
@@ -97,27 +110,41 @@ type wordRules struct {
 }
 
 var compileWordRules = sync.OnceValue(func() wordRules {
-	var letters []string
-	to := strings.Split("abcdefghijklmnopqrstuvwxyz"+commonTo+rareTo, "")
-	for i, from := range strings.Split("ABCDEFGHIJKLMNOPQRSTUVWXYZ"+commonFrom+rareFrom, "") {
-		letters = append(letters, from, to[i])
-	}
 	return wordRules{
 		ignored:   rangesOf(ignoredClass),
 		word:      rangesOf(wordClass),
 		emoji:     rangesOf(emojiClass),
 		erased:    regexp.MustCompile(erasedPattern),
-		letters:   strings.NewReplacer(letters...),
+		letters:   lowerTranslator(commonFrom+rareFrom, commonTo+rareTo),
 		ligatures: strings.NewReplacer(ligatures...),
 	}
 })
 
-// Words returns the distinct words of text in byte order, at their full length. They contain no ASCII punctuation.
+// translator is the SQL function translate.
+func translator(from, to string) *strings.Replacer {
+	var pairs []string
+	replacements := strings.Split(to, "")
+	for i, letter := range strings.Split(from, "") {
+		pairs = append(pairs, letter, replacements[i])
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// lowerTranslator also replaces the capitals of ASCII.
+func lowerTranslator(from, to string) *strings.Replacer {
+	return translator("ABCDEFGHIJKLMNOPQRSTUVWXYZ"+from, "abcdefghijklmnopqrstuvwxyz"+to)
+}
+
+// fold removes accents and erased values from text, and replaces its letters.
+func (rules *wordRules) fold(text string, letters *strings.Replacer) string {
+	text = strings.Join(strings.FieldsFunc(norm.NFKD.String(text), rules.ignored.has), "")
+	return rules.erased.ReplaceAllString(rules.ligatures.Replace(letters.Replace(text)), " ")
+}
+
+// Words returns the distinct basic words of text in byte order, at their full length. They contain no ASCII punctuation.
 func Words(text string) []string {
 	rules := compileWordRules()
-	text = strings.Join(strings.FieldsFunc(norm.NFKD.String(text), rules.ignored.has), "")
-	text = rules.ligatures.Replace(rules.letters.Replace(text))
-	text = rules.erased.ReplaceAllString(text, " ")
+	text = rules.fold(text, rules.letters)
 	var words []string
 	for run := range strings.FieldsFuncSeq(text, func(r rune) bool { return !rules.word.has(r) }) {
 		words = slices.AppendSeq(words, strings.FieldsFuncSeq(run, rules.emoji.has))

@@ -78,8 +78,9 @@ func (t *Table) searchColumn() (fingerprint, declaration string) {
 		names = append(names, c.quoted())
 		texts = append(texts, "coalesce("+text+", '')")
 	}
+	text := strings.Join(texts, " || '  ' || ") // one space would link the digits of two columns
 	return ", Search(" + strings.Join(names, " ") + ")",
-		", " + control.SearchColumn + " tsvector GENERATED ALWAYS AS (" + wordsSQL(strings.Join(texts, " || ' ' || ")) + ") STORED"
+		", " + control.SearchColumn + " tsvector GENERATED ALWAYS AS (" + wordsSQL(text) + ") STORED"
 }
 
 // wordLimit limits the words that the searched columns of a key or a state have together.

@@ -1,6 +1,7 @@
 package mapping
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -37,7 +38,7 @@ const (
 	Cached
 )
 
-// matches returns the condition that each word of text starts a word of the row.
+// matches returns the condition that the row has the typed text.
 func (s *Search) matches(t *Table, text string) (string, error) {
 	refuse := func(reason, remedy string) (string, error) {
 		return "", &eventstore.InvalidError{Field: searchField, Value: fmt.Sprintf("%d bytes", len(text)), Reason: reason, Remedy: remedy}
@@ -53,21 +54,13 @@ func (s *Search) matches(t *Table, text string) (string, error) {
 	case wire.CheckText(text) != nil:
 		return refuse("is not text", "pass valid UTF-8 without a zero byte")
 	}
-	var prefixes []string
-	words := Words(text)
-	for i, word := range words {
+	for _, word := range Words(text) {
 		if utf8.RuneCountInString(word) > maxWordLength {
 			return refuse("has a word that is too long", fmt.Sprintf("pass at most %d characters of each word", maxWordLength))
 		}
-		if i+1 < len(words) && strings.HasPrefix(words[i+1], word) {
-			continue // the longer word implies it, and has fewer index entries
-		}
-		prefixes = append(prefixes, "'"+word+"':*")
 	}
-	if len(prefixes) == 0 {
-		prefixes = []string{"'.'"} // no row has this word
-	}
-	return "x." + control.SearchColumn + " @@ " + s.Bind(strings.Join(prefixes, " & ")) + "::tsquery", nil
+	query := cmp.Or(typedQuery(text), hasWord(".")) // no row has this word
+	return "x." + control.SearchColumn + " @@ " + s.Bind(string(query)) + "::tsquery", nil
 }
 
 // planText completes the Search of a query with text. after holds the conditions of its cursor.
