@@ -147,6 +147,7 @@ var groups = []group{
 	{"views", viewFigures},
 	{"readside/search", readSideFigures(readside.Sizes.Search)},
 	{"readside/rare", readSideFigures(readside.Sizes.RareWord)},
+	{"readside/marks", ledgerFigures("readside", readside.Marks)},
 	{"readside/position", ledgerFigures("readside", readside.AtPosition)},
 	{"readside/history", readSideFigures(readside.Sizes.History)},
 	{"rebuild/view", withRebuildLog(viewRebuildFigures)},
