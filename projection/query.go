@@ -28,8 +28,9 @@ type Query struct {
 	// Limit is the page size. Default 100, at most 10,000.
 	Limit int
 	// Search is text as a user has typed it. Each of its words must start a word in one of the columns of [View.Search],
-	// whatever their case and accents. Punctuation separates words, and no character is an operator. There is no ranking
-	// or stemming, and text inside a word is not found. Blank text matches every row, and other text without a word
+	// whatever their case and accents. Punctuation inside a word is optional, the parts of an identifier such as INV-26-7
+	// keep their order, and a script without spaces is found from any character on; see docs/guides/search.md. No character
+	// is an operator, and there is no ranking or stemming. Blank text matches every row, and other text without a word
 	// matches none. The limits are 1,000 bytes of UTF-8 without a zero byte, and 500 characters in a word.
 	Search string
 }

@@ -82,7 +82,8 @@ type View[K comparable, S any] struct {
 	Indexes [][]string
 	// Search lists the columns in which [Query.Search] looks for words. Each is stored as text or is a []string, and may
 	// belong to the key. Changing the list needs a new Version. The distinct words of a state are limited to 1,000,000
-	// bytes, and those of a key to 40,000. An event that exceeds a limit fails, as if its fold had.
+	// bytes, and those of a key to 40,000. An event that exceeds a limit fails, as if its fold had. So does one that leaves
+	// long runs of unsorted combining marks in the text. Runs of up to 30 are always accepted.
 	Search []string
 	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
