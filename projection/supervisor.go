@@ -189,7 +189,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 func (s *supervisor) step(ctx context.Context, name string, builds []versions.Build) {
 	switcher := s.switchers[name]
 	if switcher == nil {
-		switcher = &versions.Switcher{Lease: s.cfg.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency}
+		switcher = &versions.Switcher{Lease: s.cfg.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency, Logger: s.cfg.Logger}
 		s.switchers[name] = switcher
 	}
 	s.tasks.Go(ctx, "projection: switching "+name, func() error {

@@ -67,6 +67,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 		}
 	}
 	drained := true
+	var changed int64
 	err = transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, builds []Build) (err error) {
 		active, _ = Find(builds, active.Version)
 		next, _ = Find(builds, next.Version)
@@ -93,12 +94,18 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 			return err
 		}
 		if next.IsShadow() {
+			if changed, err = replaceRows(ctx, tx, active, next); err != nil {
+				return err
+			}
 			return replace(ctx, tx, active, next)
 		}
 		return activate(ctx, tx, builds, active, next)
 	})
 	if err == nil && !drained {
 		return errNotReady
+	}
+	if err == nil {
+		s.logMerge(active, changed)
 	}
 	return err
 }
@@ -190,16 +197,16 @@ SELECT EXISTS (SELECT FROM unnest($2::text[]) t JOIN pg_class c ON c.oid = to_re
 	return Overwrite(ctx, tx, next.Ref)
 }
 
-// replace gives the active version the rows, checkpoints and dead letters of its shadow, and deletes the shadow.
-func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) (err error) {
+// replaceRows gives the active version the rows of its shadow. For a view, it returns how many that changes.
+func replaceRows(ctx context.Context, tx pgx.Tx, active, shadow Build) (changed int64, _ error) {
 	if active.IsView() {
-		err = merge(ctx, tx, active, shadow)
-	} else {
-		err = shadow.ddl(ctx, tx, active.Version, "grants", "swap", "publish")
+		return merge(ctx, tx, active, shadow)
 	}
-	if err != nil {
-		return err
-	}
+	return 0, shadow.ddl(ctx, tx, active.Version, "grants", "swap", "publish")
+}
+
+// replace gives the active version the checkpoints and dead letters of its shadow, and deletes the shadow.
+func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) error {
 	if err := registry.CopyProgress(ctx, tx, shadow.Ref, active.Ref); err != nil {
 		return err
 	}

@@ -125,29 +125,6 @@ func (b Build) dropStorage(ctx context.Context, tx pgx.Tx) (err error) {
 	return err
 }
 
-// merge makes a view's table equal to its shadow, and writes only the rows that differ. Unlike a rename, this blocks no
-// reader and preserves the table's indexes, grants, dependents and older snapshots.
-func merge(ctx context.Context, tx pgx.Tx, live, shadow Build) error {
-	to, from := pgsql.Quote(live.Home, live.Storage()), pgsql.Quote(shadow.Home, shadow.Storage())
-	var columns, keys []string
-	if err := tx.QueryRow(ctx, `
-SELECT array_agg(quote_ident(a.attname)), array_agg(quote_ident(a.attname)) FILTER (WHERE a.attnum = ANY (i.indkey))
-  FROM pg_attribute a JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary
- WHERE a.attrelid = $1::text::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''`, from).Scan(&columns, &keys); err != nil {
-		return err
-	}
-	list := func(alias string, names []string) string { return alias + strings.Join(names, ", "+alias) }
-	sameKey := "(" + list("l.", keys) + ") = (" + list("s.", keys) + ")"
-	// The shadow's table is dropped after the merge. Lock it first, so that a long merge is not wasted on a lock
-	// timeout at the end.
-	_, err := tx.Exec(ctx, fmt.Sprintf(`LOCK TABLE %[2]s;
-DELETE FROM %[1]s l WHERE NOT EXISTS (SELECT FROM %[2]s s WHERE %[3]s);
-UPDATE %[1]s l SET (%[4]s) = ROW(%[6]s) FROM %[2]s s WHERE %[3]s AND ROW(%[5]s)::record *<> ROW(%[6]s)::record;
-INSERT INTO %[1]s (%[4]s) SELECT %[6]s FROM %[2]s s WHERE NOT EXISTS (SELECT FROM %[1]s l WHERE %[3]s)`,
-		to, from, sameKey, list("", columns), list("l.", columns), list("s.", columns)))
-	return err
-}
-
 // ErrTableInUse is returned by [Claim] if replaying the log into the table could count events twice.
 var ErrTableInUse = errors.New("it may hold the rows of another version")
 

@@ -3,6 +3,7 @@ package versions
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -35,6 +36,8 @@ type Switcher struct {
 	Drain func(context.Context, pgx.Tx, Build) (more bool, err error)
 	// Latency extends the time limits of a switch. It may be nil.
 	Latency *pgsql.Latency
+	// Logger reports a rebuild that has changed rows. Nil means [slog.Default].
+	Logger *slog.Logger
 
 	steppedAt, absentSince time.Time
 	watched                watch
