@@ -52,7 +52,9 @@ func ForStore(projections ...Definition) inlining.Projections {
 	if err != nil {
 		panic(err.Error())
 	}
-	return &inlineSet{defined}
+	set := &inlineSet{defined}
+	set.LogTo(nil)
+	return set
 }
 
 // inlineSet implements [inlining.Projections].

@@ -136,7 +136,7 @@ func (r *refoldedRows) Take(n int) viewcheck.Part {
 // plan returns a plan that has the keys and rows, in which every key may be stored. The plan shares the states, and
 // must not fold.
 func (r *refoldedRows) plan() *viewPlan {
-	p := &viewPlan{c: r.c, keys: slices.Collect(maps.Keys(r.sizes))}
+	p := &viewPlan{c: r.c, keys: slices.Collect(maps.Keys(r.sizes)), unread: true}
 	for _, k := range p.keys {
 		state, exists := r.rows[k]
 		p.rows = append(p.rows, row{state: state, stored: true, gone: !exists})

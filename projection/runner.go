@@ -147,6 +147,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	for _, d := range all {
 		if d.merges != nil {
 			d.merges.Logger = cmp.Or(cfg.Logger, slog.Default())
+			d.losses.LogTo(d.merges.Logger)
 		}
 		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
 		switch {

@@ -3,12 +3,15 @@ package projection
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
 // StateOf returns the folds of a [View] whose rows are the states of the aggregates of type t, keyed by their IDs:
@@ -28,8 +31,9 @@ func StateOf[S, E any](t *aggregate.Type[S, E]) []Fold[string, S] {
 // event of the aggregate. Streams of other categories are skipped, even if they have the same event types. The view
 // needs no Events for these folds, and may have further folds.
 //
-// Such a view keeps the nanoseconds of a time column, in a second column with the suffix "$ns". Other values are
-// normalized as in any view. If that changes what later events compute, verifications and audits report the row.
+// Such a view keeps the nanoseconds of a time column, in a second column with the suffix "$ns", and the empty
+// lists and maps that omitempty would drop. Other values are normalized as in any view, and each field that loses a detail
+// is logged once. If that changes what later events compute, verifications and audits report the row.
 func OnAll[R, S, E any](t *aggregate.Type[S, E], fold func(R, Event[E]) R) []Fold[string, R] {
 	return aggregateFolds[R](t, t == nil || fold == nil, false, func(d *decoded, _, state any) {
 		r := state.(*R)
@@ -121,6 +125,16 @@ func (v *untypedView) explainState(err error) error {
 	return fmt.Errorf("%w; StateOf stores the whole state: to leave %s as it is, use projection.OnAll with another row type", err, v.stateType())
 }
 
+// explainValue names the field and the remedy for a view of [StateOf], which has no fold of its own, if column cannot hold
+// its part of state.
+func (v *untypedView) explainValue(err error, column *mapping.Column, state reflect.Value) error {
+	if !v.holdsState() {
+		return err
+	}
+	return fmt.Errorf("projection: column %q cannot hold %s: %w: replace the value in the aggregate's evolve function, "+
+		"or in a fold for projection.OnAll instead of StateOf", column.Name, column.Locate(state), wire.Problem(err))
+}
+
 // categoryFilter selects the events that a view decodes. Another category may use the same type names for other payloads.
 type categoryFilter struct {
 	categories []string // of the folds of aggregates; without any, all events pass
@@ -162,6 +176,16 @@ func (c *compiled) asAggregate() *compiled {
 	return &other
 }
 
+// reportingTo returns a copy of c that notes its losses in w.
+func (c *compiled) reportingTo(w *viewcheck.LossWatch) *compiled {
+	other := *c
+	other.losses = w
+	if c.withTenants != nil {
+		other.withTenants = c.withTenants.reportingTo(w)
+	}
+	return &other
+}
+
 // settle turns the states of an exact replay into the rows that the table should hold.
 func (c *compiled) settle(states map[rowKey]any) {
 	if !c.exact {
@@ -170,7 +194,7 @@ func (c *compiled) settle(states map[rowKey]any) {
 	for key, state := range states {
 		r := row{state: state}
 		// A state that cannot be stored stays as it is, and so differs from its row.
-		if err := r.normalize(c.table.Values); err == nil && c.view.gone != nil && c.view.gone(state) {
+		if err := c.normalize(&r, &wire.Pass{}); err == nil && c.view.gone != nil && c.view.gone(state) {
 			delete(states, key)
 		}
 	}

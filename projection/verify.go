@@ -41,7 +41,7 @@ func (s *supervisor) runCheck(ctx context.Context, b versions.Build, serve func(
 func (c *compiled) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
 	c = c.bound(b, nil)
 	c.table.SkipEqualRows()
-	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint}
+	t := viewcheck.Table{Name: c.table.Quoted, PerTenant: c.table.PerTenant(), Fingerprint: c.table.Fingerprint, KeepsEmpty: c.table.KeepsEmpty()}
 	for _, p := range c.table.Keys {
 		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Type: p.SQL, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
 	}
@@ -164,7 +164,7 @@ func (r *replayedRows) readDifferently(ctx context.Context, tx pgx.Tx, all []row
 	}), nil
 }
 
-func (c *compiled) sameState(a, b any) bool { return c.table.Values.Same(valueAt(a), valueAt(b)) }
+func (c *compiled) sameState(a, b any) bool { return c.table.SameState(valueAt(a), valueAt(b)) }
 
 // Extra calls report for each selected key that is in the table but was not produced by the replay. It also reports
 // keys that cannot be decoded.
@@ -208,6 +208,8 @@ func (c *compiled) subject() viewcheck.Subject {
 		sample := &viewcheck.ViewSample[rowKey, any]{Replay: c.replay, Same: c.sameState}
 		if own := c.asAggregate(); own.exact {
 			sample.ReplayExactly = own.replay
+			sample.Losses = viewcheck.NewLossWatch(c.view.name, c.view.stateType())
+			sample.Replay = c.reportingTo(sample.Losses).replay
 			sample.Settle = own.settle
 		}
 		sample.Text = func(k rowKey) string { return s.Keys.Stored(k.tenant, k.key) }

@@ -48,8 +48,9 @@ import (
 // `db:"state,text"` declares that the stored text is the order for [View.Find].
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
-// nanoseconds, except with [StateOf] and [OnAll]. Only the changed elements of lists and maps are encoded for this. The
-// whole row is encoded once per batch.
+// nanoseconds, except with [StateOf] and [OnAll]. Only the changed elements of lists and maps are encoded for this, and
+// large ones are searched for changes once per batch; docs/reference/types.md has the conditions. The whole row is encoded
+// once per batch.
 //
 // [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next
 // to an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its

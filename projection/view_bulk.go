@@ -19,6 +19,10 @@ const (
 	bulkMemory = 32 << 20
 	// flushRows and flushBytes limit the size of one statement of a flush.
 	flushRows, flushBytes = 10_000, 4 << 20
+	// waitingStep estimates the bytes of a step that waits, without its payload.
+	waitingStep = 600
+	// waitFactor is the ratio of the bytes of waiting events to those of the large rows that they may change.
+	waitFactor = 8
 )
 
 // bulkFold folds many pages in memory and writes each row once. It implements [consumer.Bulk] for one commit, and is
@@ -29,6 +33,10 @@ type bulkFold struct {
 	size   int      // sum of sizes
 	empty  *bool    // whether the table had no rows at the start
 	noCopy bool     // row-level security applies to the role, which rules out COPY
+	// Each call of fold visits its rows whole. Events therefore wait until their number repays that for the large rows of the
+	// last call. Both are estimated bytes.
+	waiting, large int
+	average        int // bytes of a folded row, which a waiting one may reach too
 }
 
 func (c *compiled) newBulk() *bulkFold {
@@ -38,11 +46,11 @@ func (c *compiled) newBulk() *bulkFold {
 // Add folds events into the buffered rows and reports whether the buffer is full.
 func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
 	p := &b.buffer
-	first := len(p.keys)
-	if err := p.setEvents(events); err != nil {
+	first, firstStep := len(p.keys), len(p.steps)
+	if err := p.addEvents(events); err != nil {
 		return false, err
 	}
-	if err := p.checkKeys(ctx); err != nil {
+	if err := p.checkKeys(ctx, p.steps[firstStep:]); err != nil {
 		return false, err
 	}
 	added := len(p.keys) - first
@@ -51,17 +59,34 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 	if err := b.load(ctx, db, b.part(first, len(p.keys))); err != nil {
 		return false, err
 	}
-	if err := p.fold(); err != nil {
-		return false, err
+	b.waiting += waitingStep * max(len(p.steps)-firstStep, len(events))
+	for i := range events {
+		b.waiting += 2 * len(events[i].Data) // encoded and decoded
+	}
+	for i := first; i < len(p.rows) && b.large > 0; i++ {
+		b.waiting += max(b.average, wire.HeapSize(p.stateAt(i)))
+	}
+	limit := bulkMemory / max(p.c.build.Segments, 1)
+	if b.waiting >= min(waitFactor*b.large, limit-b.size) {
+		err = b.fold()
+	}
+	return b.size >= limit, err
+}
+
+// fold applies the waiting events.
+func (b *bulkFold) fold() error {
+	if err := b.buffer.fold(); err != nil {
+		return err
 	}
 	b.endPage()
-	return b.size >= bulkMemory/max(p.c.build.Segments, 1), nil
+	return nil
 }
 
 // endPage measures the rows that a page has changed, and releases its events. The next page sees the rows as if this one
 // had been committed.
 func (b *bulkFold) endPage() {
 	p := &b.buffer
+	b.waiting, b.large = 0, 0
 	rowOverhead := int(3*reflect.TypeFor[rowKey]().Size() + reflect.TypeFor[row]().Size() + p.c.stateSlice.Elem().Size() + 3*reflect.TypeFor[int]().Size())
 	for i := range p.steps {
 		at := p.steps[i].key
@@ -74,8 +99,13 @@ func (b *bulkFold) endPage() {
 		size := rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
 		b.size += size - b.sizes[at]
 		b.sizes[at] = size
+		if size > largeRow {
+			b.large += size
+		}
 	}
+	b.average = b.size / max(len(b.sizes), 1)
 	clear(p.steps)
+	p.steps = p.steps[:0]
 	p.events = nil
 }
 
@@ -83,7 +113,7 @@ func (b *bulkFold) Rows() int { return len(b.sizes) }
 
 // part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
 func (b *bulkFold) part(from, to int) *viewPlan {
-	return &viewPlan{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to]}
+	return &viewPlan{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to], partial: true}
 }
 
 // load reads the stored rows of p, unless the table was empty at the start.
@@ -109,6 +139,9 @@ func (b *bulkFold) load(ctx context.Context, db pgsql.DB, p *viewPlan) (err erro
 // foreign keys and triggers expect.
 func (b *bulkFold) Flush(ctx context.Context, tx pgx.Tx) (err error) {
 	defer consumer.Recover(&err, "projection: encoding a row of view ", b.buffer.c.view.name)
+	if err := b.fold(); err != nil {
+		return err
+	}
 	for from, to := 0, 0; from < len(b.sizes); from = to {
 		for size := 0; to < len(b.sizes) && to-from < flushRows && size < flushBytes; to++ {
 			size += b.sizes[to]

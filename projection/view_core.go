@@ -64,6 +64,7 @@ func (v *untypedView) table() (*mapping.Table, error) {
 	err = v.explainState(err)
 	if err == nil && v.followsAggregate() {
 		err = t.KeepNanoseconds()
+		t.KeepEmpty()
 	}
 	if err == nil {
 		t.Global = v.global
@@ -79,7 +80,7 @@ func (v *untypedView) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.segments, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, panics: new(panicLog),
+		segments: v.segments, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, losses: c.losses, panics: new(panicLog),
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return c.bound(b, background).newBulk()
@@ -97,6 +98,9 @@ type compiled struct {
 	folds  map[reflect.Type][]*untypedFold
 	filter categoryFilter
 	merges *viewcheck.MergeWatch
+	losses *viewcheck.LossWatch // nil unless the view follows an aggregate
+	// onlyAggregates is set if every fold comes from [StateOf] or [OnAll].
+	onlyAggregates bool
 	// exact leaves states unnormalized, and keepsGone ignores Gone; see [compiled.asAggregate].
 	exact, keepsGone bool
 	// keySlice and stateSlice are the types of a slice of [mapping.Key] values, and of a slice of S.
@@ -144,6 +148,8 @@ func (v *untypedView) compile() (*compiled, error) {
 	errs = append(errs, err)
 	if errors.Join(errs...) == nil && v.followsAggregate() {
 		c.filter = newCategoryFilter(v.folds, catalog)
+		c.losses = viewcheck.NewLossWatch(v.name, v.stateType())
+		c.onlyAggregates = len(c.filter.anywhere) == 0
 	}
 	c.table, err = v.table()
 	if err == nil && v.holdsState() {

@@ -32,6 +32,9 @@ type viewPlan struct {
 	args   []any // the keys, encoded as SQL arguments
 	// mapped holds the keys as addressable values. keyAt fills it, so keys must be complete by then.
 	mapped reflect.Value
+	// partial is set if the rows are written together with others, and unread if they are written without a load.
+	partial, unread bool
+	pass            wire.Pass // reused for each step
 }
 
 // step is one call of a fold. key is an index into the plan, and part numbers the parts of a split event.
@@ -44,13 +47,17 @@ type step struct {
 
 // row is the state of one key while a batch is folded.
 type row struct {
-	state     any            // a *S
-	stored    bool           // the table has the row
-	gone      bool           // the row is deleted as of its latest event
-	folded    bool           // an earlier page of a [bulkFold] has changed the state
-	lastEvent int            // 1 + the index of its latest event, or 0
-	steps     int            // folds still to run
-	docs      []wire.DocNode // by column
+	state      any            // a *S
+	stored     bool           // the table has the row
+	gone       bool           // the row is deleted as of its latest event
+	folded     bool           // an earlier page of a [bulkFold] has changed the state
+	thorough   bool           // it takes no shortcut
+	unmeasured uint8          // folds since its size was measured
+	lastEvent  int            // 1 + the index of its latest event, or 0
+	steps      int            // folds still to run
+	docs       []wire.DocNode // by column
+	shortcut   *shortcut      // nil unless it takes one
+	unique     *uniqueValues  // nil unless it was loaded from a table with a unique index
 }
 
 // newRows returns n rows with zero states, which are allocated together.
@@ -71,47 +78,13 @@ func (r *row) existed() bool {
 	return r.stored
 }
 
-// markNormalized records the jsonb documents of a stored row as already normalized.
-func (r *row) markNormalized(columns mapping.Columns) error {
-	state := valueAt(r.state)
-	for i := range columns {
-		if v, ok := columns[i].Field(state); ok && columns[i].IsDocument() {
-			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
-				return columns[i].WrapError(err)
-			}
-		}
-	}
-	return nil
-}
-
-// normalize sets the state to the value that the table would return.
-func (r *row) normalize(columns mapping.Columns) error {
-	state := valueAt(r.state)
-	for i := range columns {
-		if err := columns[i].NormalizeIn(state, r.doc(columns, i)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *row) doc(columns mapping.Columns, i int) *wire.DocNode {
-	if !columns[i].IsDocument() {
-		return nil
-	}
-	if r.docs == nil {
-		r.docs = make([]wire.DocNode, len(columns))
-	}
-	return &r.docs[i]
-}
-
 // Relaxed returns true: a view's commits need not be durable, because its rows can be recomputed from the log.
 func (c *compiled) Relaxed() bool { return true }
 
 func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	p, err := c.plan(events)
 	if err == nil {
-		err = p.checkKeys(ctx)
+		err = p.checkKeys(ctx, p.steps)
 	}
 	if err != nil {
 		return nil, err
@@ -124,7 +97,7 @@ func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) 
 func (c *compiled) plan(events []eventstore.RecordedEvent) (*viewPlan, error) {
 	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // the inline hook knows the store only by its events
 	p := &viewPlan{c: c, keys: make([]rowKey, 0, len(events)), index: keyIndex{sizeHint: len(events)}}
-	if err := p.setEvents(events); err != nil {
+	if err := p.addEvents(events); err != nil {
 		return nil, err
 	}
 	args, bad, err := c.table.Keys.Args(len(p.keys), p.keyAt)
@@ -136,10 +109,15 @@ func (c *compiled) plan(events []eventstore.RecordedEvent) (*viewPlan, error) {
 	return p, nil
 }
 
-// setEvents replaces the plan's steps by those of events, and adds the keys that it lacks.
-func (p *viewPlan) setEvents(events []eventstore.RecordedEvent) (err error) {
-	p.events = events
-	p.steps = slices.Grow(p.steps[:0], len(events))
+// addEvents adds the steps of events, and the keys that the plan lacks.
+func (p *viewPlan) addEvents(events []eventstore.RecordedEvent) (err error) {
+	first := len(p.events)
+	if first == 0 {
+		p.events = slices.Clip(events)
+	} else {
+		p.events = append(p.events, events...)
+	}
+	p.steps = slices.Grow(p.steps, len(events))
 	scratch := p.c.newKeyBuffer()
 	var parts []decoded
 	for i := range events {
@@ -148,6 +126,7 @@ func (p *viewPlan) setEvents(events []eventstore.RecordedEvent) (err error) {
 		}
 		parts, err = p.c.decode(parts[:0], events, i)
 		for n := 0; n < len(parts) && err == nil; n++ {
+			parts[n].index += first
 			err = p.visit(&parts[n], n, &scratch)
 		}
 		if err != nil {
@@ -228,11 +207,20 @@ func (p *viewPlan) Load(b *pgx.Batch) {
 	if len(p.keys) == 0 {
 		return
 	}
-	b.Queue(p.c.table.LoadSQL, p.args...).Query(func(rows pgx.Rows) (err error) {
+	sql, several := p.c.table.LoadSQL, len(p.keys) > 1 || p.partial
+	if several { // they may exchange unique values
+		sql = p.c.table.LoadUniqueSQL
+	}
+	b.Queue(sql, p.args...).Query(func(rows pgx.Rows) (err error) {
 		defer consumer.Recover(&err, "projection: reading a row of view ", p.c.view.name)
 		cells, targets := p.c.table.Values.Cells()
 		var n int64
 		targets = append([]any{&n}, targets...)
+		var indexes *string
+		if several {
+			targets = append(targets, &indexes)
+		}
+		var unique mapping.Columns
 		for rows.Next() {
 			if err := rows.Scan(targets...); err != nil {
 				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.Quoted, err)
@@ -242,6 +230,13 @@ func (p *viewPlan) Load(b *pgx.Batch) {
 			if err := p.c.table.Values.Restore(cells, valueAt(r.state)); err != nil {
 				return fmt.Errorf("projection: read a row of %s: %w", p.c.table.Quoted, err)
 			}
+			if indexes == nil {
+				continue
+			}
+			if unique == nil {
+				unique = p.c.table.UniqueIn(*indexes)
+			}
+			r.unique = uniqueValuesOf(unique, valueAt(r.state))
 		}
 		return p.c.table.ExplainNarrowColumn(rows.Err())
 	})
@@ -288,7 +283,16 @@ func (p *viewPlan) write(b *pgx.Batch, upserts, gone []int) error {
 	if err != nil {
 		return &consumer.EventError{Index: p.rows[upserts[bad]].lastEvent - 1, Err: err}
 	}
-	b.Queue(p.c.table.UpsertSQL, append(args, values...)...).Fn = func(results pgx.BatchResults) error {
+	args = append(args, values...)
+	var upsert *pgx.QueuedQuery
+	if frees := p.updateUniqueValues(upserts); len(upserts) > 1 && (frees || p.unread) {
+		send, write := p.c.table.SwapSQL(p.c.view.ConsumerRef().Store)
+		b.Queue(send, args...)
+		upsert = b.Queue(write)
+	} else {
+		upsert = b.Queue(p.c.table.UpsertSQL, args...)
+	}
+	upsert.Fn = func(results pgx.BatchResults) error {
 		_, err := results.Exec()
 		return p.c.table.ExplainNarrowColumn(err)
 	}
@@ -296,60 +300,6 @@ func (p *viewPlan) write(b *pgx.Batch, upserts, gone []int) error {
 }
 
 func (p *viewPlan) stateAt(i int) reflect.Value { return valueAt(p.rows[i].state) }
-
-// fold runs all steps, event by event. If a stored event decodes to several events, each of them counts separately.
-func (p *viewPlan) fold() error {
-	for _, s := range p.steps {
-		p.rows[s.key].steps++
-	}
-	for from := 0; from < len(p.steps); {
-		to := from + 1
-		for to < len(p.steps) && p.steps[to].index == p.steps[from].index && p.steps[to].part == p.steps[from].part {
-			to++
-		}
-		if err := p.foldEvent(p.steps[from:to]); err != nil {
-			return &consumer.EventError{Index: p.steps[from].index, Err: err}
-		}
-		from = to
-	}
-	return nil
-}
-
-func (p *viewPlan) foldEvent(steps []step) (err error) {
-	defer consumer.Recover(&err, "projection: a fold of view ", p.c.view.name)
-	for i := range steps {
-		s := &steps[i]
-		r := &p.rows[s.key]
-		if r.lastEvent == 0 && r.existed() && !p.c.exact {
-			if err := r.markNormalized(p.c.table.Values); err != nil {
-				return err
-			}
-		}
-		s.fold.apply(&s.decoded, s.given, r.state)
-		r.lastEvent = s.index + 1
-	}
-	// Several rows may now share the memory of the event, which only normalizing separates.
-	normalize := !p.c.exact || slices.ContainsFunc(steps, func(s step) bool { return s.key != steps[0].key })
-	for _, s := range steps {
-		r := &p.rows[s.key]
-		if r.lastEvent != s.index+1 {
-			continue
-		}
-		if normalize {
-			if err := r.normalize(p.c.table.Values); err != nil {
-				return err
-			}
-		}
-		if r.steps--; r.steps == 0 {
-			r.docs = nil
-		}
-		r.gone = p.c.view.gone != nil && !p.c.keepsGone && p.c.view.gone(r.state)
-		if r.gone {
-			valueAt(r.state).SetZero()
-		}
-	}
-	return nil
-}
 
 // lockKeys returns an advisory lock key for each row. A hash collision only causes extra waiting.
 func (p *viewPlan) lockKeys() []int64 {
@@ -361,13 +311,13 @@ func (p *viewPlan) lockKeys() []int64 {
 }
 
 // checkKeys rejects a plan whose rows another segment might also write. The supervisor then merges the segments.
-func (p *viewPlan) checkKeys(ctx context.Context) error {
+func (p *viewPlan) checkKeys(ctx context.Context, steps []step) error {
 	if p.c.build.Segments <= 1 {
 		return nil
 	}
 	var rules versions.KeyRules
 	key := p.c.newKeyBuffer()
-	for _, s := range p.steps {
+	for _, s := range steps {
 		key.own.Set(reflect.ValueOf(p.keys[s.key].key))
 		column, _ := p.c.table.OwnKeys()[0].Field(key.mapped)
 		rules.Add(versions.WithinTenant(&p.events[s.index], p.keys[s.key].tenant), fmt.Sprint(column))

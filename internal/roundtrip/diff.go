@@ -26,6 +26,7 @@ const (
 	valueChanged = "changes when it is encoded and decoded: export the field, give it a unique name in its struct tag (not \"-\"), and check the marshal methods of the enclosing types"
 	zoneLost     = "the time zone is not stored: call UTC, and keep the zone's name in another field"
 	emptyLost    = "nil and empty are stored alike: remove omitempty, or use nil for empty"
+	scaleLost    = "the decimal's scale is not stored: use the Msgpack codec, without omitempty"
 	sharedLost   = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
 )
 
@@ -276,8 +277,7 @@ func (c *comparer) diffStructs(a, b reflect.Value) *loss {
 		}
 		if x, ok := a.Interface().(decimal); ok {
 			y := b.Interface().(decimal)
-			return lossUnless(x.Exponent() == y.Exponent() && x.Coefficient().Cmp(y.Coefficient()) == 0,
-				"the decimal's scale is not stored: use the Msgpack codec, without omitempty")
+			return lossUnless(x.Exponent() == y.Exponent() && x.Coefficient().Cmp(y.Coefficient()) == 0, scaleLost)
 		}
 	}
 	for i := range t.NumField() {

@@ -8,7 +8,10 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-const viewDiffers = "view-differs-from-replay"
+const (
+	viewDiffers   = "view-differs-from-replay"
+	viewReordered = "view-depends-on-order"
+)
 
 // HandlerReadsCurrent is the code of a projection whose rows depend on when its handlers ran.
 const HandlerReadsCurrent = "handler-reads-current"
@@ -23,7 +26,7 @@ type record struct {
 
 // currentBuild returns the present value of [record.Build]. It sends no statement for other findings.
 func currentBuild(ctx context.Context, db pgsql.DB, schema string, f finding.Finding) (string, error) {
-	if f.Code != viewDiffers {
+	if f.Code != viewDiffers && f.Code != viewReordered {
 		return "", nil
 	}
 	builds, err := versions.List(ctx, db, schema, f.Subject)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,8 +51,7 @@ type audit struct {
 	stamp  viewStamp
 	replay *replay // nil unless one is unfinished
 	done   bool    // an expensive replay found no difference
-	// compared and different count the rows of the last finished replay. lossy counts those with Comparison.Lossy.
-	compared, different, lossy int
+	tally          // of the last finished replay
 	// corrections is the result of [countCorrections]. recheck is set if it has changed since a difference was found.
 	corrections int64
 	recheck     bool
@@ -82,6 +82,9 @@ func (a *Audits) Run(ctx context.Context, log Log, subjects []Subject) (found []
 		if state.different > 0 {
 			found = append(found, state.finding(s))
 		}
+		if state.reordered > 0 {
+			found = append(found, state.orderFinding(s))
+		}
 	}
 	return found, err
 }
@@ -98,7 +101,7 @@ func (a *Audits) Rebuilt(ctx context.Context, db pgsql.DB, subjects []Subject) b
 	defer func() { <-a.lock }()
 	return slices.ContainsFunc(subjects, func(s Subject) bool {
 		state := a.audits[s.Ref]
-		if state == nil || state.different == 0 {
+		if state == nil || !state.hasDifference() {
 			return false
 		}
 		_, now, err := readStamp(ctx, db, s)
@@ -167,8 +170,8 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 	}
 	a.replay = nil
 	a.recheck = false
-	a.compared, a.different, a.lossy = r.count()
-	a.done = a.different == 0 && r.read > cheapEvents
+	a.tally = r.count(s)
+	a.done = !a.hasDifference() && r.read > cheapEvents
 	return nil
 }
 
@@ -187,7 +190,7 @@ func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool
 		*a = audit{}
 	case corrections != a.corrections:
 		a.replay = nil
-		a.recheck = a.different > 0
+		a.recheck = a.hasDifference()
 	case now != a.stamp:
 		a.replay = nil
 	}
@@ -203,11 +206,30 @@ func (a *audit) finding(s Subject) finding.Finding {
 			s.Ref, a.different, a.compared),
 		Remedy: "raise its Version, or run `" + safetext.Command("daybook projection rebuild %s", s.Ref.Name) + "` once no older code runs",
 	}
-	if a.lossy == a.different {
+	var causes, remedies []string
+	for _, loss := range a.losses {
+		causes = append(causes, loss.Field+" "+loss.Cause)
+		remedies = append(remedies, loss.Field+": "+loss.Remedy+"; ")
+	}
+	switch {
+	case a.lossy == a.different:
 		f.Cause = fmt.Sprintf("projection %s: %d of %d sampled rows differ from the fold of their aggregate, which depends on something that a row loses "+
-			"between events: a time zone, the scale of a decimal, nil versus empty, or a state that Gone has deleted", s.Ref, a.different, a.compared)
-		f.Remedy = "run `" + safetext.Command("daybook projection verify %s", s.Ref.Name) + "` to find the columns; " +
-			"keep that detail in a field of its own or change Gone, and raise its Version"
+			"between events: %s", s.Ref, a.different, a.compared, cmp.Or(strings.Join(causes, "; "), "the address in a pointer, or the capacity of a slice"))
+		f.Remedy = cmp.Or(strings.Join(remedies, ""), "let the fold depend only on values; ") + "then raise its Version; `" +
+			safetext.Command("daybook projection verify %s", s.Ref.Name) + "` lists the rows and columns"
+	case len(causes) > 0:
+		f.Cause += ", or the fold depends on something that a row loses: " + strings.Join(causes, "; ")
+		f.Remedy += "; for a loss, first change the fold: " + strings.TrimSuffix(strings.Join(remedies, ""), "; ")
 	}
 	return f
+}
+
+// orderFinding is a suspicion, because any order may be right for a row such as "the latest visitor".
+func (a *audit) orderFinding(s Subject) finding.Finding {
+	return finding.Finding{
+		Code: "view-depends-on-order", Subject: s.Ref.Name, Suspicion: true,
+		Cause: fmt.Sprintf("projection %s: %d of %d sampled rows with events of several partition keys would change in a rebuild: "+
+			"the view has applied them in another order than the log's, or a fold has changed", s.Ref, a.reordered, a.unordered),
+		Remedy: "let the fold order the events by their Position, or decide the order in an aggregate; then raise its Version",
+	}
 }

@@ -219,18 +219,35 @@ func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.Rec
 	})
 }
 
-// count compares the rows of a finished replay.
-func (r *replay) count() (compared, different, lossy int) {
+// tally counts the rows of a finished replay.
+type tally struct {
+	// lossy counts the different rows with Comparison.Lossy.
+	compared, different, lossy int
+	losses                     []Loss
+	// unordered counts further rows, which may have received their events out of log order. reordered counts those that differ.
+	unordered, reordered int
+}
+
+func (t tally) hasDifference() bool { return t.different+t.reordered > 0 }
+
+// count compares the rows of a finished replay of s.
+func (r *replay) count(s Subject) (t tally) {
 	for _, c := range r.sample.Compare() {
-		if c.Shared && r.reordered || slices.Contains(r.omitted, c.Key) {
-			continue
-		}
-		if compared++; c.Different {
-			different++
-		}
-		if c.Lossy {
-			lossy++
+		switch {
+		case slices.Contains(r.omitted, c.Key):
+		case !c.Shared || !r.reordered:
+			if t.compared++; c.Different {
+				t.different++
+				t.losses = c.Losses
+			}
+			if c.Lossy {
+				t.lossy++
+			}
+		case s.NewWorker != nil: // which events are late for a window always depends on their order
+			if t.unordered++; c.Different {
+				t.reordered++
+			}
 		}
 	}
-	return compared, different, lossy
+	return t
 }

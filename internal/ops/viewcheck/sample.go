@@ -58,6 +58,8 @@ type Comparison struct {
 	Different bool
 	// Lossy is set if the row differs only from the exact replay of a [ViewSample]. A rebuild would not change it.
 	Lossy bool
+	// Losses lists what the rows of the sample have lost of their aggregates, if this one differs.
+	Losses []Loss
 	// Shared is set if the row may have events of several partition keys, so that its value can depend on their order.
 	Shared bool
 }
@@ -71,6 +73,8 @@ type ViewSample[K comparable, S any] struct {
 	// ReplayExactly, unless nil, is a Replay whose states lose nothing between events. Settle turns them into rows.
 	ReplayExactly func(events []eventstore.RecordedEvent, states map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
 	Settle        func(states map[K]S)
+	// Losses, unless nil, notes what Replay loses.
+	Losses *LossWatch
 	// Same compares two rows.
 	Same func(a, b S) bool
 	// Text returns a key as in Sample.Keys.
@@ -142,7 +146,11 @@ func (s *ViewSample[K, S]) Compare() (all []Comparison) {
 	for _, key := range s.keys {
 		same := s.isStored(key, s.replayed)
 		lossy := same && s.ReplayExactly != nil && !s.isStored(key, s.exact)
-		all = append(all, Comparison{Key: s.Text(key), Different: !same || lossy, Lossy: lossy, Shared: s.origins[key].shared})
+		c := Comparison{Key: s.Text(key), Different: !same || lossy, Lossy: lossy, Shared: s.origins[key].shared}
+		if c.Different && s.Losses != nil {
+			c.Losses = s.Losses.Losses()
+		}
+		all = append(all, c)
 	}
 	return all
 }

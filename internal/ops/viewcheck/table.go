@@ -15,6 +15,8 @@ type Table struct {
 	Keys, Values []Column
 	PerTenant    bool // the first key column is the tenant
 	Fingerprint  string
+	// KeepsEmpty is set if documents have empty lists or maps that an earlier release left out. That is no difference.
+	KeepsEmpty bool
 
 	tenant string // unless empty, sizeSQL and keysSQL select only its rows
 }

@@ -228,7 +228,7 @@ func (c comparison) compareChunk(ctx context.Context, tx pgx.Tx, chunk Chunk) er
 				onlyDocuments = onlyDocuments && column.Document
 			}
 		}
-		if onlyDocuments && c.decodesDocuments {
+		if onlyDocuments && (c.decodesDocuments || c.Table.KeepsEmpty) {
 			doubtful[n-1] = d
 		} else {
 			c.found(d, chunk.Unordered(n-1))

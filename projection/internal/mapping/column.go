@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -169,13 +170,18 @@ func (c *Column) collect(v reflect.Value, into wire.Column) error {
 // NormalizeIn replaces the column's field in v with the value that the table would return. For a jsonb column, doc
 // remembers the field's value from the previous call, so that unchanged parts are skipped.
 func (c *Column) NormalizeIn(v reflect.Value, doc *wire.DocNode) error {
-	if err := c.normalizeField(v, doc); err != nil || c.words == nil {
+	return c.NormalizeWith(v, doc, &wire.Pass{})
+}
+
+// NormalizeWith is [Column.NormalizeIn] as a part of pass.
+func (c *Column) NormalizeWith(v reflect.Value, doc *wire.DocNode, pass *wire.Pass) error {
+	if err := c.normalizeField(v, doc, pass); err != nil || c.words == nil {
 		return err
 	}
 	return c.words.check(v)
 }
 
-func (c *Column) normalizeField(v reflect.Value, doc *wire.DocNode) error {
+func (c *Column) normalizeField(v reflect.Value, doc *wire.DocNode, pass *wire.Pass) error {
 	field, ok := c.Field(v)
 	if !ok {
 		return nil
@@ -187,14 +193,25 @@ func (c *Column) normalizeField(v reflect.Value, doc *wire.DocNode) error {
 		v.Set(wire.Detached(v))
 		field = v.Elem()
 	}
+	known := len(pass.Changes)
 	var err error
 	switch {
 	case c.IsDocument():
-		err = c.NormalizeDocument(doc, field)
+		err = c.NormalizeDocument(doc, field, pass)
 	case c.Normalize != nil:
+		var before reflect.Value
+		if pass.Compares && !isStoredForm(field) {
+			before = roundtrip.Copy(field)
+		}
 		if err = c.Normalize(field); c.Nullable && errors.Is(err, wire.ErrNull) {
 			err = wire.SetNull(v)
 		}
+		if before.IsValid() {
+			pass.Compare(before, field)
+		}
+	}
+	if len(pass.Changes) > known {
+		pass.Prefix(known, c.field)
 	}
 	return c.WrapError(err)
 }

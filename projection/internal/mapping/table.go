@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/rowswap"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -27,6 +28,8 @@ type Table struct {
 	// searched holds the columns of View.Search, and declared is View.Indexes; see [Table.AddSearch].
 	searched Columns
 	declared [][]string
+	// omitting holds Values as they were before [Table.KeepEmpty] changed them, or nil.
+	omitting Columns
 
 	Quoted      string
 	Fingerprint string
@@ -38,6 +41,8 @@ type Table struct {
 	GetSQL      string
 	ScanSQL     string // selects all rows; callers append WHERE and ORDER BY
 	CopySQL     string
+	// LoadUniqueSQL is LoadSQL with one more column, for [Table.UniqueIn].
+	LoadUniqueSQL string
 }
 
 // NewTable maps the key type k and the state type s to the table of one version of a view.
@@ -94,6 +99,7 @@ func (t *Table) At(schema, name string) *Table {
 	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Global: t.Global, tenants: t.tenants, Quoted: pgsql.Quote(schema, name)}
 	other.searched = t.searched
 	other.declared = t.declared
+	other.omitting = t.omitting
 	other.build()
 	return other
 }
@@ -115,7 +121,7 @@ func (t *Table) build() {
 		return strings.Join(out, sep)
 	}
 	quoted := func(_ int, c *Column) string { return c.quoted() }
-	arrays := func(i int, c *Column) string { return fmt.Sprintf("$%d::%s[]", i+1, c.Transport) }
+	arrays := func(i int, c *Column) string { return c.parameter(i) }
 	alias := func(i int, _ *Column) string { return fmt.Sprintf("c%d", i) }
 	sameKey := list(t.Keys, " AND ", func(i int, c *Column) string {
 		return "x." + c.quoted() + " = " + c.KeyCast(fmt.Sprintf("u.c%d", i), t.Quoted)
@@ -149,8 +155,10 @@ func (t *Table) build() {
 		return list(t.Values, "", func(_ int, c *Column) string { return ", " + c.selected(a) })
 	}
 	// LATERAL … LIMIT 1 forces one primary key lookup per key, regardless of the table's statistics.
-	t.LoadSQL = "SELECT u.n" + selected("x") + " FROM unnest(" + list(t.Keys, ", ", arrays) + ") WITH ORDINALITY AS u(" +
+	loaded := " FROM unnest(" + list(t.Keys, ", ", arrays) + ") WITH ORDINALITY AS u(" +
 		list(t.Keys, ", ", alias) + ", n) CROSS JOIN LATERAL (SELECT * FROM " + t.Quoted + " x WHERE " + sameKey + " LIMIT 1) x"
+	t.LoadSQL = "SELECT u.n" + selected("x") + loaded
+	t.LoadUniqueSQL = "SELECT u.n" + selected("x") + ", " + rowswap.IndexesSQL(t.Quoted) + loaded
 
 	t.UpsertSQL = "INSERT INTO " + t.Quoted + " (" + list(both, ", ", quoted) + ") SELECT " +
 		list(both, ", ", func(i int, c *Column) string { return c.Cast(fmt.Sprintf("u.c%d", i)) }) +
@@ -174,6 +182,7 @@ func (t *Table) build() {
 	t.CopySQL = "COPY " + t.Quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 	if t.PerTenant() {
 		t.LoadSQL = tenantsql.Own(t.LoadSQL)
+		t.LoadUniqueSQL = tenantsql.Own(t.LoadUniqueSQL)
 		t.UpsertSQL = tenantsql.Own(t.UpsertSQL)
 		t.RemoveSQL = tenantsql.Own(t.RemoveSQL)
 	}

@@ -26,6 +26,7 @@ type docKey struct {
 	typ         reflect.Type
 	options     string // of the field's json tag
 	addressable bool
+	keepsEmpty  bool // see [Codec.KeepEmpty]
 }
 
 // docPlan describes how to normalize one part of a jsonb value, such as a field or a list element. It is immutable.
@@ -35,6 +36,7 @@ type docPlan struct {
 	syntaxSensitive bool
 	omitEmpty       bool
 	verbatim        bool // a bool, integer or string that JSON does not alter
+	assignable      bool // assignment makes an independent copy
 	split           bool
 	parts           []*docPlan // the plans of a struct's fields, or the plan of the element type
 }
@@ -51,6 +53,7 @@ func (all docPlans) of(key docKey) *docPlan {
 		docKey: key, syntaxSensitive: check.syntaxSensitive, omitEmpty: strings.Contains(key.options, "omitempty"),
 		box: reflect.StructOf([]reflect.StructField{{Name: "V", Type: t, Tag: reflect.StructTag(fmt.Sprintf("json:%q", "v,"+key.options))}}),
 	}
+	p.assignable = roundtrip.CopiedByAssignment(t)
 	all[key] = p
 	const own = roundtrip.WriteJSON | roundtrip.ReadJSON
 	// With omitzero, a named type may have an IsZero method that decides whether it is omitted, so it is not split.
@@ -61,19 +64,19 @@ func (all docPlans) of(key docKey) *docPlan {
 	switch t.Kind() {
 	case reflect.Slice:
 		p.split = t.Elem().Kind() != reflect.Uint8
-		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true, keepsEmpty: key.keepsEmpty})}
 	case reflect.Map:
 		p.split = roundtrip.IsUUID(t.Key()) || isPlainKey(t.Key()) && !roundtrip.Has(t.Key(), own)
-		p.parts = []*docPlan{all.of(docKey{typ: t.Elem()})}
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), keepsEmpty: key.keepsEmpty})}
 	case reflect.Pointer:
-		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
+		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true, keepsEmpty: key.keepsEmpty})}
 		p.split = t.Elem().Kind() == reflect.Struct && p.parts[0].split
 	case reflect.Struct:
 		for f := range roundtrip.JSONFields(t) {
 			if check.lossy != nil || !f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
 				return p // the fields cannot be encoded separately, so the struct is not split
 			}
-			p.parts = append(p.parts, all.of(docKey{f.Type, f.Options, key.addressable}))
+			p.parts = append(p.parts, all.of(docKey{f.Type, f.Options, key.addressable, key.keepsEmpty}))
 		}
 		p.split = slices.ContainsFunc(p.parts, func(f *docPlan) bool { return f.split })
 	}
@@ -95,6 +98,7 @@ type DocNode struct {
 	owned   unsafe.Pointer
 	parts   []*DocNode
 	entries reflect.Value // for a map, the *DocNode of each key
+	skipped bool          // the last pass has left out elements
 }
 
 // IsDocument reports whether the column is jsonb.
@@ -102,29 +106,31 @@ func (w *Codec) IsDocument() bool { return w.document != nil }
 
 // NormalizeDocument replaces the jsonb value v with the value that the table would return. n remembers v from the
 // previous call, so that unchanged parts are skipped.
-func (w *Codec) NormalizeDocument(n *DocNode, v reflect.Value) error {
-	return docWalk{}.normalize(w.document(), n, v)
+func (w *Codec) NormalizeDocument(n *DocNode, v reflect.Value, pass *Pass) error {
+	return docWalk{pass: pass}.normalize(w.document(), n, v)
 }
 
 // AdoptDocument records v in n without changing it. Use it for a jsonb value that needs no normalization, such as one
 // that was read from the table.
 func (w *Codec) AdoptDocument(n *DocNode, v reflect.Value) error {
-	return docWalk{adopt: true}.normalize(w.document(), n, v)
+	return docWalk{pass: &Pass{}, adopt: true}.normalize(w.document(), n, v)
 }
 
 // docWalk is one pass over a document.
 type docWalk struct {
 	adopt bool // the value comes from the table, and is only recorded
+	late  bool // an earlier pass has skipped the value
+	pass  *Pass
 	depth int
 }
 
 func (w docWalk) normalize(p *docPlan, n *DocNode, v reflect.Value) (err error) {
-	if n.watch.Unchanged(v) {
+	if n.watch.Unchanged(v) || w.pass.Copies && p.assignable {
 		return nil
 	}
 	if p.normalizesWhole(v) {
 		if !w.adopt {
-			if err := p.roundTripJSON(v); err != nil {
+			if err := w.roundTripJSON(p, v); err != nil {
 				return err
 			}
 		}
@@ -141,16 +147,18 @@ func (w docWalk) normalize(p *docPlan, n *DocNode, v reflect.Value) (err error) 
 		n.owned = v.UnsafePointer()
 	}
 	switch v.Kind() {
-	case reflect.Slice:
-		err = w.elements(p.parts[0], n, v)
-	case reflect.Map:
-		err = w.entries(p.parts[0], n, v)
+	case reflect.Slice, reflect.Map:
+		err = w.collection(p, n, v)
 	case reflect.Pointer:
 		err = w.normalize(p.parts[0], n.part(0), v.Elem())
 	default:
 		for i := 0; err == nil && i < len(p.parts); i++ {
+			known := len(w.pass.Changes)
 			if err = w.normalize(p.parts[i], n.part(i), v.Field(i)); err != nil && !errors.Is(err, errDocDepth) {
 				err = fmt.Errorf("%s: %w", p.typ.Field(i).Name, err)
+			}
+			if len(w.pass.Changes) > known {
+				w.pass.Prefix(known, "."+p.typ.Field(i).Name)
 			}
 		}
 	}

@@ -16,7 +16,9 @@ import (
 )
 
 // jsonCodec returns the codec that stores a value as a jsonb document.
-func jsonCodec(t reflect.Type, path string) (Codec, error) {
+func jsonCodec(t reflect.Type, path string) (Codec, error) { return newJSONCodec(t, path, false) }
+
+func newJSONCodec(t reflect.Type, path string, keepsEmpty bool) (Codec, error) {
 	c := checkJSON(t, path, false)
 	byAddress := c.needsAddress
 	if byAddress {
@@ -27,21 +29,25 @@ func jsonCodec(t reflect.Type, path string) (Codec, error) {
 	}
 	w := newCodec("text", "jsonb",
 		func(v reflect.Value) (string, error) {
-			data, err := encodeJSON(v, byAddress)
+			data, err := encodeJSON(v, byAddress, keepsEmpty)
 			return string(data), err
 		},
 		func(s string, v reflect.Value) error { return decodeJSON([]byte(s), v, c.syntaxSensitive) })
 	w.Lossy = c.lossy
-	w.document = sync.OnceValue(func() *docPlan { return docPlans{}.of(docKey{typ: t, addressable: byAddress}) })
+	w.document = sync.OnceValue(func() *docPlan { return docPlans{}.of(docKey{typ: t, addressable: byAddress, keepsEmpty: keepsEmpty}) })
 	return w, nil
 }
 
-// encodeJSON marshals v. Marshal methods of v with a pointer receiver are called only if byAddress is set.
-func encodeJSON(v reflect.Value, byAddress bool) ([]byte, error) {
+// encodeJSON marshals v. Marshal methods of v with a pointer receiver are called only if byAddress is set. For keepsEmpty,
+// see [Codec.KeepEmpty].
+func encodeJSON(v reflect.Value, byAddress, keepsEmpty bool) ([]byte, error) {
 	if byAddress {
 		v = v.Addr()
 	}
 	data, err := json.Marshal(v.Interface())
+	if err == nil && keepsEmpty {
+		data, err = addOmitted(v, data)
+	}
 	if err != nil {
 		return nil, &unstorable{err, "replace the value in the fold, or give it a column of its own"}
 	}
@@ -115,21 +121,24 @@ func plainNumber(s string) string {
 }
 
 // roundTripJSON replaces v by the value that a jsonb column would return for it. It fails when data would be lost.
-func (p *docPlan) roundTripJSON(v reflect.Value) error {
+func (w docWalk) roundTripJSON(p *docPlan, v reflect.Value) error {
 	if p.verbatim && (v.Kind() != reflect.String || CheckText(v.String()) == nil) {
 		return nil
 	}
 	box := reflect.New(p.box).Elem()
 	box.Field(0).Set(v)
-	data, err := encodeJSON(box, p.addressable)
+	data, err := encodeJSON(box, p.addressable, p.keepsEmpty)
 	if err != nil {
 		return err
 	}
 	if err := decodeJSON(data, box, p.syntaxSensitive || hasNegativeZero(data)); err != nil {
 		return fmt.Errorf("%s cannot be read back: %w: give it matching marshal and unmarshal methods", p.typ, err)
 	}
-	if err := roundtrip.Lost(v, box.Field(0), roundtrip.ReadJSON); err != nil {
-		return err
+	if compares := w.late || w.pass.Compares; !compares || w.pass.Compare(v, box.Field(0)) {
+		w.pass.Late = w.pass.Late || w.late
+		if err := roundtrip.Lost(v, box.Field(0), roundtrip.ReadJSON); err != nil {
+			return err
+		}
 	}
 	v.Set(box.Field(0))
 	return nil
@@ -159,6 +168,7 @@ type jsonCheck struct {
 	lossy           error // see Codec.Lossy
 	needsAddress    bool  // the value must be passed by pointer for its marshal method to be called
 	syntaxSensitive bool  // the decoded value can depend on spacing, key order or number format
+	omitsEmpty      bool  // it has a list or a map with omitempty
 
 	seen map[docKey]bool
 }
@@ -229,6 +239,7 @@ func isPlainKey(t reflect.Type) bool {
 func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault *error, names map[string]string) {
 	for f := range roundtrip.JSONFields(t) {
 		here := path + "." + f.Name
+		c.omitsEmpty = c.omitsEmpty || omitsEmpty(f)
 		name := f.Key()
 		inner := f.Inlined()
 		inline := inner != nil

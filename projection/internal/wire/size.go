@@ -15,6 +15,9 @@ func (s *sizer) of(v reflect.Value) (n int) {
 	case reflect.String:
 		return v.Len()
 	case reflect.Struct:
+		if v.Type() == timeType { // times share their zones
+			return 0
+		}
 		for i := range v.NumField() {
 			n += s.of(v.Field(i))
 		}

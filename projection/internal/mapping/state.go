@@ -1,0 +1,48 @@
+package mapping
+
+import (
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/daybook-go/daybook/projection/internal/wire"
+)
+
+// KeepEmpty makes the documents of the state keep the empty lists and maps that omitempty would drop.
+func (t *Table) KeepEmpty() {
+	before := slices.Clone(t.Values)
+	for i := range t.Values {
+		// A column that loses fields can hold values that encoding/json does not visit.
+		if c := &t.Values[i]; c.Lossy == nil && c.KeepEmpty(c.typ) {
+			t.omitting = before
+		}
+	}
+}
+
+// KeepsEmpty reports whether [Table.KeepEmpty] has changed a column. An earlier release may then have stored the same state
+// in another form.
+func (t *Table) KeepsEmpty() bool { return t.omitting != nil }
+
+// SameState is [Columns.Same] for two states. It ignores what [Table.KeepEmpty] adds.
+func (t *Table) SameState(a, b reflect.Value) bool {
+	if t.KeepsEmpty() {
+		return t.omitting.Same(a, b)
+	}
+	return t.Values.Same(a, b)
+}
+
+// isStoredForm recognizes the most common fields of an aggregate's state that lose nothing, without copying them.
+func isStoredForm(field reflect.Value) bool {
+	if t, ok := reflect.TypeAssert[time.Time](field); ok {
+		return t.Location() == time.UTC
+	}
+	return field.Type() == reflect.TypeFor[string]()
+}
+
+// Locate names the part of the state v that the column cannot hold, as in "state Order.Lines[].Note".
+func (c *Column) Locate(v reflect.Value) string {
+	if field, ok := c.Field(v); ok && c.IsDocument() {
+		return c.field + wire.Locate(field)
+	}
+	return c.field
+}
