@@ -21,6 +21,7 @@ var children = map[string]func(context.Context, livetest.Worker) error{
 	// Law 2.
 
 	// Law 3.
+	"rebuilt views": viewsChild,
 
 	// Law 4.
 
