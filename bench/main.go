@@ -153,6 +153,7 @@ var groups = []group{
 	{"rebuild/view", withRebuildLog(viewRebuildFigures)},
 	{"rebuild/handler", withRebuildLog(handlerReplayFigures)},
 	{"rebuild/rehearse", withRebuildLog(rehearsalFigures)},
+	{"rebuild/state", stateRebuildFigures},
 	{"rebuild/types", typeRebuildFigures},
 	{"window", windowFigures},
 	{"fanout", fanoutFigures},
