@@ -30,7 +30,7 @@ func readForFold(ctx context.Context, store eventstore.StreamReader, id eventsto
 // foldFields returns the events with only the fields that a fold receives.
 func foldFields(events []eventstore.RecordedEvent) (reduced []eventstore.RecordedEvent) {
 	for _, e := range events {
-		r := eventstore.RecordedEvent{EventData: e.EventData, Stream: e.Stream, Version: e.Version, Position: e.Position}
+		r := eventstore.RecordedEvent{EventData: e.EventData, Stream: e.Stream, Version: e.Version, Position: e.Position, Partition: e.Partition}
 		r.Metadata, r.Flags = eventstore.Metadata{}, 0
 		if e.Version == 1 {
 			r.RecordedAt = e.RecordedAt

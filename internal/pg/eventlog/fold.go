@@ -21,7 +21,7 @@ const FoldColumns = `e.position, e.version, CASE WHEN e.version = 1 THEN e.recor
 const TimedFoldColumns = `e.position, e.version, e.recorded_at` + foldColumnsAfterTime
 
 const foldColumnsAfterTime = `, e.id, nullif(e.schema_version, 1), e.type,
-       nullif(e.content_type, '` + usualContentType + `'), e.data`
+       nullif(e.content_type, '` + usualContentType + `'), e.partition, e.data`
 
 const usualContentType = "application/msgpack"
 
@@ -30,6 +30,7 @@ const (
 	foldSchemaVersion = colID + 1 + iota
 	foldType
 	foldContentType
+	foldPartition
 	foldData
 	FoldColumnCount
 )
@@ -46,6 +47,7 @@ func (d *Decoder) FoldEvent(rows pgx.Rows, e *eventstore.RecordedEvent) (err err
 	if d.binary && raw[colRecordedAt] == nil {
 		e.Position = eventstore.PositionAt(int64(binary.BigEndian.Uint64(raw[colPosition])))
 		e.Version = eventstore.Version(binary.BigEndian.Uint64(raw[colVersion]))
+		e.Partition = int(binary.BigEndian.Uint32(raw[foldPartition]))
 		e.ID, e.SchemaVersion, e.Data = [16]byte(raw[colID]), 1, bytes.Clone(raw[foldData])
 		if raw[foldSchemaVersion] != nil {
 			e.SchemaVersion = int(int32(binary.BigEndian.Uint32(raw[foldSchemaVersion])))
@@ -74,7 +76,7 @@ func scanForFold(rows pgx.Rows, e *eventstore.RecordedEvent) error {
 		schemaVersion     pgtype.Int4
 	)
 	targets := make([]any, len(rows.RawValues()))
-	copy(targets, []any{&position, &version, &at, &id, &schemaVersion, nil, nil, &e.Data})
+	copy(targets, []any{&position, &version, &at, &id, &schemaVersion, nil, nil, &e.Partition, &e.Data})
 	err := rows.Scan(targets...)
 	e.Position, e.Version, e.RecordedAt, e.ID = eventstore.PositionAt(position), eventstore.Version(version), at.Time.UTC(), id.Bytes
 	e.SchemaVersion = cmp.Or(int(schemaVersion.Int32), 1)

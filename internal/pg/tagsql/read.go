@@ -126,7 +126,7 @@ const readSQL = readFromSQL + ` ORDER BY t.position)`
 
 // resumeSQL is readSQL from position $7, with an extra first row unless the tag has the stamp $6.
 const resumeSQL = `
-SELECT NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::uuid, NULL::int, NULL, NULL, NULL::bytea, NULL, NULL::bytea, 'outdated'
+SELECT NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::uuid, NULL::int, NULL, NULL, NULL::int, NULL::bytea, NULL, NULL::bytea, 'outdated'
  WHERE ({schema}.tag_stamp($3, $4) = $6 AND (NOT $5 OR ` + readCommitted + `)) IS NOT TRUE
 UNION ALL (` + readFromSQL + ` AND t.position >= (SELECT $7::bigint) ORDER BY t.position))`
 
@@ -137,7 +137,7 @@ const readCommitted = `current_setting('transaction_isolation') = 'read committe
 // visits the tags of all keys. The planner takes a range with unknown bounds to be narrow, so the key is repeated as a
 // range, and subqueries hide the arguments.
 const readFromSQL = `
-SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
+SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
 UNION ALL
 (SELECT {columns}, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,

@@ -119,10 +119,10 @@ WITH start AS MATERIALIZED (
 	}
 	// The subqueries hide the lengths of the arrays. Otherwise the server would plan the statement for each short list.
 	const folds = `
-SELECT p.position, p.version, p.recorded_at, p.id, p.schema_version, p.type, p.content_type, p.data, u.number
+SELECT p.position, p.version, p.recorded_at, p.id, p.schema_version, p.type, p.content_type, p.partition, p.data, u.number
   FROM unnest((SELECT $1::text[]), (SELECT $2::bigint[]), (SELECT $3::bigint[]), (SELECT $4::bigint[]))
        WITH ORDINALITY u(stream, first, last, most, number)
- CROSS JOIN LATERAL (%s OFFSET 0) p(position, version, recorded_at, id, schema_version, type, content_type, data)`
+ CROSS JOIN LATERAL (%s OFFSET 0) p(position, version, recorded_at, id, schema_version, type, content_type, partition, data)`
 	fold := withHead(eventlog.FoldColumns, pageSQL(cappedColumns(eventlog.FoldColumns, "$2::bigint"), versionsSQL))
 	return Statements{
 		Queries:     newQueries(schema, "", true),
