@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/tokens/wide"
 )
 
 // maxTokenStreams is the maximum number of stream hashes in a mark. A mark with more streams matches any stream.
@@ -14,7 +16,7 @@ const maxTokenStreams = 16
 
 // Token is a consistency token, which lets a client read its own writes. An append or command returns a token, and a
 // query can wait until its read model has processed the events that the token covers. A token holds the store's epoch
-// and a [Mark] for each partition that was written.
+// and a [Mark] for each partition that it covers.
 //
 // A Token is small, immutable and safe for concurrent use. Its text form is opaque, and safe to use in HTTP headers and
 // URLs. The zero Token needs no waiting. Use [Token.Merge] to combine the tokens of several commands.
@@ -28,7 +30,7 @@ type Token struct {
 type Mark struct {
 	Partition int
 	Position  Position
-	// Streams holds the sorted [StreamHash] values of at most 16 written streams. Nil means any stream.
+	// Streams holds the sorted [StreamHash] values of at most 16 streams. Nil means any stream.
 	Streams []uint32
 }
 
@@ -183,6 +185,10 @@ func ParseToken(text string) (Token, error) {
 	}
 	if t.String() != text {
 		return invalid("is damaged")
+	}
+	first := t.marks[0]
+	for partition := range wide.Partitions(first.Streams) {
+		t.marks = insertMark(t.marks, Mark{Partition: partition, Position: first.Position})
 	}
 	return t, nil
 }
