@@ -19,6 +19,9 @@ import (
 // Before its first event, an aggregate does not exist. Erasures and deletions also apply to the past, so a handler must
 // expect [eventstore.ErrStreamDeleted]. p must come from the repository's own store.
 //
+// The events of one command are grouped by stream, and not in the order of their decisions. A handler therefore sees all
+// or none of what its event's command wrote to another stream. The first such load is logged; put the value into the event.
+//
 // The load continues from the state of an earlier such load, a snapshot or an opening event, unless it has [FromEvents].
 // Those earlier states take at most as much memory again as [WithCache] allows, by default 16 MiB.
 //
@@ -187,12 +190,35 @@ func (l pastLoad) foldFrom(ctx context.Context, state loaded, skipAfter int) (lo
 
 // read omits the events after the position. It still finishes the read, at whose end a store reports lost events.
 func (l pastLoad) read(ctx context.Context, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	handled := copies.HandlingOf(ctx)
+	_, warned := l.r.midCommand.Load(handled.Stream.Category)
+	watches := !warned && !handled.Stream.IsZero() && handled.Stream != l.stream
+	read := l.r.readForFold
+	if watches { // only whole events have their time and cause
+		read = l.r.store.ReadStream
+	}
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		for e, err := range l.r.readForFold(ctx, l.stream, within) {
+		for e, err := range read(ctx, l.stream, within) {
+			if watches && err == nil {
+				l.noteNeighbour(ctx, handled, e)
+			}
 			if (err != nil || !e.Position.After(l.position)) && !yield(e, err) {
 				return
 			}
 		}
+	}
+}
+
+// noteNeighbour warns if e is of the same command as the handled event. All events of an append share their time. So do
+// the appends of a shared commit, which their causes tell apart.
+func (l pastLoad) noteNeighbour(ctx context.Context, handled copies.Handling, e eventstore.RecordedEvent) {
+	if !e.RecordedAt.Equal(handled.RecordedAt) || e.Metadata.CausationID != handled.CausationID {
+		return
+	}
+	if _, warned := l.r.midCommand.LoadOrStore(handled.Stream.Category, true); !warned {
+		l.r.logger().WarnContext(ctx, "aggregate: a handler loads AtPosition in the middle of one command's events, which are grouped by stream, "+
+			"so the state may differ from the one that the command decided on",
+			"category", l.stream.Category, "handled", handled.Stream.Category, "position", handled.Position.Ordinal(), "remedy", "carry the value in the event")
 	}
 }
 

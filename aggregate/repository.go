@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"sync"
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -43,6 +44,7 @@ type repository struct {
 
 	wrapped       atomic.Pointer[ability.Set] // what hidden has found
 	translatesIDs atomic.Bool                 // see [command.findTranslatedIDs]
+	midCommand    sync.Map                    // the categories of handled events for which [pastLoad.noteNeighbour] has warned
 }
 
 // Option configures a [Repository]. See [WithSnapshots], [WithCache], [WithObserver], [WithRetry] and [WithoutLanes].

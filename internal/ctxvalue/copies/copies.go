@@ -26,8 +26,10 @@ type Recorder interface {
 
 // Handling describes the event of a handler. It is zero for a callback without an event.
 type Handling struct {
-	Position   eventstore.Position
-	RecordedAt time.Time
+	Position    eventstore.Position
+	RecordedAt  time.Time
+	Stream      eventstore.StreamID
+	CausationID string
 	// Inline is set if the handler runs in the transaction of the event's append.
 	Inline bool
 	// Inbox is set if Position belongs to the log of a publisher.

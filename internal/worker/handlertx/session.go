@@ -71,7 +71,7 @@ func From(ctx context.Context) *Session {
 func (s *Session) Handle(e *eventstore.RecordedEvent, inline bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handling = copies.Handling{Position: e.Position, RecordedAt: e.RecordedAt, Inline: inline}
+	s.handling = copies.Handling{Position: e.Position, RecordedAt: e.RecordedAt, Stream: e.Stream, CausationID: e.Metadata.CausationID, Inline: inline}
 }
 
 // Handling implements [copies.Recorder].
