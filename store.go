@@ -6,6 +6,8 @@ import (
 	"iter"
 	"reflect"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ability"
@@ -86,6 +88,25 @@ func (l lazyStore) chains() *chain.Table {
 		return r.store.Abilities().ChainTable()
 	}
 	return nil
+}
+
+// Epoch returns uuid.Nil before the App is open.
+func (l lazyStore) Epoch() uuid.UUID { return l.app.epoch() }
+
+// Partitions returns 0 before the App is open.
+func (l lazyStore) Partitions() int {
+	if r := l.app.opened.Load(); r != nil {
+		return r.store.Partitions()
+	}
+	return 0
+}
+
+func (l lazyStore) headToken(ctx context.Context) (eventstore.Token, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return eventstore.Token{}, err
+	}
+	return s.HeadToken(ctx)
 }
 
 func (l lazyStore) awaitFinal(ctx context.Context, p eventstore.Position) (reached bool, _ error) {

@@ -6,11 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/replaycheck"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/tagging/verdict"
+	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 // Boundary is a dynamic consistency boundary: a state that is folded from the events with one tag, in any streams. It
@@ -174,16 +177,19 @@ func (b *boundary) readAll(w *Work, store ability.TagReader, q tagging.Query) (s
 		read = new(replaycheck.Read)
 		defer checker.NoteRead(b.replayFold(q.Key), read)
 	}
+	var seen tokens.Builder
 	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
 		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
 			return nil
 		}
 		condition.Seen.Add(e.Position.Ordinal())
+		seen.Add(e.Stream, e.Partition, e.Position.Ordinal())
 		b.notePersonal(e)
 		read.Add(e)
 		state, err = b.fold(state, q.Key, e)
 		return err
 	})
+	w.tagged = append(w.tagged, seen.Token(uuid.Nil).Marks()...)
 	return state, condition, err
 }
 

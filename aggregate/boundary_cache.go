@@ -8,10 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 const (
@@ -164,9 +167,10 @@ func (r *cachedRead) resume(from resumePoint) (state stateBox, _ tagging.Conditi
 type resumedFold struct {
 	state     stateBox
 	condition tagging.Condition
-	next      resumePoint // the state at the last event at or below the head
-	unsaved   bool        // next lacks its copy of state
-	copyErr   error       // why next has no valid state
+	next      resumePoint    // the state at the last event at or below the head
+	seen      tokens.Builder // the events after the cached state
+	unsaved   bool           // next lacks its copy of state
+	copyErr   error          // why next has no valid state
 }
 
 // foldAfter applies the events after from to state, which is a copy of from's. It returns [tagging.ErrOutdated] unless
@@ -184,6 +188,7 @@ func (r *cachedRead) foldAfter(state stateBox, from resumePoint, head int64) (re
 			return nil
 		}
 		f.count(e, head)
+		f.seen.Add(e.Stream, e.Partition, e.Position.Ordinal())
 		r.boundary.notePersonal(e)
 		f.state, err = r.boundary.fold(f.state, r.query.Key, e)
 		return err
@@ -195,6 +200,7 @@ func (r *cachedRead) foldAfter(state stateBox, from resumePoint, head int64) (re
 		return f, tagging.ErrOutdated
 	}
 	f.save()
+	r.work.tagged = append(append(r.work.tagged, from.marks...), f.seen.Token(uuid.Nil).Marks()...)
 	f.next.replayed = int(f.condition.Seen.Count - f.next.prefix.Seen.Count)
 	return f, nil
 }
@@ -217,6 +223,7 @@ func (f *resumedFold) count(e eventstore.RecordedEvent, head int64) {
 func (f *resumedFold) save() {
 	if f.unsaved {
 		f.next.state, f.copyErr = f.next.state.copier.copy(f.state)
+		f.next.marks = f.seen.Token(uuid.Nil, f.next.marks...).Marks()
 		f.unsaved = false
 	}
 }

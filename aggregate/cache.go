@@ -53,7 +53,8 @@ func (r *repository) setUpCache(maxBytes *int, uncopyable error) error {
 type resumePoint struct {
 	state stateCopy
 	stateInfo
-	prefix tagging.Prefix // the events that the state of a boundary covers
+	prefix tagging.Prefix    // the events that the state of a boundary covers
+	marks  []eventstore.Mark // the same events, for a token
 }
 
 // entryOverhead estimates the bytes that a cache entry needs in addition to its state, key and event types. It covers
@@ -64,6 +65,9 @@ func (p resumePoint) size(stream eventstore.StreamID) int {
 	n := entryOverhead + int(unsafe.Sizeof(p)) + p.state.size() + 2*len(stream.ID)
 	for _, name := range p.types {
 		n += int(unsafe.Sizeof(name)) + len(name)
+	}
+	for _, m := range p.marks {
+		n += int(unsafe.Sizeof(m)) + 4*cap(m.Streams)
 	}
 	return n
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -32,6 +33,9 @@ type command struct {
 	key       *commandKey // nil without an idempotency key
 	previous  *member     // the member of an earlier staged command; see executeStaged
 	ahead     *decision   // the decision of the next attempt, if it is already made; see executeInAttempt
+
+	covered *covered.Set       // nil outside the handler of a bus
+	outcome eventstore.Outcome // that of the receipt
 
 	work          *Work                               // the latest unit of work
 	sent          bool                                // the latest attempt sent an append
@@ -103,6 +107,7 @@ func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, err
 }
 
 func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
+	c.outcome = outcome
 	streams := outcome.Streams
 	if outcome.Kind == eventstore.OutcomeRefused {
 		streams = nil // the first refusal reports no versions either

@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 )
@@ -20,6 +21,7 @@ type Result[S any] struct {
 	// Written is the number of events that the command wrote when it was first executed.
 	Written int
 	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
+	// The token of a bus's reply also covers what the command has only read.
 	Token eventstore.Token
 	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
 	Repeated bool
@@ -104,7 +106,9 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 		}
 		return ref.decide(decide)
 	}
+	c.covered, ctx = covered.Take(ctx)
 	receipt, err := c.execute(ctx)
+	c.cover(err)
 	keydetail.NoteCall(ctx, c.effect(receipt, err), err)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)

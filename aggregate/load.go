@@ -14,8 +14,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 // Loaded is the state of an aggregate at a version. The caller owns the state.
@@ -86,6 +88,7 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	if handler := copies.From(ctx); handler != nil && config.readsPresent(handler.Handling()) {
 		handler.NotePresent(r.typ.category)
 	}
+	command, ctx := covered.Take(ctx)
 	ctx, noteLoad := r.traceForHandler(ctx)
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded, error) {
 		switch {
@@ -103,6 +106,10 @@ func (r *repository) loadByID(ctx context.Context, id string, opts []LoadOption)
 	noteLoad(state.version)
 	if err != nil {
 		return stateBox{}, 0, fmt.Errorf("aggregate: load %s: %w", stream, err)
+	}
+	if command != nil {
+		epoch, _ := r.history()
+		command.NoteRead(tokens.Of(epoch, stream, state.partition, state.lastRead))
 	}
 	if checker := r.abilities.ReplayChecker(); checker != nil {
 		checker.NoteAggregate(r.typ.replayFold())
@@ -129,7 +136,8 @@ type stateInfo struct {
 	version eventstore.Version
 	lastID  uuid.UUID // the ID of the event at version
 	// lastRead is the position of the last event that was read from the store, or 0.
-	lastRead int64
+	lastRead  int64
+	partition int // valid if lastRead is set
 	// checkable is set if a group commit has stored the event at version. A command may then leave its check to the append.
 	checkable bool
 	// written is the version after the repository's latest append to the stream, or 0 if that is unknown.
@@ -284,8 +292,8 @@ func (r *repository) replay(ctx context.Context, stream eventstore.StreamID, wit
 	return state, err
 }
 
-// readForFold reads events for foldOne. They may have only their stream, ID, version, position and the fields needed to
-// decode them. The first event of a stream also has RecordedAt.
+// readForFold reads events for foldOne. They may have only their stream, ID, version, position, partition and the
+// fields needed to decode them. The first event of a stream also has RecordedAt.
 func (r *repository) readForFold(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return r.store.ReadStream(prefetch.ForFold(ctx, r.store), stream, within)
 }
@@ -349,7 +357,7 @@ func (r *repository) foldAfter(
 			return false, nil
 		default:
 			found, state.lastID, state.closed = true, recorded.ID, r.typ.closedAt(recorded)
-			state.lastRead = recorded.Position.Ordinal()
+			state.lastRead, state.partition = recorded.Position.Ordinal(), recorded.Partition
 		}
 	}
 	return found, nil
@@ -386,7 +394,7 @@ func (r *repository) foldOne(state *loaded, stream eventstore.StreamID, recorded
 		}
 	}
 	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)
-	state.lastRead = recorded.Position.Ordinal()
+	state.lastRead, state.partition = recorded.Position.Ordinal(), recorded.Partition
 	r.noteFolded(recorded.Data)
 	state.checkable = false
 	state.folded++

@@ -67,6 +67,7 @@ func (w *Work) verify(ctx context.Context, chains *chain.Table) bool {
 			return false
 		}
 		m.base.origin = origin{}
+		m.base.lastRead, m.base.partition = stored.lastRead, stored.partition
 	}
 	return true
 }

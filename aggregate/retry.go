@@ -293,7 +293,8 @@ func (c *command) append(ctx context.Context) (eventstore.Outcome, error) {
 
 func (c *command) appendTo(ctx context.Context, appender ability.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
-	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
+	decidedOn := c.decidedOn()
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Code: decidedOn, Result: c.work.result}
 	if events == 0 { // the outcome records the versions that were read, but the store does not check them
 		writes, outcome.Streams = nil, streams
 	}
@@ -318,7 +319,7 @@ func (c *command) appendTo(ctx context.Context, appender ability.Appender) (even
 		outcome.Token, outcome.RecordedAt = result.Token, result.RecordedAt
 	}
 	if !outcome.Repeated {
-		outcome.Streams, outcome.Result = streams, c.work.result
+		outcome.Streams, outcome.Result, outcome.Code = streams, c.work.result, decidedOn
 	}
 	return outcome, err
 }

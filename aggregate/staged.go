@@ -37,7 +37,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 		option.usage.used.Store(true)
 	}
 	c.work.committed(ctx)
-	receipt, err := c.receipt(eventstore.Outcome{Kind: eventstore.OutcomeDone, Token: result.Token, RecordedAt: result.RecordedAt, Streams: streams})
+	receipt, err := c.receipt(eventstore.Outcome{Kind: eventstore.OutcomeDone, Token: result.Token, RecordedAt: result.RecordedAt, Streams: streams, Code: c.decidedOn()})
 	receipt.Attempts = c.attempts
 	return receipt, err
 }

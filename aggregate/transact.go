@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -54,6 +55,7 @@ func WithObserver(o eventstore.Observer) ObserverOption { return ObserverOption{
 // Receipt describes the outcome of [Transact].
 type Receipt struct {
 	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
+	// The token of a bus's reply also covers what the command has only read.
 	Token eventstore.Token
 	// Versions has the version of every stream that was read or written. It is the version after the append, or the
 	// loaded version if nothing was written.
@@ -131,7 +133,9 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	}
 	c.uses = new(cacheUses)
 	defer c.uses.end()
+	c.covered, ctx = covered.Take(ctx)
 	receipt, err := c.execute(ctx)
+	c.cover(err)
 	keydetail.NoteCall(ctx, c.effect(receipt, err), err)
 	err = c.identifyRefusal(ctx, err)
 	c.observe(receipt, err)

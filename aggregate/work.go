@@ -33,6 +33,7 @@ type Work struct {
 	locked       bool                // the command holds the locks of its streams
 	grouped      bool                // a group commit has stored the events
 	conditions   []tagging.Condition // one for each read of a [Boundary]
+	tagged       []eventstore.Mark   // cover the events of those reads
 	firstUsed    string              // the first ID or tag value that the function asked for
 	// pinned is nil unless the unit of work repeats an earlier command. It has the versions that the command loaded.
 	pinned map[eventstore.StreamID]eventstore.Version

@@ -85,6 +85,7 @@ func (k OutcomeKind) String() string {
 type Outcome struct {
 	Kind OutcomeKind
 	// Code identifies the rule that refused the command, and Text is the refusal's message. Each has at most 8 KiB.
+	// For a success, package aggregate keeps in Code the token of what the command has only read.
 	Code, Text string
 	// Result is the command's return value, encoded by the caller. It has at most 1 MiB.
 	Result      []byte

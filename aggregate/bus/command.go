@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
@@ -81,8 +82,15 @@ type Reply struct {
 	// unless the handler sets them.
 	Stream  eventstore.StreamID
 	Version eventstore.Version
-	// Token is a consistency token. A read that waits for it sees the command's events.
+	// Token is a consistency token. A read that waits for it sees all that a successful command wrote or decided on. The
+	// bus adds every append, load and nested command that had the handler's context, so a handler need not set it. It is
+	// zero if none of them met an event.
+	//
+	// A token belongs to one store: that of the token which the handler returns, or else that of the bus.
 	Token eventstore.Token
+	// Written reports that a successful command stored events, now or in the call that it repeats. The bus sets it. An
+	// [Operation] does not keep it.
+	Written bool
 	// Repeated reports that the command was executed or refused earlier, and that this reply repeats that outcome.
 	Repeated bool
 	// Refused reports that the accompanying error is a business rule's refusal, not a failure. The bus sets it if the
@@ -182,7 +190,7 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
 	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt(), &c.state.declared)
-	ctx = copies.Without(ctx)
+	ctx = covered.With(copies.Without(ctx), &c.state.covered)
 	return context.WithValue(c.withMetadata(ctx), commandKey{}, c)
 }
 

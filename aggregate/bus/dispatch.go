@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
@@ -55,6 +56,8 @@ type dispatchState struct {
 	spent bool
 	// declared has the code of a refusal that is not stored under the key.
 	declared keydetail.Declared
+	// covered has what the handler has written or decided on.
+	covered covered.Set
 	// handled is set once the handler has been called.
 	handled bool
 	// recognized is set if the last run counts as refused only because of the type or the declaration of its error.
@@ -255,6 +258,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	}
 	handlerCtx := handlerContext(ctx, c)
 	state.handled = true
+	defer state.covered.PassTo(covered.From(state.base))
 	saysRefused := false
 	defer func() {
 		state.attempts += max(1, reply.Attempts)
@@ -304,7 +308,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	if err != nil {
 		return state.refuseIfDeclared(handlerCtx, reply, err)
 	}
-	return reply, nil
+	return state.completeToken(handlerCtx, reply), nil
 }
 
 // withRecovery converts a panic in h into an error, so that the outer middleware sees it like any other failure.

@@ -56,7 +56,7 @@ type Operation struct {
 	// unknown.
 	Stream  eventstore.StreamID
 	Version eventstore.Version
-	// Token is a consistency token. A read that waits for it sees the command's events.
+	// Token is a consistency token. A read that waits for it sees all that the command wrote or decided on.
 	Token eventstore.Token
 	// Revision starts at 1 and increases with each change of the operation.
 	Revision int64

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -32,6 +33,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 		s.publish(b)
 		result = b.result
 	})
+	covered.From(ctx).NoteWrite(result.Token, result.Repeated)
 	return result, cmp.Or(lockErr, err)
 }
 

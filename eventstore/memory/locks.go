@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
@@ -141,6 +142,7 @@ func (l *lockedStreams) commit(ctx context.Context) error {
 		return fmt.Errorf("memory: append: %w", err)
 	}
 	l.store.publish(l.batch)
+	covered.From(ctx).NoteWrite(l.batch.result.Token, false)
 	if l.outcome != nil {
 		l.store.outcomes.add(l.outcome)
 	}

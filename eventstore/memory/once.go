@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
@@ -67,6 +68,7 @@ func (s *Store) AppendOnce(
 		s.outcomes.add(record)
 		got = copyOutcome(record.outcome)
 	})
+	covered.From(ctx).NoteWrite(got.Token, got.Repeated)
 	return got, cmp.Or(lockErr, err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
@@ -18,7 +19,7 @@ import (
 func (s *Store) ReadStream(
 	ctx context.Context, id eventstore.StreamID, r eventstore.Range,
 ) iter.Seq2[eventstore.RecordedEvent, error] {
-	return func(yield func(eventstore.RecordedEvent, error) bool) {
+	return covered.Stream(ctx, s.epoch, func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := errors.Join(id.Validate(), r.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return
@@ -43,7 +44,7 @@ func (s *Store) ReadStream(
 				return
 			}
 		}
-	}
+	})
 }
 
 // ReadAll yields the events of the log; see [eventstore.AllReader]. It omits events that are appended after the loop

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
@@ -42,6 +43,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && lacksEventIDs(writes) && ctx.Value(lockedKey{s}) == nil {
 		result, err := s.appendInAttempt(ctx, attempt, writes)
 		keydetail.NoteWrite(ctx, err)
+		covered.From(ctx).NoteWrite(result.Token, result.Repeated)
 		return result, err
 	}
 	return s.append(ctx, nil, writes)
@@ -64,6 +66,7 @@ func (s *Store) append(ctx context.Context, link *chain.Link, writes []eventstor
 			result, err = s.resolveDuplicate(ctx, db, p, err)
 		}
 		keydetail.NoteWrite(ctx, err)
+		covered.From(ctx).NoteWrite(result.Token, result.Repeated)
 	}
 	if !mustDecideAgain(err) {
 		failed = err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -76,7 +77,11 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 	if err := f(context.WithValue(ctx, lockedKey{s}, held), l); err != nil {
 		return l.markRetryable(ctx, err)
 	}
-	return l.commit(ctx)
+	if err := l.commit(ctx); err != nil {
+		return err
+	}
+	l.written.PassTo(covered.From(ctx))
+	return nil
 }
 
 // lockOrder returns the sorted, distinct stream names and their partitions.
@@ -147,7 +152,8 @@ type lockedStreams struct {
 	tx       *TxStore
 	conn     *heldConn
 	claim    *eventstore.Claim
-	appended *plan // nil until an append succeeds
+	appended *plan       // nil until an append succeeds
+	written  covered.Set // counts only after the commit
 }
 
 func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
@@ -166,6 +172,7 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	if err == nil {
 		l.appended = p
 	}
+	l.written.NoteWrite(result.Token, result.Repeated)
 	l.tx.store.observe(start, writes, false, err)
 	return result, err
 }
@@ -182,6 +189,7 @@ func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, 
 	defer span.End(&err)
 	start := time.Now()
 	got, err := l.appendOnce(ctx, claim, outcome, writes)
+	l.written.NoteWrite(got.Token, got.Repeated)
 	l.tx.store.observe(start, writes, got.Repeated, err)
 	return got, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -66,6 +67,7 @@ func (s *Store) appendOnceObserved(ctx context.Context, link *chain.Link, claim 
 	if len(writes) > 0 && got.Kind == eventstore.OutcomeDone {
 		keydetail.NoteWrite(ctx, err)
 	}
+	covered.From(ctx).NoteWrite(got.Token, got.Repeated)
 	if !mustDecideAgain(err) {
 		failed = err
 		s.observe(start, writes, got.Repeated, err)
@@ -171,6 +173,7 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {
 		err = fmt.Errorf("postgres: read outcome: %w", markOutage(err))
 	}
+	covered.From(ctx).NoteRead(o.Token)
 	return o, found, err
 }
 

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
@@ -45,6 +47,12 @@ var (
 // transaction.
 func (*TxStore) BoundToTransaction() {}
 
+// Epoch returns [Store.Epoch].
+func (t *TxStore) Epoch() uuid.UUID { return t.store.epoch }
+
+// Partitions returns [Store.Partitions].
+func (t *TxStore) Partitions() int { return t.store.partitions }
+
 // Append writes into the transaction; see [eventstore.Appender] and [TxStore]. The hooks of the store run too.
 func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.ActiveIn(ctx, t.tx) {
@@ -57,6 +65,7 @@ func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (_ eve
 	if err != nil && t.watch && !errors.Is(err, pgx.ErrTxClosed) && t.tx.Conn().IsClosed() {
 		err = cmp.Or(callertx.Exceeded(t.tx.Conn()), err)
 	}
+	covered.From(ctx).NoteWrite(result.Token, result.Repeated)
 	t.store.observe(start, writes, false, err)
 	return result, err
 }

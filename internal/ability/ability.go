@@ -7,6 +7,8 @@ import (
 	"context"
 	"reflect"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/chain"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -53,6 +55,7 @@ type Set struct {
 	// Daybook's own stores have it.
 	AwaitFinal func(ctx context.Context, p eventstore.Position) (reached bool, err error)
 
+	history  historian // may be nil
 	detours  *detours
 	observer eventstore.Appender // nil unless a wrapper observes Store
 }
@@ -108,6 +111,18 @@ func (s *Set) Tenant(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	return s.Tenants.Value.Tenant(ctx)
+}
+
+// History returns the epoch and the number of partitions of the store, or of one that it embeds. Both are zero if the
+// store does not tell, or is not open yet.
+func (s *Set) History() (epoch uuid.UUID, partitions int) {
+	if s.history == nil {
+		s = findEmbedded(reflect.ValueOf(s.Store), maxWrappers)
+	}
+	if s == nil || s.history == nil {
+		return uuid.Nil, 0
+	}
+	return s.history.Epoch(), s.history.Partitions()
 }
 
 // ChainTable returns nil if commands cannot share commits now.

@@ -3,6 +3,8 @@ package ability
 import (
 	"context"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -35,6 +37,12 @@ type (
 	TransactionBound interface{ BoundToTransaction() }
 )
 
+// historian is a store that says what its tokens consist of.
+type historian interface {
+	Epoch() uuid.UUID
+	Partitions() int
+}
+
 // Complete has the optional methods of the PostgreSQL store, which the store of an App must have too.
 type Complete interface {
 	Describer
@@ -56,6 +64,9 @@ func (s *Set) addMethods(store any) {
 	s.Erasures.offer(store)
 	if counter, ok := store.(ErasureCounter); ok && !s.Erasures.IsOn() {
 		s.Erasures.offer(totalErasures{counter})
+	}
+	if history, ok := store.(historian); ok {
+		s.history = history
 	}
 	if _, ok := store.(TransactionBound); ok {
 		s.InTransaction = true

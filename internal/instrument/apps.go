@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/eventstore"
 )
 
 // App describes an open daybook.App. Calls that are not given an App, such as a token wait, use it to find their
@@ -24,6 +26,9 @@ type App struct {
 	Tally  any
 	// Epoch returns that of the store, or uuid.Nil before the store is open.
 	Epoch func() uuid.UUID
+	// Partitions and HeadToken are those of the store. Partitions returns 0 before the store is open.
+	Partitions func() int
+	HeadToken  func(context.Context) (eventstore.Token, error)
 	// Logger and Accept are those of the App's Config, for the findings of an API on its bus.
 	Logger *slog.Logger
 	Accept []string

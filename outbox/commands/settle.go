@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -14,9 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/tokens"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -170,10 +173,13 @@ func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result)
 func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bool, error) {
 	var kind eventstore.OutcomeKind
 	var code, reason, stream string
-	var version int64
+	var version, end int64
+	var epoch uuid.UUID
+	var partitions int
 	var request, secret []byte
 	tenant := tenancy.Worker(ctx)
-	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), tenancy.Scope(tenant, wire.ScopeOf(c)), wire.KeyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), tenancy.Scope(tenant, wire.ScopeOf(c)), wire.KeyOf(c)).
+		Scan(&kind, &code, &reason, &stream, &version, &request, &secret, &epoch, &partitions, &end)
 	if err == nil && tenant != "" {
 		stream = tenancy.TrimKey(tenant, stream)
 		secret, err = tenantsql.Table{DB: d.db, Schema: d.schema}.Secret(ctx, tenant)
@@ -202,6 +208,7 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 		return result{}, false, nil
 	}
 	res := result{state: bus.OperationDone, stored: true}
+	res.token = tokens.Everywhere(epoch, partitions, end, nil) // only the handler knows what the command has used
 	res.reason = "the command succeeded in another process; its result is omitted because this process cannot run its handler"
 	if id, err := eventstore.ParseStreamID(stream); err == nil {
 		res.stream, res.version = id, eventstore.Version(version)
@@ -212,5 +219,6 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 // outcomeSQL reads by primary key. It returns the stream only if the outcome has exactly one.
 const outcomeSQL = `
 SELECT o.kind, o.code, o.reason, CASE WHEN cardinality(o.streams) = 1 THEN o.streams[1] ELSE '' END,
-       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, (SELECT s.secret FROM {schema}.store s)
-  FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`
+       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, s.secret, s.epoch::text, s.partitions,
+       ` + eventlog.LastEventSQL + `
+  FROM {schema}.outcomes o, {schema}.store s WHERE s.singleton AND o.scope = $1 AND o.key = $2 LIMIT 1`

@@ -76,8 +76,8 @@ func TestChangeTerms(t *testing.T) {
 		t.Errorf("got headers %v, want ETag v5", changed.header)
 	}
 	same := w.send(t, http.MethodPut, path, never, jsonHeader, `If-Match: *`)
-	if same.expect(t, http.StatusOK, nil); same.header.Get("ETag") != `"v5"` || same.header.Get(api.TokenHeader) != "" {
-		t.Errorf("unchanged terms: got headers %v, want ETag v5 and no token", same.header)
+	if same.expect(t, http.StatusOK, nil); same.header.Get("ETag") != `"v5"` || same.header.Get(api.TokenHeader) != changed.header.Get(api.TokenHeader) {
+		t.Errorf("unchanged terms: got headers %v, want ETag v5 and the token of that version", same.header)
 	}
 	w.send(t, http.MethodPut, path, free, jsonHeader, `If-Match: "v5"`).expect(t, http.StatusOK, map[string]any{"neverBelowZero": false})
 	w.send(t, http.MethodPut, "/accounts/nowhere", free, jsonHeader, `If-Match: *`).expect(t, http.StatusPreconditionFailed, nil)

@@ -551,7 +551,7 @@ components:
       required: true
       schema: {type: string, minLength: 8}
     ConsistencyTokenOfChange:
-      description: Send this token with a read to see the write. Absent if nothing was written.
+      description: Send this token with a read to see the terms, even if they were already in force.
       schema: {type: string, minLength: 8}
     ConsistencyLag:
       description: The maximum number of events that the response is missing. Present only if it is stale.

@@ -10,6 +10,16 @@ var differences = []difference{
 		wrongResult: "a wait dropped an answer that another stream recorded just before the start event, so a paid order missed its deadline",
 		prints:      [][]string{{`the account is "settled"`}, {"level=WARN", "giro7", "CountEarlier", "IgnoreEarlier"}},
 	},
+	unchangedTermsHaveAToken(release.Fourth),
+	unchangedTermsHaveAToken(release.Commit),
+}
+
+func unchangedTermsHaveAToken(commit string) difference {
+	return difference{
+		commit: commit, dir: "examples/ledger/api", test: "TestChangeTerms",
+		wrongResult: "a command that decided no events returned no token, so the next read could miss the state that it had confirmed",
+		prints:      [][]string{{"unchanged terms", "Consistency-Token", `Etag:["v5"]`}},
+	}
 }
 
 // corrections does the same for the output that a tutorial shows. Its test must pass with the new text.
