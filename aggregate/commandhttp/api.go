@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -26,6 +27,8 @@ type API struct {
 	waiting chan struct{} // semaphore for the requests that wait for a token or an operation
 	streams streamLimiter
 	ignored ignoredTokens
+	dropped ignoredTokens   // see [request.reportDropped]
+	reached atomic.Int64    // see [API.noteReached]
 	closing context.Context // cancelled by Close
 	cancel  context.CancelFunc
 }
@@ -55,6 +58,7 @@ func New(cfg Config) (*API, error) {
 	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting)}
 	a.closing, a.cancel = context.WithCancel(context.Background())
 	a.ignored = ignoredTokens{logger: logger, routes: map[string]ignoredCount{}}
+	a.dropped = ignoredTokens{routes: map[string]ignoredCount{}}
 	a.streams = streamLimiter{maxTotal: cfg.Streams, maxPerScope: cfg.StreamsEach, byScope: make(map[string]int)}
 	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.serveList)
 	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.serveOne)

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/validation"
 )
@@ -100,7 +101,7 @@ type Endpoint[C any] struct {
 // Command adds a route that sends a command of type C. The pattern is an [http.ServeMux] pattern with a method. Command
 // panics if the pattern is invalid or conflicts with another.
 //
-// The response to a write has a Consistency-Token. Unless the endpoint is [Unversioned], it also has the ETag of the
+// The response has a [TokenHeader]. Unless the endpoint is [Unversioned], it also has the ETag of the
 // changed stream.
 //
 // A request with Prefer: respond-async gets 202 and Location: /operations/{id} as soon as its command is queued. If it
@@ -138,13 +139,23 @@ func (e Endpoint[C]) parseHeaders(req *request) (headers commandHeaders, err err
 	}
 	headers.prefer = parsePreferences(req.r.Header)
 	headers.prefer.lenient = false // a command must not be decided on stale data
-	if headers.consistency, err = req.api.parseConsistency(req.r, headers.prefer); err != nil {
+	if headers.consistency, err = req.api.parseConsistency(req.r, headers.prefer, req.carried.sent); err != nil {
 		return headers, err
 	}
+	headers.consistency.onUnknown = req.reportDropped
 	return headers, checkPath(req.r)
 }
 
 func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
+	req.takeTokens()
+	err := e.execute(req, w)
+	if err != nil { // a client may replace its token after every response
+		req.writeToken(w.Header(), eventstore.Token{})
+	}
+	return err
+}
+
+func (e Endpoint[C]) execute(req *request, w http.ResponseWriter) error {
 	headers, err := e.parseHeaders(req)
 	if err != nil {
 		return err
@@ -175,6 +186,7 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	}
 	ctx, cancel := req.workContext(reads)
 	defer cancel()
+	ctx = covered.With(ctx, &req.carried.done)
 	judge := &clientJudge[C]{api: req.api, endpoint: &e, command: c}
 	var reply bus.Reply
 	err = filled.send(func(mask bus.SendOption) (err error) {
@@ -280,9 +292,7 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 	if tag := ETag(reply.Version); tag != "" && e.IfMatch != Unversioned {
 		h.Set("ETag", tag)
 	}
-	if !reply.Token.IsZero() {
-		h.Set(TokenHeader, reply.Token.String())
-	}
+	req.writeToken(h, reply.Token)
 	if reply.Repeated {
 		h.Set(ReplayedHeader, "true")
 	}
@@ -342,7 +352,8 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	}
 	h.Set("Location", req.api.operationPath(id.String()))
 	h.Set("ETag", revisionETag(op))
-	return WriteJSON(w, http.StatusAccepted, req.api.describeOperation(op))
+	req.writeToken(h, op.Token)
+	return WriteJSON(w, http.StatusAccepted, req.api.describeOperation(req.withNextToken(op)))
 }
 
 // writeOperationResult responds as if the command of a finished operation had run synchronously.

@@ -44,7 +44,8 @@ type Config struct {
 	// the defaults apply: 503 for network errors, and 500 for unknown errors.
 	Explain func(error) *Problem
 
-	// Tokens identifies the store, so that consistency tokens of other stores are rejected. By default all are accepted.
+	// Tokens identifies the store, so that reads reject the consistency tokens of other stores, and commands drop them. By
+	// default all are accepted.
 	Tokens Tokens
 	// Wait waits for a request's Consistency-Token before its command or query runs. By default, each read of a view or
 	// saga that has the request's context waits for the token. A Wait replaces that, and [NoWait] turns it off.

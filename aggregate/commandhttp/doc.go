@@ -33,7 +33,7 @@
 //   - Idempotency-Key makes a command safe to retry. A duplicate gets the first response. See [KeyHeader].
 //   - If-Match: "v7" executes a command only if its stream is at version 7. See [Precondition].
 //   - Prefer: respond-async queues a command and responds with 202 and a URL to poll. See [Command] and [New].
-//   - Consistency-Token is returned by writes. A read that sends it back waits for that write. See [TokenHeader].
+//   - Consistency-Token is returned by commands. A client that sends back the newest reads all its writes. See [TokenHeader].
 //
 // # Guarantees
 //

@@ -280,6 +280,6 @@ func FuzzHeaders(f *testing.F) {
 			t.Errorf("Shorten(%q) = %q, which is too long or has control characters", text, shown)
 		}
 		_, _ = parseExpectedVersions(header("If-None-Match", text), Optional)
-		_, _ = Tokens{}.parse(header(TokenHeader, text), true)
+		_, _ = Tokens{}.parse(header(TokenHeader, text), true, 2)
 	})
 }

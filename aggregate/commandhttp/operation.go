@@ -38,6 +38,7 @@ func (a *API) serveOperation(req *request, w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
+	req.takeTokens()
 	w.Header().Set("Vary", "Accept, Prefer")
 	mediaType, ok := negotiate(r.Header)
 	switch {
@@ -55,9 +56,8 @@ func (a *API) serveOperation(req *request, w http.ResponseWriter) error {
 		op = a.awaitOperation(r.Context(), op, wait)
 	}
 	applied.write(w.Header())
-	if !op.Token.IsZero() {
-		w.Header().Set(TokenHeader, op.Token.String())
-	}
+	req.writeToken(w.Header(), op.Token)
+	op = req.withNextToken(op)
 	return writeConditional(w, match, noneMatch, revisionETag(op), func() error { return WriteJSON(w, http.StatusOK, a.describeOperation(op)) })
 }
 
@@ -251,7 +251,7 @@ func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Opera
 				continue
 			}
 			lastRevision = next.Revision
-			if out.writeEvent(lastRevision, string(next.State), a.describeOperation(next)) != nil || next.Finished() {
+			if out.writeEvent(lastRevision, string(next.State), a.describeOperation(req.withNextToken(next))) != nil || next.Finished() {
 				return nil
 			}
 		}

@@ -61,7 +61,11 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
-	want, err := a.parseConsistency(r, parsePreferences(r.Header))
+	sent, err := req.tokensOfRead()
+	if err != nil {
+		return err
+	}
+	want, err := a.parseConsistency(r, parsePreferences(r.Header), sent)
 	if err != nil {
 		return err
 	}

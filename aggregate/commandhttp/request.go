@@ -57,6 +57,8 @@ func CallerFrom(ctx context.Context) Caller {
 
 // request is an authenticated HTTP request, together with its admission slot.
 type request struct {
+	carried carried
+
 	api    *API
 	r      *http.Request // its context holds the caller
 	caller Caller

@@ -7,28 +7,28 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 const (
-	// TokenHeader carries a consistency token. The response to every write has one. A later request can send one or
-	// more tokens, and then waits until the data reflects those writes. It waits for Prefer: wait=N seconds, or for
-	// Config.Patience, and then gets 503. A read with Prefer: handling=lenient gets the stale data instead.
+	// TokenHeader carries a consistency token. The token in the response to a command covers what that command wrote or
+	// decided on, and the tokens of its request, so a client needs to keep only the newest. It has at most 2,048 characters.
+	//
+	// A request can send several tokens, in separate lines or separated by commas, and then waits until the data reflects
+	// them. It waits for Prefer: wait=N seconds, or for Config.Patience, and then gets 503. A read with Prefer:
+	// handling=lenient gets the stale data instead. A token that is malformed or not in the log fails a read, but no command.
 	TokenHeader = "Consistency-Token"
 	// LagHeader is set on a stale response to the maximum number of missing events, if that is known.
 	LagHeader = "Consistency-Lag"
 
 	// minWait is the timeout of a wait whose request asks for less, such as wait=0.
 	minWait = 50 * time.Millisecond
-	// maxEpochs limits the waits of one request.
-	maxEpochs = 8
 )
 
 // Tokens describes the consistency tokens that a store can issue. The zero value accepts all tokens.
@@ -106,29 +106,37 @@ func (e *SetAsideError) problem() *Problem {
 	return p
 }
 
-// parse merges the Consistency-Token headers into one token for each epoch. Only a request with a tenant can have several
-// epochs, or another one than the store's: the tenant may have moved from another shard, which the wait finds out.
-func (t Tokens) parse(h http.Header, hasTenant bool) (all []eventstore.Token, _ error) {
-	for _, text := range h.Values(TokenHeader) {
-		token, err := eventstore.ParseToken(strings.TrimSpace(text))
+// parse merges the Consistency-Token headers into one token for each of at most maxEpochs epochs. Only a request with a
+// tenant can have another epoch than the store's: the tenant may have moved from another shard, which the wait finds out.
+//
+// It returns the usable tokens, and the problem of the first one that is not.
+func (t Tokens) parse(h http.Header, hasTenant bool, maxEpochs int) (all []eventstore.Token, first error) {
+	for text, token := range tokens.InHeader(h.Values(TokenHeader)) {
 		foreign := t.Epoch != uuid.Nil && token.Epoch() != t.Epoch
-		if err != nil || !t.hasValidPartitions(token) && !(foreign && hasTenant) {
-			return nil, &Problem{
+		if token.IsZero() || !t.hasValidPartitions(token) && !(foreign && hasTenant) {
+			first = cmp.Or[error](first, &Problem{
 				Kind: kindSyntax, Field: TokenHeader, Value: Shorten(text), Detail: "the value is not a valid token",
 				Remedy: "copy the header unchanged from the response to a write",
-			}
+			})
+			continue
 		}
-		switch i := slices.IndexFunc(all, func(other eventstore.Token) bool { return other.Epoch() == token.Epoch() }); {
-		case token.IsZero():
-		case i >= 0:
-			all[i], _ = all[i].Merge(token) // cannot fail within an epoch
-		case !hasTenant && (foreign || len(all) > 0), len(all) == maxEpochs:
-			return nil, otherHistoryProblem()
-		default:
-			all = append(all, token)
+		usable := hasTenant || !foreign
+		if usable {
+			all, usable = tokens.Join(all, token, maxEpochs)
+		}
+		if !usable {
+			first = cmp.Or[error](first, otherHistoryProblem())
 		}
 	}
-	return all, nil
+	return all, first
+}
+
+// tokensOfRead returns the tokens of a query, all of which must be usable.
+func (req *request) tokensOfRead() ([]eventstore.Token, error) {
+	if req.hasTenant() {
+		return req.api.cfg.Tokens.parse(req.r.Header, true, tokens.MaxEpochs)
+	}
+	return req.api.cfg.Tokens.parse(req.r.Header, false, 1)
 }
 
 // hasValidPartitions reports whether the store has every partition that the token names.
@@ -155,16 +163,24 @@ type consistency struct {
 	timeout    time.Duration
 	fromPrefer bool // timeout comes from Prefer: wait
 	lenient    bool
+	// onUnknown is set for a command. It is called for a token that is not in the log, which then fails no wait.
+	onUnknown func()
 }
 
-func (a *API) parseConsistency(r *http.Request, prefer preferences) (consistency, error) {
+// excuse returns the error of a wait, or nil if the request continues without that token.
+func (want consistency) excuse(err error) error {
+	if want.onUnknown == nil || !errors.As(err, new(*eventstore.HistoryError)) {
+		return err
+	}
+	want.onUnknown()
+	return nil
+}
+
+func (a *API) parseConsistency(r *http.Request, prefer preferences, sent []eventstore.Token) (consistency, error) {
 	want := consistency{timeout: a.cfg.Patience, lenient: prefer.lenient}
-	tokens, err := a.cfg.Tokens.parse(r.Header, tenancy.From(r.Context()) != "")
-	if err != nil {
-		return want, err
-	} else if len(tokens) > 0 {
-		want.token = tokens[0]
-		want.others = tokens[1:]
+	if len(sent) > 0 {
+		want.token = sent[0]
+		want.others = sent[1:]
 	}
 	if prefer.hasWait {
 		want.timeout, want.fromPrefer = min(prefer.wait, a.cfg.MaxPatience), true
@@ -224,11 +240,11 @@ func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, app
 	defer release()
 	waitCtx, cancel := withTimeout(limited, max(want.timeout, minWait))
 	defer cancel()
-	err := wait(waitCtx, want.token)
+	err := want.excuse(wait(waitCtx, want.token))
 	for _, token := range want.others {
 		if err == nil {
 			want.token = token
-			err = wait(waitCtx, token)
+			err = want.excuse(wait(waitCtx, token))
 		}
 	}
 	var stale *StaleError

@@ -98,6 +98,13 @@ func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, erro
 	} else if !again {
 		t.req.unmeasured = true
 	}
+	excused := false // the last wait has failed, so the read must not rely on its server
+	wait := read.Wait
+	read.Wait = func(ctx context.Context, token eventstore.Token) error {
+		err := wait(ctx, token)
+		excused = err != nil
+		return err
+	}
 	lag, err := t.wait(ctx, read)
 	if t.ended.Load() {
 		return false, nil
@@ -118,7 +125,7 @@ func (t *tokenReads) Await(ctx context.Context, read readtoken.Read) (bool, erro
 		t.failure = err
 	}
 	// A decision that returns the error must not store it as a refusal.
-	return err == nil && lag == nil && !denied, aggregate.Transient(err)
+	return err == nil && lag == nil && !denied && !excused, aggregate.Transient(err)
 }
 
 // wait is [API.callWait] for one read, with the time that earlier reads have left.

@@ -4,21 +4,16 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/tokens"
 )
 
-const (
-	// tokenTimeout is below the heartbeat, which begins the response.
-	tokenTimeout = 10 * time.Second
-	// maxEpochs limits the waits of one read. A tenant has an epoch for each shard that it has been on.
-	maxEpochs = 8
-)
+// tokenTimeout is below the heartbeat, which begins the response.
+const tokenTimeout = 10 * time.Second
 
 // sentTokens implements [readtoken.Request] for the Consistency-Token headers of a request.
 type sentTokens struct {
@@ -29,17 +24,10 @@ type sentTokens struct {
 // withTokens returns r with a context whose reads wait for its tokens. It reports false if they are invalid.
 func withTokens(r *http.Request, report func(error)) (*http.Request, bool) {
 	var all []eventstore.Token
-	for _, text := range r.Header.Values("Consistency-Token") {
-		token, err := eventstore.ParseToken(strings.TrimSpace(text))
-		i := slices.IndexFunc(all, func(other eventstore.Token) bool { return other.Epoch() == token.Epoch() })
-		switch {
-		case err != nil, i < 0 && len(all) == maxEpochs:
+	for _, token := range tokens.InHeader(r.Header.Values("Consistency-Token")) {
+		var ok bool
+		if all, ok = tokens.Join(all, token, tokens.MaxEpochs); !ok || token.IsZero() {
 			return r, false
-		case token.IsZero():
-		case i >= 0:
-			all[i], _ = all[i].Merge(token) // cannot fail within an epoch
-		default:
-			all = append(all, token)
 		}
 	}
 	if len(all) == 0 {
