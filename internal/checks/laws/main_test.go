@@ -19,6 +19,7 @@ var children = map[string]func(context.Context, livetest.Worker) error{
 	// Law 1.
 
 	// Law 2.
+	"tokens": tokenChild,
 
 	// Law 3.
 	"rebuilt views": viewsChild,
