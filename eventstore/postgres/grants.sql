@@ -14,6 +14,9 @@ DO $$ BEGIN
   IF to_regprocedure('{schema}.import_tenant_part(text, int, jsonb)') IS NOT NULL THEN
     GRANT EXECUTE ON FUNCTION {schema}.import_tenant_part(text, int, jsonb) TO {role};
   END IF;
+  IF to_regprocedure('{schema}.erase_statistics(regclass, text[], boolean)') IS NOT NULL THEN
+    GRANT EXECUTE ON FUNCTION {schema}.erase_statistics(regclass, text[], boolean) TO {role};
+  END IF;
 END $$;
 REVOKE EXECUTE ON PROCEDURE {schema}.add_range(bigint, bigint) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(text, int),

@@ -19,7 +19,7 @@ import (
 var diagnostics = strings.Fields(`pg_stat_activity pg_stat_get_activity pg_blocking_pids pg_prepared_xacts pg_stat_progress_vacuum
 	pg_stat_progress_create_index pg_settings pg_stat_get_wal_senders pg_replication_slots pg_current_wal_lsn pg_last_wal_receive_lsn
 	pg_last_wal_replay_lsn pg_last_xact_replay_timestamp pg_stat_get_bgwriter_stat_reset_time pg_relation_filenode
-	pg_stat_get_live_tuples pg_stat_get_xact_tuples_inserted pg_stat_get_xact_tuples_updated pg_stat_get_xact_tuples_deleted`)
+	pg_stat_get_live_tuples pg_stat_get_last_analyze_time pg_stat_get_xact_tuples_inserted pg_stat_get_xact_tuples_updated pg_stat_get_xact_tuples_deleted`)
 
 func receipts(version int, setup string) projection.Projection {
 	return projection.Projection{Name: "receipts", Version: version, Events: apptest.Events,

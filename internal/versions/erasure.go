@@ -371,7 +371,10 @@ SELECT subject FROM {schema}.projection_erasures e WHERE consumer = $1 AND versi
 			if err := registry.Fence(ctx, tx, b.Ref); err != nil { // a running batch may have read the old values, so it must not commit
 				return err
 			}
-			return erase(tx, b, subject)
+			if err := erase(tx, b, subject); err != nil {
+				return err
+			}
+			return noteCallbackTables(ctx, tx, b, subject)
 		})
 		if failed != nil && !pgsql.IsContention(failed) { // the error may quote personal data, so it is stored but not returned
 			err = errors.Join(fmt.Errorf("OnForget of %s failed: see `daybook erasure list`", b.Ref),

@@ -173,6 +173,8 @@ CREATE TABLE {schema}.erasures (
   scanned_tags       text,  -- a digest of the personal fields at the scan; NULL if an earlier release scanned
   checked_tags       text,  -- scanned_tags, unless an earlier release completed the erasure
   first_completed_at timestamptz,  -- set when an outdated erasure is repeated
+  statistics_due     text[],
+  statistics_kept    text[],
   PRIMARY KEY (subject)
 );
 CREATE INDEX erasures_open ON {schema}.erasures (number) WHERE completed_at IS NULL;
@@ -697,6 +699,7 @@ CREATE TABLE {schema}.projection_versions (
   on_erasure     text NOT NULL DEFAULT ''::text,
   sources        text[] NOT NULL DEFAULT '{}'::text[],  -- the projections that its handlers were seen to read
   writes_outside boolean NOT NULL DEFAULT false,  -- they wrote a table that a rebuild does not replace
+  forgets_in     text[],
   PRIMARY KEY (consumer, version),
   CONSTRAINT projection_versions_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE,
   CONSTRAINT projection_versions_intent_check CHECK (intent = ANY (ARRAY['auto'::text, 'manual'::text, 'requested'::text, 'rejected'::text])),

@@ -5,8 +5,9 @@
 //
 // An erasure destroys the subject's key, which makes its tagged fields unreadable in events, commands, saga state, dead
 // letters and the outbox. It then waits for cached keys to expire and for open transactions to end. Finally it deletes
-// snapshots, redacts stored error texts, and rebuilds the affected projections or calls their OnForget. Erasures that
-// are pending together share one search of their tenant, or of a store without tenants, and one rebuild.
+// snapshots, redacts stored error texts, rebuilds the affected projections or calls their OnForget, and renews the
+// planner's statistics. Erasures that are pending together share one search of their tenant, or of a store without
+// tenants, and one rebuild.
 //
 // A request with a Stream deletes that stream instead; see App.DeleteStream. It closes the stream, waits for the
 // consumers that still need its events, removes the events and their copies, and rebuilds the affected projections.
@@ -177,8 +178,9 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 		if status.outlook == working {
 			progressAt = time.Now()
 		}
-		if status.Complete() { // the steps' commits are visible, but the standbys may lack them
-			return status, e.wrapError(pgsql.AwaitStandbys(ctx, e.pool))
+		if status.Complete() {
+			status, err = e.confirm(ctx, status)
+			return status, e.wrapError(err)
 		}
 		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(progressAt) > stallTimeout {
 			format, name := "erasure: subject %q: %w: %s", r.key()
@@ -190,6 +192,22 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 			return status, errors.Join(fmt.Errorf(format, name, ErrPending, strings.Join(status.Pending, "; ")), err)
 		}
 	}
+}
+
+// confirm renews any statistics that a completed erasure has left, and returns its final status.
+func (e *Erasures) confirm(ctx context.Context, status Status) (Status, error) {
+	changed, err := e.revisit(ctx, completedErasure, status.key())
+	if err != nil {
+		return status, err
+	}
+	if changed {
+		now, err := e.status(ctx, status.key())
+		if err != nil {
+			return status, err
+		}
+		status = now
+	}
+	return status, pgsql.AwaitStandbys(ctx, e.pool) // the steps' commits are visible, but the standbys may lack them
 }
 
 func (e *Erasures) sql(text string) string { return pgsql.Expand(e.sources.Adapt(text), e.schema) }

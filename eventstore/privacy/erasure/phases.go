@@ -71,11 +71,21 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 		polled = workers.Background
 	}
 	worker := New(pool, e.schema)
+	var revisited time.Time
 	advance := func(ctx context.Context) error {
-		var pending bool
-		err := polled.QueryRow(ctx, e.sql("SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL)")).Scan(&pending)
+		var pending, revisit bool
+		err := polled.QueryRow(ctx, e.sql(`
+SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL), $1 AND EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NOT NULL)`),
+			time.Since(revisited) > revisitEvery).Scan(&pending, &revisit)
 		if pending {
 			err = worker.sources.Try(ctx, pool, func() error { return worker.advance(ctx, "") })
+		}
+		if revisit {
+			_, failed := worker.revisit(ctx, completedErasures, "")
+			if failed == nil {
+				revisited = time.Now()
+			}
+			err = cmp.Or(err, failed)
 		}
 		return e.wrapError(err)
 	}
@@ -96,7 +106,12 @@ type step struct {
 // advance runs every step that is ready, for all unfinished erasures together. If awaited is not empty, it ignores the
 // failures of other subjects.
 func (e *Erasures) advance(ctx context.Context, awaited string) error {
-	return cmp.Or(e.runSteps(ctx, awaited), e.rebuildIndexes(ctx, awaited))
+	failed := cmp.Or(e.runSteps(ctx, awaited), e.rebuildIndexes(ctx, awaited))
+	renewed, err := e.renewStatistics(ctx)
+	if renewed && err == nil {
+		err = e.runSteps(ctx, awaited)
+	}
+	return cmp.Or(failed, err)
 }
 
 func (e *Erasures) runSteps(ctx context.Context, awaited string) (failed error) {
@@ -135,16 +150,20 @@ func (e *Erasures) runSteps(ctx context.Context, awaited string) (failed error) 
 	return cmp.Or(failed, e.startRebuilds(ctx, awaited))
 }
 
-// runStep runs a step for the erasures that are ready, unless another process is already running it.
-func (e *Erasures) runStep(ctx context.Context, tx pgx.Tx, a *attempt) error {
+// lockStep reserves the named step for tx, unless another process is already running it.
+func (e *Erasures) lockStep(ctx context.Context, tx pgx.Tx, name string) (locked bool, err error) {
 	// The lock timeout is below the default deadlock timeout, so that in a deadlock the erasure fails instead of a
 	// worker. The idle timeout frees the step if the connection of a caller of Forget goes silent.
-	var locked bool
-	err := tx.QueryRow(ctx, `
+	err = tx.QueryRow(ctx, `
 SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true),
        set_config('idle_in_transaction_session_timeout', '10s', true)`,
-		int32(pgsql.LockKey(e.schema+"\x00"+a.phase))).Scan(&locked, nil, nil)
-	if err != nil || !locked {
+		int32(pgsql.LockKey(e.schema+"\x00"+name))).Scan(&locked, nil, nil)
+	return locked && err == nil, err
+}
+
+// runStep runs a step for the erasures that are ready, unless another process is already running it.
+func (e *Erasures) runStep(ctx context.Context, tx pgx.Tx, a *attempt) error {
+	if locked, err := e.lockStep(ctx, tx, a.phase); !locked {
 		return err
 	}
 	rows, _ := tx.Query(ctx, e.sql(openSQL+`
@@ -219,6 +238,9 @@ func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string
 	if err := e.markDue(ctx, tx, subjects); err != nil {
 		return err
 	}
+	if err := e.unlistTables(ctx, tx, subjects); err != nil {
+		return err
+	}
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'projections'")
 }
 
@@ -238,8 +260,13 @@ func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string
 	if len(streams) > 0 {
 		b.Queue(e.sql("SELECT {schema}.delete_streams($1)"), streams)
 	}
-	b.Queue(tenantsql.Own(e.sql("UPDATE {schema}.erasures e SET "+assignments+" WHERE subject = ANY ($1)")), subjects)
+	b.Queue(e.setSQL(assignments), subjects)
 	return tx.SendBatch(ctx, b).Close()
+}
+
+// setSQL applies SQL assignments to the erasures $1.
+func (e *Erasures) setSQL(assignments string) string {
+	return tenantsql.Own(e.sql("UPDATE {schema}.erasures e SET " + assignments + " WHERE subject = ANY ($1)"))
 }
 
 // startRebuilds rebuilds or empties the marked projections. If awaited is not empty, it ignores the errors of other
@@ -285,71 +312,4 @@ func groupBy(progress []versions.Readers, names func(versions.Readers) []string)
 		}
 	}
 	return subjects
-}
-
-// finishableSQL is false for an erasure e that has nothing to do until its marked projections are clean.
-const finishableSQL = `(NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)
-    OR EXISTS (SELECT FROM {schema}.projection_versions v WHERE ` + versions.SourcesSQL + ` <> '{}' AND v.consumer <> ALL (e.readers)))`
-
-// finish marks the readers whose sources are clean, and completes the erasures that have nothing left to clean.
-func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	progress, err := versions.ListReaders(ctx, tx, e.schema, subjects)
-	if err != nil {
-		return err
-	}
-	for next, subjects := range groupBy(progress, func(r versions.Readers) []string { return r.Next }) {
-		if err := e.markReaders(ctx, tx, subjects, strings.Fields(next)); err != nil {
-			return err
-		}
-	}
-	var clean []string
-	for _, r := range progress {
-		if len(r.Marked)+len(r.Due) == 0 {
-			clean = append(clean, r.Subject)
-		}
-	}
-	if len(clean) == 0 {
-		return nil
-	}
-	ready, err := e.noteIndexes(ctx, tx, clean)
-	if err != nil || len(ready) == 0 {
-		return err
-	}
-	return e.complete(ctx, tx, ready)
-}
-
-func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names []string) error {
-	if err := versions.MarkReaders(ctx, tx, e.schema, subjects, names); err != nil {
-		return err
-	}
-	_, err := tx.Exec(ctx, e.sql("UPDATE {schema}.erasures SET readers = readers || $2::text[] WHERE subject = ANY ($1)"), subjects, names)
-	return err
-}
-
-// complete finishes the erasures. It erases error texts a second time, because errors stored since the first time may
-// quote the old rows of a projection.
-func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	if refreshing, err := e.refreshingViews(ctx, tx); err != nil || len(refreshing) > 0 {
-		return err
-	}
-	if err := versions.MarkUnchecked(ctx, tx, e.schema, subjects); err != nil {
-		return err
-	}
-	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
-	if err == nil && granted {
-		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
-UPDATE {schema}.erasures e SET checked_tags = scanned_tags,
-       outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+` UNION ALL `+notedIndexesSQL+`)
- WHERE subject = ANY ($1)`), subjects)
-	}
-	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {
-		err = e.noteRemaining(ctx, tx, deletions)
-	}
-	if err != nil {
-		return err
-	}
-	if err := e.sweep(ctx, tx, subjects, "copies", "streams", "end"); err != nil {
-		return err
-	}
-	return e.eraseAndSet(ctx, tx, subjects, "phase = 'done', streams = '{}', completed_at = clock_timestamp()")
 }

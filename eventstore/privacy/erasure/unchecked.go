@@ -105,6 +105,9 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	if err := e.addStaleIndexes(ctx, subjects, bySubject); err != nil {
 		return err
 	}
+	if err := e.addKeptStatistics(ctx, subjects, bySubject); err != nil {
+		return err
+	}
 	if err := e.addUncleanedSnapshots(ctx, subjects, bySubject); err != nil {
 		return err
 	}
@@ -153,7 +156,11 @@ func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 	if err := e.check(); err != nil {
 		return nil, e.wrapError(err)
 	}
-	found, err := e.findings(ctx)
+	var found []finding.Finding
+	err := e.sources.Try(ctx, e.pool, func() (err error) {
+		found, err = e.findings(ctx)
+		return err
+	})
 	return found, e.wrapError(err)
 }
 
@@ -183,7 +190,11 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
-	found = slices.Concat(found, snapshots, indexes, callbacks)
+	statistics, err := e.statisticsFindings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found = slices.Concat(found, snapshots, indexes, callbacks, statistics)
 	var c outsideCopy
 	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
 SELECT o.name, o.consumer IS NULL FROM outside o
@@ -254,7 +265,7 @@ func (c outsideCopy) finding() finding.Finding {
 	f := finding.Finding{Code: "erasure-unchecked", Subject: c.Name}
 	if c.IsView {
 		f.Cause = fmt.Sprintf("materialized view %s holds a copy of a read model from before an erasure", c.Name)
-		f.Remedy = "refresh it without CONCURRENTLY, after any materialized view that it selects from"
+		f.Remedy = "refresh it without CONCURRENTLY, after any materialized view that it selects from, and then analyse it"
 	} else {
 		f.Cause = fmt.Sprintf("table %s is in a publication, whose subscribers keep the rows that an erasure has replaced", c.Name)
 		f.Remedy = "at each subscriber, empty the table and copy it again with a new subscription, then accept this finding; " +

@@ -29,7 +29,7 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost ensure_ranges hold_tenants queue_inline raise_cleaned track_inline",
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions queued_commands saga_commands saga_history saga_inputs sagas",
+		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions queued_commands ranges saga_commands saga_history saga_inputs sagas",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails queued_commands redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
@@ -67,7 +67,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/livetest":     {reads: "members segments"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys"},
+	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/ops/rehearsal":        {reads: "stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},

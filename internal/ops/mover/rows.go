@@ -32,7 +32,8 @@ var (
 	ownScopeSQL   = `($1 = '' OR ` + tenantsql.InRangeSQL("$1", "o.scope") + `)`
 
 	erasuresSQL = `
-SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": []}' || jsonb_build_object('outside', ` + versions.ToCarrySQL + `)
+SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": [], "statistics_due": [], "statistics_kept": []}'
+    || jsonb_build_object('outside', ` + versions.ToCarrySQL + `)
   FROM {schema}.erasures e WHERE ` + ownErasureSQL
 	streamsSQL = `
 SELECT 'streams', to_jsonb(s) FROM {schema}.tenant_ranges($1) r,

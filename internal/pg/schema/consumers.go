@@ -63,7 +63,7 @@ var consumerTables = []Table{
 	{
 		Name: "projection_versions", Owner: versionsOwner, Worker: readWrite, Reader: read,
 		Shared:     aboutConsumers,
-		Columns:    Columns{ErrorText: "problem", Label: "consumer role intent home tables claimed types added fields key_rule on_erasure sources"},
+		Columns:    Columns{ErrorText: "problem", Label: "consumer role intent home tables claimed types added fields key_rule on_erasure sources forgets_in"},
 		Treatments: Treatments{Forget: buildProblems, DeleteStream: buildProblems, DeleteTenant: buildProblems},
 	},
 	{

@@ -40,6 +40,10 @@ const (
 	// An older schema makes this question fail, because an erasure must not complete there.
 	EraseAllCopies Right = `has_column_privilege('{schema}.erasures'::text, 'readers', 'UPDATE')
    AND has_function_privilege('{schema}.erase_all_copies(text[])'::text, 'EXECUTE')`
+	// RenewStatistics lets an erasure renew the planner's statistics. Without it, they are left to another role.
+	RenewStatistics Right = `(SELECT has_column_privilege(attrelid, attnum, 'UPDATE') FROM pg_attribute
+  WHERE attrelid = to_regclass('{schema}.erasures') AND attname = 'statistics_due')
+   AND has_function_privilege(to_regprocedure('{schema}.erase_statistics(regclass, text[], boolean)'), 'EXECUTE')`
 
 	// EnableTenants lets an import turn tenants on. An older schema makes the question fail.
 	EnableTenants Right = `has_function_privilege('{schema}.enable_tenants()'::text, 'EXECUTE')`

@@ -24,7 +24,7 @@ func TestRightsFollowTheGrants(t *testing.T) {
 	}
 	granted := []schema.Right{
 		schema.KeepFailedCommands, schema.ReadFailedCommands, schema.RecordActions, schema.RecordSources,
-		schema.MoveErasureMarks, schema.ReadDiscards, schema.TrackReaders, schema.EraseAllCopies, schema.RemoveTenants,
+		schema.MoveErasureMarks, schema.ReadDiscards, schema.TrackReaders, schema.EraseAllCopies, schema.RemoveTenants, schema.RenewStatistics,
 	}
 	check(worker, true, granted...)
 	check(worker, false, schema.EnableTenants)

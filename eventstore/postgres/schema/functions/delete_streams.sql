@@ -10,6 +10,7 @@ CREATE OR REPLACE FUNCTION {schema}.delete_streams(p_streams text[])
 AS $function$
 DECLARE
   targets  CONSTANT text[] := p_streams || ARRAY(SELECT {schema}.target_key(substr(s, strpos(s, '-') + 1)) FROM unnest(p_streams) s);
+  has_tenants CONSTANT boolean := (SELECT s.tenants FROM {schema}.store s);
   stream   text;
   emptied  text[];
   commands text[];
@@ -67,7 +68,7 @@ BEGIN
     finished AS (
       UPDATE {schema}.operations o SET result = '', content_type = '', note = '', reason = {schema}.redacted(o.reason), revision = o.revision + 1
        WHERE (owner IS NULL OR o.scope >= owner || '/' AND o.scope < owner || '0')
-         AND o.finished_at IS NOT NULL AND (o.stream = ANY (p_streams) OR o.id::text IN (SELECT key FROM cleared)
+         AND o.finished_at IS NOT NULL AND ({schema}.operation_stream(o.scope, o.stream, has_tenants) = ANY (p_streams) OR o.id::text IN (SELECT key FROM cleared)
           OR o.stream = '' AND o.state <> 'done' AND o.id IN (
              SELECT c.id FROM {schema}.outbox c WHERE c.data IS NOT NULL AND (owner IS NULL OR c.tenant IN ('', owner)) AND c.topic = 'commands' AND c.key = ANY (targets)
              UNION ALL SELECT q.id FROM {schema}.queued_commands q WHERE q.key = ANY (targets)))

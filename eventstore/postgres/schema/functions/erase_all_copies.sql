@@ -91,7 +91,8 @@ BEGIN
                        AND o.reason NOT IN ('', '[erased]') AND EXISTS (SELECT FROM unnest(o.streams) s WHERE s = ANY (own_streams)));
   own_commands := ARRAY(
     SELECT o.id::text FROM {schema}.operations o
-     WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND ({schema}.has_subject(substr(o.request, 33), needles) OR o.stream = ANY (own_streams)
+     WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND ({schema}.has_subject(substr(o.request, 33), needles)
+        OR {schema}.operation_stream(o.scope, o.stream, has_tenants) = ANY (own_streams)
         OR o.stream = '' AND o.state = 'refused' AND EXISTS (SELECT FROM unnest(refusals) t WHERE strpos(o.reason, t) > 0))
     UNION SELECT c.id::text
       FROM (SELECT o.id, o.key, o.data FROM {schema}.outbox o WHERE o.topic = 'commands' AND o.data IS NOT NULL AND (owner IS NULL OR o.tenant IN ('', owner))
@@ -175,7 +176,8 @@ BEGIN
       OR EXISTS (SELECT FROM unnest(o.streams) s WHERE s = ANY (named_streams)));
   WITH own AS MATERIALIZED (
     SELECT o.id FROM {schema}.operations o
-     WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND ({schema}.has_subject(substr(o.request, 33), needles) OR o.stream = ANY (named_streams))
+     WHERE (owner IS NULL OR o.scope >= lo AND o.scope < hi) AND ({schema}.has_subject(substr(o.request, 33), needles)
+        OR {schema}.operation_stream(o.scope, o.stream, has_tenants) = ANY (named_streams))
     UNION SELECT o.id FROM {schema}.outbox o
      WHERE o.data IS NOT NULL AND (owner IS NULL OR o.tenant IN ('', owner)) AND o.topic = 'commands' AND position(envelope IN o.data) = 1 AND {schema}.has_subject(o.data, needles)
     UNION SELECT q.id FROM {schema}.queued_commands q

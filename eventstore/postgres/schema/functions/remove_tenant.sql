@@ -1,5 +1,6 @@
--- Removes a batch of a tenant's 'copies' or 'streams', and reports whether that part is done. The part 'end' records the
--- result. Streams shrink from their end, so the store is consistent after every batch.
+-- Removes a batch of a tenant's 'copies' or 'streams', and reports whether that part is done. The part 'texts' redacts the
+-- tables that all tenants share, 'state' records the result, and 'end' does both.
+-- Streams shrink from their end, so the store is consistent after every batch.
 CREATE OR REPLACE FUNCTION {schema}.remove_tenant(p_stream text, p_part text)
  RETURNS boolean
  LANGUAGE plpgsql
@@ -89,7 +90,7 @@ BEGIN
     IF FOUND THEN -- a number without a subject makes processes drop cached keys and states
       UPDATE {schema}.keyring r SET erasures = r.erasures + 1;
     END IF;
-  ELSIF p_part = 'end' THEN
+  ELSIF p_part IN ('texts', 'end') THEN
     UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped' OR strpos(reason, mention) > 0;
     UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
     -- A report can quote any row, so an unfinished verification, or repair for another tenant, starts again. A rebuild has no report.
@@ -108,8 +109,10 @@ BEGIN
     UPDATE {schema}.schedule_firings SET error = '[erased]' WHERE tenant = '' AND failures > 0 AND error NOT IN ('', '[erased]');
     UPDATE {schema}.timers SET error = '[erased]' WHERE tenant = '' AND error NOT IN ('', '[erased]');
     DELETE FROM {schema}.findings WHERE strpos(list::text, mention) > 0;
-    UPDATE {schema}.tenants t SET secret = uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()), state = replace(t.state, 'deleting', 'deleted')
-     WHERE t.name = owner;
+    UPDATE {schema}.tenants t SET secret = uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) WHERE t.name = owner;
+  END IF;
+  IF p_part IN ('state', 'end') THEN
+    UPDATE {schema}.tenants t SET state = replace(t.state, 'deleting', 'deleted') WHERE t.name = owner;
   END IF;
 
   -- The tombstone keeps the end of the log from falling. It comes last, because it holds back readers until the commit.
