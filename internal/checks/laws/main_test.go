@@ -27,6 +27,7 @@ var children = map[string]func(context.Context, livetest.Worker) error{
 	// Law 4.
 
 	// Law 5.
+	"erasure": erasureChild,
 }
 
 func TestMain(m *testing.M) {
