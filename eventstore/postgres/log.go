@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 const (
@@ -26,6 +27,8 @@ const (
 	window = 200_000
 	// sparsePage is the initial capacity of a page that may have few events.
 	sparsePage = 256
+	// lastPage is the distance from the safe head within which a consumer's page is likely to reach it.
+	lastPage = 4096
 
 	pollMin = 50 * time.Millisecond
 	pollMax = time.Second
@@ -169,7 +172,7 @@ func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filte
 	p := s.newReadPipeline()
 	var got headReading
 	s.queueHead(p, known, &got)
-	var page eventPage
+	page := eventPage{mayBeLast: logtail.Follows(ctx)}
 	s.queuePage(p, after, after+window, f, limit, 0, &page)
 	more(p, after+window)
 	if err := s.run(ctx, p); err != nil {
@@ -196,7 +199,7 @@ func beyondEndError(after, end int64) error {
 }
 
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
-	page := eventPage{capped: s.density.Small.Has(after)}
+	page := eventPage{capped: s.density.Small.Has(after), mayBeLast: upTo-after <= lastPage && logtail.Follows(ctx)}
 	err := s.readUpTo(ctx, after, upTo, f, limit, more, &page)
 	if err == nil && page.tooLarge {
 		page.capped = false
@@ -263,7 +266,11 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 	}
 	p.add(before, nil, after, upTo)
 	p.add(sql, collect, append(args, bytes)...)
-	p.add(s.sql.requireHistory, nil, after, upTo)
+	if page.mayBeLast {
+		s.queueAfterLastPage(p, after, upTo)
+	} else {
+		p.add(s.sql.requireHistory, nil, after, upTo)
+	}
 }
 
 // beforePageSQL is the first check of [pipeline.addRead], with the settings for a prepared page. The estimate of a
@@ -279,6 +286,8 @@ type eventPage struct {
 
 	capped   bool // the query gives each event an equal share of the byte limit
 	tooLarge bool // an event exceeded that share, so the page must be read again
+
+	mayBeLast bool // it may bring a consumer to the safe head
 }
 
 // largest returns the size of the page's largest event.

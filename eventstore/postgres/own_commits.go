@@ -14,10 +14,13 @@ const maxPassedOn = 8
 // passOn gives the consumers of this process the rows of a commit that directly follow a mark, and wakes all readers.
 // The consumers then need no query. It reports false if it did neither.
 func (s *Store) passOn(m logtail.Mark, events []eventstore.RecordedEvent, messages []logtail.Row) bool {
+	last := m.Through + int64(len(events)+len(messages))
+	if s.breaks.has(m.Through) { // before a consumer can get the events
+		s.breaks.record(last, true)
+	}
 	if !s.tail.Extend(m, events, messages) {
 		return false
 	}
-	last := m.Through + int64(len(events)+len(messages))
 	raise(&s.head.highest, last)
 	raise(&s.head.safe, last)
 	s.head.risen.Broadcast()

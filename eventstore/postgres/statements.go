@@ -21,7 +21,7 @@ type statements struct {
 	safeHead, lastDrawn                                                               string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify                                          string
-	requireHistory, requireMessages, beforePage                                       string
+	requireHistory, requireMessages, beforePage, afterLastPage                        string
 	snapshotLoad, snapshotSave, snapshotSavePersonal, snapshotTrim                    string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
@@ -58,6 +58,7 @@ func newStatements(schema string) statements {
 		pageFiltered:  eventindex.NewFilteredPage(schema, upcast.SelectsSQL),
 		pageManyTypes: eventindex.NewFilteredPage(schema, upcast.SelectsHashedSQL),
 		beforePage:    x(beforePageSQL),
+		afterLastPage: x(afterLastPageSQL),
 		bounds:        new(eventlog.Bounds),
 		imports:       importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}

@@ -151,6 +151,7 @@ type Store struct {
 	partitions   int
 	head         head
 	tail         logtail.Tail
+	breaks       breaks
 	density      eventindex.Density
 	blockerTimer lockwait.BlockerTimer
 	sources      diagnostic.Sources
