@@ -52,6 +52,7 @@ type backlog struct {
 	events  []eventstore.RecordedEvent // the next ones; there is no other up to through
 	through eventstore.Position
 	readAt  time.Time
+	outline outline
 
 	sizer    *sizer
 	notes    crash.Allowance
@@ -188,6 +189,7 @@ func (l *batchLoop) catchUp(more bool) error {
 		l.w.Logger().Info("tenant has caught up", "tenant", key.Tenant, "since", key.Since)
 	} else if len(l.backlogs.byKey) > 2*maxBursts {
 		b.events = nil
+		b.outline = outline{lastCut: b.outline.lastCut}
 	}
 	return err
 }
@@ -199,6 +201,14 @@ func (l *batchLoop) applySlice(key parking.BlockedKey, b *backlog) error {
 		return err
 	}
 	n := min(len(b.events), size)
+	var whole *outline
+	if n > 0 && l.keepsWhole() {
+		whole = &b.outline
+		var err error
+		if n, err = l.completeSlice(key, b, n); err != nil {
+			return err
+		}
+	}
 	if i := slices.IndexFunc(b.events[:n], l.waitsInCeiling); i >= 0 {
 		n = i
 	}
@@ -210,7 +220,7 @@ func (l *batchLoop) applySlice(key parking.BlockedKey, b *backlog) error {
 		b.pollAt = backoff.NextTick(time.Now(), backlogPoll)
 		return nil
 	}
-	batch := Batch{Events: b.events[:n], backlog: &backlogSlice{key, through}}
+	batch := Batch{Events: b.events[:n], backlog: &backlogSlice{key, through}, outline: whole}
 	b.events = b.events[n:]
 	if n == 0 {
 		c := l.Blocked.Change()
@@ -263,13 +273,38 @@ func (l *batchLoop) readBacklog(key parking.BlockedKey, b *backlog, size int) er
 		b.through = before(key.First)
 		b.readAt = began
 	}
+	patience := min(b.sizer.overhead.fixed, pageLifetime)
+	return l.readBacklogWhile(key, b, func() bool {
+		first := needsPage
+		needsPage = false
+		return first || !pagesize.Full(b.events, size) && time.Since(began) < patience
+	})
+}
+
+// completeSlice extends a slice of n events to the end of its last append, and returns its new size.
+func (l *batchLoop) completeSlice(key parking.BlockedKey, b *backlog, n int) (int, error) {
+	end := b.events[n-1].Position.Ordinal()
+	for end < min(key.Last.Ordinal(), l.Applied().Floor().Ordinal()) { // an extent may have grown since the outline was read
+		e, splits, err := l.extentAt(&b.outline, b.events[0].Position.Ordinal(), end)
+		if err != nil {
+			return 0, err
+		}
+		if !splits {
+			break
+		}
+		end = e.Last
+	}
+	err := l.readBacklogWhile(key, b, func() bool { return b.through.Ordinal() < end })
+	return countThrough(b.events, end), err
+}
+
+// readBacklogWhile reads pages until the backlog ends or more reports false.
+func (l *batchLoop) readBacklogWhile(key parking.BlockedKey, b *backlog, more func() bool) error {
 	end := key.Last
 	if floor := l.Applied().Floor(); floor.Before(end) {
 		end = floor
 	}
-	patience := min(b.sizer.overhead.fixed, pageLifetime)
-	for needsPage || b.through.Before(end) && !pagesize.Full(b.events, size) && time.Since(began) < patience {
-		needsPage = false
+	for b.through.Before(end) && more() {
 		page, err := UpTo(l.w.source, end).ReadPage(l.work, b.through, withByteLimit(l.filter), l.Config.BatchSize)
 		if err != nil {
 			return l.sourceError(err)

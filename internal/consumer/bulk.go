@@ -17,7 +17,7 @@ import (
 // Bulk folds many batches in memory and writes the result in one transaction. It is not reused. After any error, its
 // events are read again and passed to the [Applier].
 type Bulk interface {
-	// Add folds events. db is not a transaction. If full is true, Flush is called next.
+	// Add folds events. db is not a transaction. If full is true, only the rest of an append follows before Flush.
 	Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error)
 	// Rows returns the number of rows that Flush would write, or 0 if that is unknown.
 	Rows() int
@@ -45,7 +45,7 @@ type bulksKey struct{}
 func (l *batchLoop) applyInBulk(batch Batch) error {
 	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 ||
 		!l.reached.Covers(l.w.bulkFailed) || !l.recovery.exempt {
-		return l.applyPaced(batch)
+		return l.applyWhole(batch)
 	}
 	running := lease.Shared[atomic.Int64](l.Pool, bulksKey{})
 	var bulk Bulk
@@ -59,7 +59,7 @@ func (l *batchLoop) applyInBulk(batch Batch) error {
 	}
 	if !ok {
 		running.Add(-1)
-		return l.applyPaced(batch)
+		return l.applyWhole(batch)
 	}
 	defer running.Add(-1)
 	defer end()
@@ -86,23 +86,52 @@ func (l *batchLoop) applyInBulk(batch Batch) error {
 	return l.open()
 }
 
-// fill adds batches until bulk is full or the feed has no more. It returns the progress they lead to and their event count.
+// fill adds batches until bulk is full or the feed has no more, and then up to the end of an open append. It returns the
+// progress they lead to and their event count.
 func (l *batchLoop) fill(bulk Bulk, batch Batch) (to Progress, n int, err error) {
 	began := time.Now()
-	for to = l.reached; err == nil; batch, err = l.next(time.Now()) {
-		events, full := batch.Events, false
-		to, n = batch.progressAfter(to, l.Partitions, len(events)), n+len(events)
-		if len(events) > 0 {
-			r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { full, r.err = bulk.Add(ctx, l.Pool.Work, events) })
-			if err := cmp.Or(err, r.err); err != nil {
-				return to, n, err
-			}
+	first := batch.Events[0].Position
+	to = l.reached
+	add := func(batch Batch) (bool, error) {
+		to = batch.progressAfter(to, l.Partitions, len(batch.Events))
+		n += len(batch.Events)
+		return l.addToBulk(bulk, batch.Events)
+	}
+	for ; err == nil; batch, err = l.next(time.Now()) {
+		full, err := add(batch)
+		if err != nil {
+			return to, n, err
 		}
 		if full || !batch.More || l.w.rate() > 0 || time.Since(began) > bulkDuration(l.lastFlush, bulk.Rows()) {
 			break
 		}
 	}
+	if err != nil || !l.keepsWhole() {
+		return to, n, err
+	}
+	extent, open, err := l.openAt(first, batch.Floor)
+	for open && err == nil {
+		if batch, err = l.next(time.Time{}); err == nil {
+			batch, err = l.withoutOpen(batch)
+		}
+		if err == nil {
+			_, err = add(batch)
+		}
+		open = batch.Floor.Ordinal() < extent.Last && !betweenAppends(l.w.source, batch.Floor)
+	}
 	return to, n, err
+}
+
+func (l *batchLoop) addToBulk(bulk Bulk, events []eventstore.RecordedEvent) (bool, error) {
+	if len(events) == 0 {
+		return false, nil
+	}
+	var full bool
+	r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { full, r.err = bulk.Add(ctx, l.Pool.Work, events) })
+	if err := cmp.Or(err, r.err); err != nil {
+		return false, err
+	}
+	return full, nil
 }
 
 // flush is the [Applier] and [Plan] that write a [Bulk].

@@ -17,6 +17,7 @@ const notedBatches = 3
 // due at any time.
 type recovery struct {
 	exempt    bool // the current batch or slice needs no notes
+	repeats   bool // the last batch needed notes, but has left all its events to the next
 	batches   crash.Allowance
 	newest    map[int]eventstore.Position // by partition, of the messages that a broker has delivered
 	bulkKills bool                        // processes keep dying in a Bulk, so any batch may have the cause
@@ -28,6 +29,10 @@ func (l *batchLoop) mayHaveKilled(batch Batch) bool {
 		return false
 	}
 	r := &l.recovery
+	if r.repeats {
+		r.repeats = false
+		return true
+	}
 	_, fromBroker := l.w.source.(Stream)
 	redelivered := fromBroker && r.mayBeRedelivered(batch.Events)
 	return r.batches.Take(l.Pool, 1, notedBatches) || redelivered || r.bulkKills

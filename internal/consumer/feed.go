@@ -57,6 +57,7 @@ type Batch struct {
 	More bool
 
 	backlog *backlogSlice // set if the events come from a backlog, and not from a feed
+	outline *outline      // set if its transactions must end between appends
 }
 
 // HeldMessage is a message that a [Feed] cannot deliver yet.

@@ -9,7 +9,7 @@ import (
 
 const (
 	// maxSavepoints limits the events of a transaction with savepoints. A session with more than 64 subtransactions
-	// overflows PostgreSQL's cache of them, which slows down all other sessions.
+	// overflows PostgreSQL's cache of them, which slows down all other sessions. Only a larger append exceeds it.
 	maxSavepoints = 50
 	// cleanBatches is the number of transactions without a failure after which savepoints are dropped again.
 	cleanBatches = 3

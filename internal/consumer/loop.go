@@ -29,6 +29,7 @@ type batchLoop struct {
 	// holdsQueued is set if queued messages are copied to the store, because the source does not retain them.
 	holdsQueued bool
 
+	appends  appends
 	bursts   bursts
 	backlogs backlogs
 	recovery recovery
@@ -83,6 +84,7 @@ func (l *batchLoop) run() error {
 func (l *batchLoop) open() error {
 	l.close()
 	l.reached = l.Applied()
+	l.appends.open = nil
 	if l.w.spec.Rebuild.Ceiling != nil {
 		l.feedCtx, l.feed = l.Held, &ceilingFeed{t: l.term, reached: l.reached, refresh: time.Now(), delay: backoff.Exponential{Max: time.Second}}
 		return nil
@@ -103,7 +105,7 @@ func (l *batchLoop) close() {
 }
 
 // next returns the feed's next batch without the events of other segments, discarded events, and those that a [Skipper]
-// has applied.
+// has applied. It begins with the events that the last batch has left open.
 func (l *batchLoop) next(until time.Time) (Batch, error) {
 	batch, err := l.feed.Next(l.feedCtx, until)
 	if l.w.spec.Segments > 1 {
@@ -116,6 +118,10 @@ func (l *batchLoop) next(until time.Time) (Batch, error) {
 	} else {
 		batch.Events = l.leftOut.Without(batch.Events)
 	}
+	if open := l.appends.open; len(open) > 0 {
+		batch.Events = slices.Concat(open, batch.Events)
+	}
+	l.appends.open = nil
 	return batch, err
 }
 
@@ -169,13 +175,19 @@ func (l *batchLoop) apply(batch Batch) error {
 		if err := l.Held.Err(); err != nil {
 			return err
 		}
-		if s := l.suspect; len(batch.Events) > 0 && s.is(batch.Events[0]) && s.attempts >= l.Config.Attempts {
-			return Stop(blameHandler(l.w.handlerError(batch.Events[0], s.attempts, s.err)))
+		if s := l.suspect; s.attempts >= l.Config.Attempts {
+			if i := slices.IndexFunc(batch.smallest(), s.is); i >= 0 {
+				return Stop(blameHandler(l.w.handlerError(batch.Events[i], s.attempts, s.err)))
+			}
 		}
 		size, err := l.shareTransaction(batch, l.batchSize(batch.Events, n))
+		if err == nil {
+			size, err = l.wholeSize(batch, size)
+		}
 		if err != nil {
 			return err
 		}
+		l.chargeThrottle(size)
 		began := time.Now()
 		var o outcome
 		if l.usesSavepoints() {
@@ -198,11 +210,14 @@ func (l *batchLoop) apply(batch Batch) error {
 			if l.noteCommitted(batch.Events[:o.done]) {
 				l.w.SetState(lease.Running, "")
 			}
+			if batch.outline != nil && o.done > 0 && o.done < len(batch.Events) {
+				l.noteEnd(batch, o.done)
+			}
 			batch = batch.after(o.done)
 			n = len(batch.Events)
 		}
 		if o.err != nil {
-			if n, err = l.handleFailure(batch.Events, o); err != nil {
+			if n, err = l.handleFailure(batch, o); err != nil {
 				return err
 			}
 		}
@@ -211,7 +226,7 @@ func (l *batchLoop) apply(batch Batch) error {
 }
 
 // handleFailure returns how many events to try after a failed transaction, or the error that ends the term.
-func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) (int, error) {
+func (l *batchLoop) handleFailure(batch Batch, o outcome) (int, error) {
 	failed, ok := errors.AsType[*failedError](o.err)
 	if !ok {
 		return 0, o.err
@@ -223,7 +238,18 @@ func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) 
 		}
 		return 0, fmt.Errorf("consumer: %s: %w: %s", l.Ref(), failed.err, remedy)
 	}
+	if err := l.outlineBatch(batch); err != nil {
+		return 0, err
+	}
+	if l.afterAppendFailure(batch, failed, o.done) {
+		return o.done, nil
+	}
+	events := batch.Events
 	d := l.afterBatchFailure(events, failed, o)
+	unavoidable := len(batch.smallest()) // no transaction can commit without these events
+	if failed.kind == eventstore.Environment && failed.index >= 0 && failed.index < unavoidable {
+		d = decision{action: awaitDependency, index: failed.index}
+	}
 	switch d.action {
 	case awaitDependency:
 		return 0, l.dependencyError(events[d.index], failed)
@@ -233,7 +259,7 @@ func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) 
 		e, attempts := events[d.index], l.suspect.attempts
 		l.Term.ReportFailure(parking.Failure{Message: e, Err: failed.err, Due: time.Now()}, attempts)
 		l.w.Fail(lease.Retrying, l.w.handlerError(e, attempts, failed.err))
-		if d.index == 0 && attempts < l.Config.Attempts && !backoff.Sleep(l.Held, backoff.Nth(attempts)) {
+		if d.index < unavoidable && attempts < l.Config.Attempts && !backoff.Sleep(l.Held, backoff.Nth(attempts)) {
 			return 0, l.Held.Err()
 		}
 	}
@@ -257,7 +283,7 @@ func blameHandler(err error) error {
 
 // applyAsBatch applies the first n events with one plan, skipping those of blocked keys.
 func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
-	s := l.selectEvents(batch, l.limitSize(n))
+	s := l.selectEvents(batch, n)
 	o := outcome{done: s.n, to: batch.progressAfter(l.reached, l.Partitions, s.n), ran: len(s.events)}
 	if len(s.events) == 0 {
 		o.err = l.Commit(o.to, s.changes, l.skipSettings(batch))
@@ -293,17 +319,20 @@ type selection struct {
 }
 
 // selectEvents chooses which of the first n events of a batch to apply. While the worker recovers from an outage, it
-// chooses only one. It does no work per event unless a key is blocked, and copies no event unless it skips one.
+// chooses as few as it can. It does no work per event unless a key is blocked, and copies no event unless it skips one.
 func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 	if l.Blocked.Len()+len(l.ceiling.Parked)+len(l.ceiling.Backlogs)+len(l.bursts.leaving) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 		if l.Recovering() {
-			n = min(n, 1)
+			n = min(n, len(batch.smallest()))
 		}
 		return selection{n: n, events: batch.Events[:n]}
 	}
 	s := selection{changes: l.Blocked.Change()}
 	blockedFrom := l.hold(s.changes, batch.Held)
 	for i, e := range batch.Events[:n] {
+		if l.Recovering() && len(s.events) > 0 && batch.mayEnd(i) {
+			break
+		}
 		s.n = i + 1
 		if l.skip(s.changes, blockedFrom, e) {
 			if s.indexes == nil {
@@ -318,9 +347,6 @@ func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 			s.events = batch.Events[:i+1]
 		} else {
 			s.indexes, s.events = append(s.indexes, i), append(s.events, e)
-		}
-		if l.Recovering() {
-			break
 		}
 	}
 	batch.record(s.changes, s.n)

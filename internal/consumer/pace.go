@@ -81,7 +81,12 @@ func (l *batchLoop) throttle(n int) int {
 		return n
 	}
 	backoff.Sleep(l.Held, time.Until(l.throttledUntil))
-	n = min(n, max(int(rate/10), int(rate*l.steadyTook.Seconds()), 1))
-	l.throttledUntil = time.Now().Add(time.Duration(float64(n) / rate * float64(time.Second)))
-	return n
+	return min(n, max(int(rate/10), int(rate*l.steadyTook.Seconds()), 1))
+}
+
+// chargeThrottle delays the transaction that follows one of n events.
+func (l *batchLoop) chargeThrottle(n int) {
+	if rate := l.w.rate(); rate > 0 {
+		l.throttledUntil = time.Now().Add(time.Duration(float64(n) / rate * float64(time.Second)))
+	}
 }

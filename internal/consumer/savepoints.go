@@ -15,15 +15,19 @@ import (
 )
 
 // applyWithSavepoints applies the first n events one by one in one transaction. An event that fails is rolled back alone
-// and becomes a dead letter. The other events run once and keep their effects.
+// and becomes a dead letter. The other events run once and keep their effects. With [StopConsumer], it fails the
+// whole transaction.
 func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
 	end, err := l.note(batch.Events[:n])
-	if errors.Is(err, crash.ErrSplit) {
-		return l.applyWithSavepoints(batch, 1)
-	} else if err != nil {
+	notesEach := errors.Is(err, crash.ErrSplit)
+	switch smallest := len(batch.smallest()); {
+	case notesEach && n > smallest:
+		return l.applyWithSavepoints(batch, smallest)
+	case err == nil:
+		defer end()
+	case !notesEach:
 		return outcome{err: err}
 	}
-	defer end()
 	carried, err := l.readCarried(batch.Events[:n])
 	if err != nil {
 		return outcome{err: err}
@@ -33,13 +37,17 @@ func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
 		return outcome{err: err}
 	}
 	defer conn.Release()
-	begun := conn.SendBatch(l.work, l.beginBatch())
-	s := savepointTx{l: l, conn: conn, tx: begun.Tx(), began: time.Now(), changes: l.Blocked.Change(), carried: carried}
+	first := l.beginBatch()
+	if notesEach { // a note can make its event wait
+		first.Queue("SELECT set_config('idle_in_transaction_session_timeout', '2min', true)")
+	}
+	begun := conn.SendBatch(l.work, first)
+	s := savepointTx{l: l, conn: conn, tx: begun.Tx(), began: time.Now(), changes: l.Blocked.Change(), carried: carried, notesEach: notesEach}
 	if err := begun.Close(); err != nil {
 		return outcome{err: l.statementError(conn, err)}
 	}
 	s.blockedFrom = l.hold(s.changes, batch.Held)
-	interrupt := s.applyEach(batch.Events[:n])
+	interrupt := s.applyEach(batch, n)
 	if s.err != nil || s.done == 0 && interrupt != nil && len(batch.Held) == 0 { // nothing to commit
 		l.Rollback(conn)
 		s.err = cmp.Or(s.err, interrupt)
@@ -75,29 +83,38 @@ type savepointTx struct {
 	changes     *parking.Changes
 	blockedFrom map[string]eventstore.Position // see batchLoop.hold
 	carried     carriedEvents
+	notesEach   bool // a process has died in this append, so each event gets its own note
 
 	// The plans are notified and the failures are reported after the commit.
 	plans    []Committed
 	failures []parking.Failure
 }
 
-// applyEach applies events and counts them in s.done. If an event must end the term, applyEach stops before it and
+// applyEach applies n events and counts them in s.done. If an event must end the term, applyEach stops before it and
 // returns the reason; the earlier events can still commit. If the transaction is lost, it sets s.err.
-func (s *savepointTx) applyEach(events []eventstore.RecordedEvent) (interrupt error) {
+func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 	l := s.l
+	events := batch.Events[:n]
+	appendBegan := s.began
 	for i, e := range events {
 		s.done = i
+		if batch.mayEnd(i) {
+			appendBegan = time.Now()
+		}
 		if l.skip(s.changes, s.blockedFrom, e) {
 			continue
 		}
 		failed := l.culprits[e.Position]
 		admitted, err := s.carried.admit(events[i : i+1])
 		if failed == nil && !errors.As(err, &failed) {
-			if timeout := l.w.cfg.Timeout; s.ran > 0 && (l.Recovering() || timeout > 0 && time.Since(s.began) > timeout) {
+			if s.ran > 0 && !batch.mayEnd(i) && s.overdue(appendBegan) {
+				l.cut(batch.outline, e.Position.Ordinal()-1, cutTooSlow)
+			}
+			if s.ran > 0 && (l.Recovering() || s.overdue(s.began)) && batch.mayEnd(i) {
 				return nil // the rest gets another transaction
 			}
 			s.ran, s.lastRan = s.ran+1, i
-			plan, err := l.applyInSavepoint(s.conn, s.tx, admitted[0], l.mayReorder(s.changes, events[i:i+1]))
+			plan, err := s.applyOne(admitted[0], l.mayReorder(s.changes, events[i:i+1]))
 			if err == nil {
 				if p, ok := plan.(Committed); ok {
 					s.plans = append(s.plans, p)
@@ -108,10 +125,15 @@ func (s *savepointTx) applyEach(events []eventstore.RecordedEvent) (interrupt er
 				s.err = err
 				return nil
 			}
-			if !l.rollbackEvent(s.conn) {
+			if !errors.Is(failed.err, crash.ErrKilled) && !l.rollbackEvent(s.conn) {
 				s.done, s.err = i+1, failed.at(i)
 				return nil
 			}
+		}
+		if l.onFailure == StopConsumer || failed.kind == eventstore.Environment && !batch.mayEnd(i) {
+			s.done = i + 1
+			s.err = failed.at(i)
+			return nil
 		}
 		if failed.kind == eventstore.Environment {
 			return l.dependencyError(e, failed)
@@ -130,6 +152,24 @@ func (s *savepointTx) applyEach(events []eventstore.RecordedEvent) (interrupt er
 	}
 	s.done = len(events)
 	return nil
+}
+
+// overdue reports whether Config.Timeout has passed since a time. Notes take time of their own, so they suspend it.
+func (s *savepointTx) overdue(since time.Time) bool {
+	timeout := s.l.w.cfg.Timeout
+	return timeout > 0 && !s.notesEach && time.Since(since) > timeout
+}
+
+// applyOne applies an event in a savepoint. After [crash.ErrKilled] there is no savepoint to roll back.
+func (s *savepointTx) applyOne(e eventstore.RecordedEvent, reordered bool) (Plan, error) {
+	if s.notesEach {
+		end, err := s.l.note([]eventstore.RecordedEvent{e})
+		if err != nil {
+			return nil, err
+		}
+		defer end()
+	}
+	return s.l.applyInSavepoint(s.conn, s.tx, e, reordered)
 }
 
 const (

@@ -139,6 +139,14 @@ func (s boundedSource) Wait(ctx context.Context, after eventstore.Position) erro
 	return ctx.Err()
 }
 
+// BetweenAppends lets a reader reach the end, wherever that is.
+func (s boundedSource) BetweenAppends(p eventstore.Position) bool {
+	if s.rising != nil {
+		s.end = s.rising()
+	}
+	return p == s.end || betweenAppends(s.Source, p)
+}
+
 func (s boundedSource) Carries() string { return sourceName(s.Source) }
 
 func (s boundedSource) Begin(ctx context.Context, db *pgxpool.Pool, ref Ref) (eventstore.Position, error) {

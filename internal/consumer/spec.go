@@ -42,6 +42,11 @@ type Spec struct {
 	FixedStart bool
 	// Ordered makes the worker read its source as a log. A broker keeps the order only within a partition.
 	Ordered bool
+	// FromLog does the same for an Applier that does not depend on the order.
+	FromLog bool
+	// WholeAppends, if set, reports whether readers see the Applier's effects. A worker that reads the whole log then ends
+	// its transactions only between appends.
+	WholeAppends func() bool
 	// ByTenant gives all events of a tenant the partition key control.TenantKey. It needs Ordered and one segment.
 	ByTenant bool
 	// SeparatesTenants, if set, is called at the start of each lease term. It reports that no effect of the Applier depends
@@ -136,7 +141,8 @@ type OrderSensitive interface {
 	ExpectReordering()
 }
 
-// Partial is implemented by a [Plan] whose work may not fit one transaction. It needs [StopConsumer].
+// Partial is implemented by a [Plan] whose work may not fit one transaction. It needs [StopConsumer] and
+// Spec.Ordered.
 type Partial interface {
 	// Unfinished reports that Apply has done only preparatory work. That work commits under the fence without moving
 	// the checkpoint, and the events are planned again.

@@ -23,6 +23,8 @@ func (s tenantSource) ReadPage(ctx context.Context, after eventstore.Position, f
 	return page, err
 }
 
+func (s tenantSource) BetweenAppends(p eventstore.Position) bool { return betweenAppends(s.Source, p) }
+
 func (s tenantSource) Carries() string { return sourceName(s.Source) }
 
 func (s tenantSource) Begin(ctx context.Context, db *pgxpool.Pool, ref Ref) (eventstore.Position, error) {

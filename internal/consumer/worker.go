@@ -194,7 +194,7 @@ func (t *term) follower(from Progress) Follower {
 
 // openFeed starts reading after from, and returns the context for [Feed.Next].
 func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Feed, error) {
-	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.partial() && !t.w.spec.Ordered {
+	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.partial() && !t.w.spec.Ordered && !t.w.spec.FromLog {
 		feed, err := stream.Follow(ctx, t.follower(from))
 		return ctx, feed, err
 	}
