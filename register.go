@@ -296,6 +296,9 @@ func (a *App) setBroker(caller string, broker message.Publisher) error {
 // not need it. The topic must be one passed to [App.Publish]. If it is [commands.Topic] instead, asynchronous commands
 // travel through the broker.
 //
+// The partitions of a topic arrive separately, so a view can show a part of an append. Set [projection.View.FromLog] on
+// a view that must not, such as a trial balance.
+//
 // The returned function reports the subscription's counters in this process, even after Run has returned.
 func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) (stats func() outbox.Stats) {
 	inherit(a.cfg.Logger, &cfg.Logger)

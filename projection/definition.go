@@ -56,6 +56,7 @@ type definition struct {
 	personal    bool   // see receivesPersonal
 
 	segments int // 0 keeps the stored count
+	fromLog  bool
 	manual   bool
 	tables   []string
 	indexes  [][]string

@@ -51,7 +51,10 @@ type Projection struct {
 	StoreSchema string
 	// Segments is the number of workers that share the partitions. With more than one, handlers run concurrently and
 	// events are ordered only within a partition key. Zero keeps the stored number, which starts at 1.
+	// Segments commit separately, so readers can see a part of an append.
 	Segments int
+	// FromLog makes the projection read the log although its App or [Runner] consumes a topic; see [View.FromLog].
+	FromLog bool
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
 	// OnForget removes the personal data of a forgotten subject from the tables. A [Runner] calls it for every erasure
@@ -145,7 +148,7 @@ func (p Projection) define() (*definition, error) {
 	}
 	return &definition{
 		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, handled: h.handled, fingerprint: versions.Handlers, applier: h, setup: p.Setup,
-		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind, onForget: p.OnForget,
+		segments: p.Segments, fromLog: p.FromLog, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind, onForget: p.OnForget,
 		panics: new(panicLog),
 	}, nil
 }

@@ -191,6 +191,9 @@ func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx, appends ...[]eventst
 		return nil
 	}
 	if !r.claim.Direct {
+		if err := r.d.completeClaim(ctx, tx, &r.claim); err != nil {
+			return err
+		}
 		var claimed []eventstore.RecordedEvent
 		isOwn := make(map[int64]bool, len(r.own))
 		for _, e := range r.own {

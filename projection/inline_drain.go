@@ -1,8 +1,10 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -19,6 +21,9 @@ import (
 // queueBatch is the number of queued events that one transaction folds. It is small because each row takes an entry in
 // PostgreSQL's lock table.
 const queueBatch = 256
+
+// maxQueueLocks is the most rows that a transaction locks in order to fold a queued append whole.
+const maxQueueLocks = 4096
 
 // inlineBatch is a batch of stored events to fold into an inline view.
 type inlineBatch struct {
@@ -47,8 +52,29 @@ func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref
 		events = events[:i]
 	}
 	batch := planBatch(ctx, ref, applier, events)
-	batch.partial = len(events) < len(positions)
+	if len(events) > queueBatch && len(rowLocks(batch.plan)) > maxQueueLocks {
+		batch = planBatch(ctx, ref, applier, events[:queueBatch])
+	}
+	batch.partial = len(batch.events) < len(positions)
+	if batch.partial && len(batch.events) > 0 && ref == registry.Ref(d.ref) { // a shadow has no readers
+		d.warnOfCut(positions[len(batch.events)])
+	}
 	return batch, nil
+}
+
+// completeClaim extends a claim on the view's own queue to the end of its last append.
+func (d *definition) completeClaim(ctx context.Context, tx pgx.Tx, claim *versions.InlineClaim) error {
+	whole, err := claim.Complete(ctx, tx, registry.Ref(d.ref))
+	if err == nil && !whole {
+		d.warnOfCut(slices.Max(claim.Positions))
+	}
+	return err
+}
+
+func (d *definition) warnOfCut(position int64) {
+	cmp.Or(d.panics.logger, slog.Default()).Warn("readers may see a part of an append", "projection", d.ref.Name, "position", position,
+		"cause", "the queued events of the inline view do not fit one transaction, or need newer code",
+		"remedy", "give every process that appends the view's current definition")
 }
 
 // lacksFold returns a predicate that reports whether only newer code can fold an event. types lists the event types
@@ -142,6 +168,11 @@ func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (mo
 	if err := sendGuarded(ctx, tx, claiming); err != nil || len(claim.Positions) == 0 {
 		return false, err
 	}
+	if !b.IsShadow() {
+		if err := d.completeClaim(ctx, tx, &claim); err != nil {
+			return false, err
+		}
+	}
 	batch, err := d.planQueued(ctx, tx, b.Ref, d.bind(b, nil), claim.Types, claim.Positions)
 	if err != nil {
 		return false, err
@@ -153,5 +184,5 @@ func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (mo
 	if !b.IsShadow() { // appends never write a shadow
 		locks = rowLocks(batch.plan)
 	}
-	return batch.partial || len(claim.Positions) == queueBatch, d.panics.note(batch.fold(ctx, tx, locks))
+	return batch.partial || claim.Full(), d.panics.note(batch.fold(ctx, tx, locks))
 }

@@ -43,7 +43,7 @@ type Config struct {
 	Lease time.Duration
 	// BatchSize is the maximum number of events that one transaction applies. A batch is also limited to 4 MiB. Default
 	// 500, or 2,000 for an inactive view. A rebuild of a view commits many batches together; so does its first build,
-	// unless BatchSize is set.
+	// unless BatchSize is set. A transaction exceeds both limits where it would otherwise split an append.
 	BatchSize int
 	// OnFailure is the policy for an event that fails. Default [Park].
 	OnFailure OnFailure
@@ -92,10 +92,11 @@ type OnFailure = consumer.OnFailure
 const (
 	// Park blocks the failed event's partition key and continues with the other keys. The event is retried with
 	// backoff. After its last attempt or a permanent error, it is parked as a dead letter until an operator redrives or
-	// discards it. Later events of the key wait behind it and are then applied in order.
+	// discards it. Later events of the key wait behind it and are then applied in order. Meanwhile readers see
+	// the appends of those events in part.
 	Park = consumer.BlockKey
 	// Stop retries the failed event while all other events wait. After the last attempt, it stops the projection just
-	// before that event.
+	// before that event's append, so readers never see a part of it.
 	Stop = consumer.StopConsumer
 )
 
@@ -158,6 +159,8 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 			f.Add(fmt.Errorf("projection: define %s: Inline: is true: pass it to the Inline hook, not to a Runner", d))
 		case listed:
 			f.Addf("Config.Inline: %s is not inline: pass it as an argument instead", d)
+		case d.fromLog && !carriesLog(source):
+			f.Addf("%s: FromLog: is true, but the source has only a topic: set SubscriptionConfig.CatchUp, or give it a Runner on the store's Log", d)
 		default:
 			defined = append(defined, d)
 		}
@@ -166,6 +169,12 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 		return nil, err
 	}
 	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, custom: isCustom(source)}, nil
+}
+
+// carriesLog reports whether s can be read as the whole log.
+func carriesLog(s Source) bool {
+	named, ok := s.(consumer.NamedSource)
+	return !ok || named.Carries() == ""
 }
 
 // isCustom reports whether s is neither a store's log nor a subscription, or catches up from such a source. It goes by the

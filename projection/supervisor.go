@@ -190,6 +190,7 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 	switcher := s.switchers[name]
 	if switcher == nil {
 		switcher = &versions.Switcher{Lease: s.cfg.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency, Logger: s.cfg.Logger}
+		switcher.WholeAppends = s.bound == nil
 		s.switchers[name] = switcher
 	}
 	s.tasks.Go(ctx, "projection: switching "+name, func() error {
@@ -252,6 +253,8 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			return "the version has changed; its workers restart", nil
 		},
 	}
+	spec.FromLog = d.fromLog
+	spec.WholeAppends = func() bool { return b.Role == versions.Active || latest().Complete }
 	if d.eventTable() != nil { // it also lists the events of unknown types
 		spec.Filter.Types = nil
 	}

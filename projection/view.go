@@ -88,8 +88,11 @@ type View[K comparable, S any] struct {
 	Search []string
 	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
-	// partitions stays on one segment.
+	// partitions stays on one segment. Segments commit separately, so readers can see a part of an append.
 	Segments int
+	// FromLog makes the view read the log although its App or [Runner] consumes a topic. It then shows each append whole,
+	// which it cannot while the partitions of a topic arrive separately. Changing it needs no new Version.
+	FromLog bool
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
 	// Schema is the schema of the view's tables. Two stores in one database need separate schemas. Default
@@ -117,7 +120,7 @@ func (v View[K, S]) define() (*definition, error) {
 func (v View[K, S]) untyped() *untypedView {
 	u := &untypedView{
 		name: v.Name, version: v.Version, events: v.Events, inline: v.Inline, global: v.Global, indexes: v.Indexes,
-		segments: v.Segments, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
+		segments: v.Segments, fromLog: v.FromLog, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
 		nilRow: (*Row[K, S])(nil), folds: make([]*untypedFold, len(v.Folds)),
 	}
 	for i, f := range v.Folds {

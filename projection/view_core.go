@@ -28,6 +28,7 @@ import (
 type untypedView struct {
 	name                   string
 	version, segments      int
+	fromLog                bool
 	events                 *eventstore.Catalog
 	folds                  []*untypedFold       // nil for a zero Fold
 	gone                   func(state any) bool // may be nil
@@ -80,7 +81,7 @@ func (v *untypedView) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.segments, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, losses: c.losses, panics: new(panicLog),
+		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, losses: c.losses, panics: new(panicLog),
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return c.bound(b, background).newBulk()

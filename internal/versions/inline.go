@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -203,11 +204,14 @@ type InlineClaim struct {
 	Positions []int64
 	// Types are the event types that the view queues. It is nil if the view has no queue.
 	Types []string
+
+	limit int
 }
 
 // QueueInlineClaim adds a statement to b that locks up to limit queued events of a view and stores the result in c. It
 // locks none until the view has folded the events from before its queue started.
 func QueueInlineClaim(b *pgx.Batch, c *InlineClaim, ref registry.Ref, limit int) {
+	c.limit = limit
 	b.Queue(pgsql.Expand(claimInlineSQL, ref.Store), ref.Name, ref.Version, limit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&c.Direct, &c.Types, &c.Positions)
 	})
@@ -237,9 +241,21 @@ func QueueFolded(b *pgx.Batch, ref registry.Ref, events []eventstore.RecordedEve
 
 const clearQueueSQL = "DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2"
 
-// ReadQueued returns the events at the given positions, up to the byte limit of a page. It stops before a missing
+// ReadQueued returns the events at the given positions, up to the byte limit of an append. It stops before a missing
 // event, so that no later event overtakes it.
-func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
+func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) (events []eventstore.RecordedEvent, _ error) {
+	for range eventlog.MaxExtentBytes / pagesize.Bytes {
+		rest := positions[len(events):]
+		page, err := readQueuedPage(ctx, tx, store, rest)
+		events = append(events, page...)
+		if err != nil || len(page) == len(rest) || !pagesize.Full(page, len(rest)) {
+			return events, err
+		}
+	}
+	return events, nil
+}
+
+func readQueuedPage(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
 	events, err := logOf(tx, store).At(ctx, positions)
 	n := 0
 	for n < len(events) && events[n].Position.Ordinal() == positions[n] {

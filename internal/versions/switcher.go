@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -38,6 +39,8 @@ type Switcher struct {
 	Latency *pgsql.Latency
 	// Logger reports a rebuild that has changed rows. Nil means [slog.Default].
 	Logger *slog.Logger
+	// WholeAppends delays the switch to a view while its checkpoint lies inside an append.
+	WholeAppends bool
 
 	steppedAt, absentSince time.Time
 	watched                watch
@@ -186,7 +189,7 @@ func (s *Switcher) switchIfCaughtUp(ctx context.Context, pool *pgxpool.Pool, act
 		}
 		w.goalAt = time.Now()
 	}
-	if ok, err := reached(ctx, pool, next, w.goal); !ok {
+	if ok, err := s.ready(ctx, pool, next, w.goal); !ok {
 		return time.Since(w.goalAt) < maxLag, err
 	}
 	// Building indexes can take long, so do it before the active version is paused.
@@ -219,4 +222,28 @@ func reached(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool
 	}
 	cut, err := readCut(ctx, db, b)
 	return err == nil && cut.Covers(goal) && cut.CoversBacklogs(goal), err
+}
+
+// ready reports whether b has reached goal, and readers may see it at its checkpoint.
+func (s *Switcher) ready(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
+	if ok, err := reached(ctx, db, b, goal); !ok || !s.WholeAppends || !b.IsView() || b.Segments != 1 {
+		return ok, err
+	}
+	cut, err := registry.ReadCut(ctx, db, b.Ref)
+	if err != nil || len(cut.Applied) == 0 {
+		return false, err
+	}
+	return betweenAppends(ctx, db, b, slices.Min(cut.Applied))
+}
+
+// betweenAppends reports whether a checkpoint of b splits no append that its workers could keep whole. They pay for that
+// only once they know that b is complete.
+func betweenAppends(ctx context.Context, db pgsql.DB, b Build, checkpoint int64) (bool, error) {
+	log := eventlog.Reader{DB: db, Schema: b.Store, Mode: pgx.QueryExecModeExec}
+	if _, later, err := log.Step(ctx, checkpoint, checkpoint+eventlog.MaxExtent, 1); err != nil || later == 0 {
+		return err == nil, err
+	}
+	extents, err := log.Extents(ctx, checkpoint-eventlog.MaxExtent, checkpoint+eventlog.MaxExtent, b.Types)
+	e, splits := extents.SplitAt(checkpoint)
+	return err == nil && (!splits || e.TooLarge()), err
 }

@@ -28,6 +28,7 @@ import (
 type program struct {
 	daybook.Config
 	inlineView      bool // the view of balances is inline
+	fromLog         bool // that view has FromLog
 	stateView       bool // that view has the folds of the aggregate, and can be searched
 	pastLoads       bool // a handler loads the payees as of each payroll
 	unrelatedView   bool // an inline view folds events that never occur
@@ -158,7 +159,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		stateFolds = projection.StateOf(accounts)
 	}
 	registerPayroll(b.app, b.earlier)
-	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, Events: events, Folds: folds}
+	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
 		b.balances.Folds = stateFolds
