@@ -17,6 +17,7 @@ import (
 // children are the programs that the tests start as processes and kill, by their roles.
 var children = map[string]func(context.Context, livetest.Worker) error{
 	// Law 1.
+	wholeRole: wholeChild,
 
 	// Law 2.
 	"tokens": tokenChild,
