@@ -32,8 +32,9 @@ Importing a file again posts only its new entries.
 The export omits costs and display precision. An entry that balances only with
 them, such as a stock split, is refused unless --as-is is given.
 
-By default, events are published and the read models consume the messages. With
---source log, they read the event log directly and nothing is published.`,
+By default, events are published and the read models consume the messages,
+except for the balances. With --source log, they all read the event log directly
+and nothing is published.`,
 		Args: oneArgument("journal", "ledger import FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := from.check(); err != nil {

@@ -45,16 +45,17 @@ func (s Sum) posted(e projection.Event[account.Posted]) Sum {
 
 func (s Sum) isZero() bool { return s.Amount.IsZero() }
 
-// Balances has a row per account and commodity.
+// Balances has a row per account and commodity. It reads the log, so that it shows all postings of an entry or none. A
+// topic delivers each account separately.
 var Balances = projection.View[Place, Sum]{
-	Name: "balances", Version: 1, Events: account.Events,
+	Name: "balances", Version: 1, Events: account.Events, FromLog: true,
 	Folds: []projection.Fold[Place, Sum]{projection.On(placeKey, Sum.posted)},
 	Gone:  Sum.isZero,
 }
 
-// Movements has a row per account, commodity and day.
+// Movements has a row per account, commodity and day. It reads the log for the same reason.
 var Movements = projection.View[Day, Sum]{
-	Name: "movements", Version: 1, Events: account.Events,
+	Name: "movements", Version: 1, Events: account.Events, FromLog: true,
 	Folds: []projection.Fold[Day, Sum]{projection.On(dayKey, Sum.posted)},
 	Gone:  Sum.isZero,
 }
