@@ -212,7 +212,8 @@ func TestViewFailuresNameTheEvent(t *testing.T) {
 			t.Parallel()
 			w := newFixture(t, v)
 			token := w.append("good", other{"fine"}, other{"still fine"})
-			w.append("bad", other{"before"}, other{c.bad}, other{"after"})
+			w.append("bad", other{"before"})
+			w.append("bad", other{c.bad}, other{"after"})
 			r := w.runner(Config{OnFailure: Stop, Attempts: 2}, v)
 			w.start(r)
 			reason := awaitStopped(t, r, 0)
@@ -273,8 +274,8 @@ func TestUndecodableEventErrorOmitsPayload(t *testing.T) {
 	if strings.Contains(reason, "secret") {
 		t.Errorf("reason %q contains the payload", reason)
 	}
-	if got := rowsOf(w, v)["s"].Events; got != 1 {
-		t.Errorf("%d events applied, want 1", got)
+	if got := rowsOf(w, v)["s"].Events; got != 0 {
+		t.Errorf("%d events of the append are applied, want none", got)
 	}
 }
 

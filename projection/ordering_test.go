@@ -200,35 +200,25 @@ func TestHandlersRunInOrder(t *testing.T) {
 	}
 }
 
-// A batch may end in the middle of an append, and the filter may skip some of the append's events.
+// CatchUp and older releases leave checkpoints in the middle of an append, and the filter may skip some of the append's events.
 func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	p := loggingProjection("middle")
 	w := newFixture(t, p)
 	token := w.append("s", added{1}, other{"y"}, added{3}, other{"y"}, added{5})
-	for round := 1; round <= 4; round++ { // stop after each batch
-		ctx, cancel := context.WithCancel(t.Context())
-		batches := 0
-		r := w.runner(Config{BatchSize: 1, probe: func(point string) {
-			if point == "committed" {
-				batches++
-				cancel()
-			}
-		}}, p)
-		if round == 4 {
-			w.start(r)
-			w.wait(token, p)
-			cancel()
-			break
-		}
-		if err := r.Run(ctx); err != nil {
+	last := token.Marks()[0]
+	for round := 1; round <= 2; round++ {
+		inside := eventstore.Mark{Partition: last.Partition, Position: eventstore.PositionAt(last.Position.Ordinal() - int64(6-2*round))}
+		if err := w.runner(Config{BatchSize: 1}, p).CatchUp(t.Context(), eventstore.MakeToken(token.Epoch(), inside)); err != nil {
 			t.Fatal(err)
 		}
-		if batches != 1 {
-			t.Fatalf("round %d ran %d batches, want 1", round, batches)
+		if got := loggedValues(w, "middle"); len(got) != round {
+			t.Fatalf("round %d has applied %v, want %[1]d events", round, got)
 		}
 	}
+	w.start(w.runner(Config{BatchSize: 1}, p))
+	w.wait(token, p)
 	if diff := cmp.Diff([]int64{1, 3, 5}, loggedValues(w, "middle")); diff != "" {
 		t.Error(diff)
 	}

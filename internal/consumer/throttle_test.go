@@ -14,7 +14,9 @@ func TestThrottleIsDividedAmongSegments(t *testing.T) {
 			w := &Worker{spec: Spec{Segments: 4, Rebuild: Rebuild{Throttle: func() int { return limit }}}}
 			a, began := batchLoop{term: &term{w: w, Term: &lease.Term{Held: t.Context()}}}, time.Now()
 			for left := 1001; left > 0; {
-				left -= a.throttle(left)
+				n := a.throttle(left)
+				a.chargeThrottle(n)
+				left -= n
 			}
 			if got := time.Since(began); got != want {
 				t.Errorf("limit %d: event 1,001 begins after %v, want %v", limit, got, want)

@@ -137,6 +137,15 @@ func (w *fixture) append(stream string, clicks ...click) eventstore.Token {
 	return result.Token
 }
 
+// appendEach gives each click its own append, so that a batch can end after any of them.
+func (w *fixture) appendEach(stream string, clicks ...click) (last eventstore.Token) {
+	w.t.Helper()
+	for _, c := range clicks {
+		last = w.append(stream, c)
+	}
+	return last
+}
+
 // clicksAt returns clicks with the empty key.
 func clicksAt(seconds ...int64) (clicks []click) {
 	for _, s := range seconds {

@@ -70,7 +70,7 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 		return n + 1, nil
 	}))
 	w := newFixture(t, broken)
-	w.append("a", clicksAt(1, 2, 3)...)
+	w.appendEach("a", clicksAt(1, 2, 3)...)
 	token := w.append("b", clicksAt(4, 30)...)
 	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
 	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "unknown page") {

@@ -34,7 +34,7 @@ func TestStoredKnownAnswers(t *testing.T) {
 func checkKnownAnswers(t *testing.T, size int) {
 	const tumbled, slid, split, recounted = "0=5 10=5 20=3 30=1", "0=5 5=5 10=5 15=3 20=3 25=3 30=1", "1=11 22=3 31=1", "0=6 10=5 20=3 30=1"
 	w := newFixture(t)
-	w.append("a", clicksAt(knownTimes...)...)
+	w.appendEach("a", clicksAt(knownTimes...)...)
 	for _, c := range []struct {
 		name                       string
 		windows                    window.Windows
@@ -217,7 +217,7 @@ func TestStoredValueTypes(t *testing.T) {
 		tags := window.New(cfg)
 		w := newFixture(t, sums, structs, tags)
 		one := map[string]int{"x": 1}
-		token := w.append("a", click{"", 6, one}, click{"", 7, one}, click{"", 3, one})
+		token := w.appendEach("a", click{"", 6, one}, click{"", 7, one}, click{"", 3, one})
 		w.start(projection.Config{BatchSize: size}, sums, structs, tags)
 		expect(t, "decimal", rowsOf(w, sums, token), "0=0.30/open")
 		expect(t, "struct", rowsOf(w, structs, token), "0={3 [6 7 3] 1000 1970-01-01 00:00:03.000001 +0000 UTC}/open")
