@@ -20,6 +20,8 @@ const (
 	burstPatience = 50 * time.Millisecond
 	// longSlice is the intended duration of a transaction for a burst or a backlog while no other tenant has work.
 	longSlice = 100 * time.Millisecond
+	// slowAppend is the duration of such a transaction from which a large append is logged.
+	slowAppend = 5 * longSlice
 	// firstSize is the number of events in the first such transaction.
 	firstSize = 4
 	// While no other tenant has work, the events of such a transaction get at least lonePayoff times its [Overhead]. They
@@ -40,6 +42,7 @@ type bursts struct {
 	spent    time.Duration     // on bursts, since the worker was last at the end of the log
 	sizers   map[string]*sizer // by tenant
 	overhead time.Duration     // of the latest transaction for a burst
+	warnedAt time.Time         // of a slow append
 
 	// The log has no events of other tenants than searchedFor up to searchedTo.
 	searchedFor []string
@@ -137,6 +140,7 @@ func (l *batchLoop) sizerOf(tenant string) *sizer {
 // noteTransaction records the duration of a committed transaction.
 func (l *batchLoop) noteTransaction(batch Batch, o outcome, took time.Duration) {
 	b := &l.bursts
+	l.warnOfSlowAppend(batch, o, took)
 	if batch.backlog != nil || o.ran == 0 {
 		return
 	}
@@ -153,6 +157,20 @@ func (l *batchLoop) noteTransaction(batch Batch, o outcome, took time.Duration) 
 	if o.done == len(batch.Events) && !batch.More && took-b.overhead < max(burstPatience, b.overhead) {
 		b.spent = 0
 	}
+}
+
+// warnOfSlowAppend reports a transaction of a burst or a backlog that could not be shorter without splitting an append.
+func (l *batchLoop) warnOfSlowAppend(batch Batch, o outcome, took time.Duration) {
+	b := &l.bursts
+	if batch.backlog == nil && len(b.tenants) == 0 || took < slowAppend || time.Since(b.warnedAt) < time.Minute {
+		return
+	}
+	if batch.outline == nil || o.ran < minBurst || batch.mayEnd(o.done-1) {
+		return
+	}
+	b.warnedAt = time.Now()
+	l.w.Logger().Warn("a large append has kept all tenants waiting, because it is applied in one transaction",
+		"tenant", tenancy.Of(&batch.Events[o.done-1].EventData), "events", o.ran, "took", took, "remedy", "append fewer events at once")
 }
 
 // neighbourWaits reports whether a tenant without a burst has work: in the batch, later in the log, or in a backlog.

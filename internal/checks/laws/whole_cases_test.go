@@ -124,6 +124,8 @@ func TestWholeAppendsInTheBacklogOfATenant(t *testing.T) {
 	})
 	w.settle()
 	w.waitForLog("tenant has caught up")
+	w.append(w.app.Store(), wholeAppend{Events: 400})
+	w.waitForLog("a large append has kept all tenants waiting")
 }
 
 // The throttled rebuild passes its target, and the view that it replaces, in the middle of an append.

@@ -90,21 +90,38 @@ func (f *behindFixture) start(t *testing.T, cfg daybook.Config, register func(*d
 	}
 }
 
-// enter appends n events in one transaction, to as many streams as given.
-func enter(ctx context.Context, t *testing.T, app *daybook.App, e behindEntry, n, streams int) eventstore.Token {
+// enter appends n events in one transaction, to as many streams as given. Slow events get small appends, because other
+// tenants wait while one append is applied.
+func enter(ctx context.Context, t *testing.T, app *daybook.App, e behindEntry, n, streams int) (token eventstore.Token) {
 	t.Helper()
-	writes := make([]eventstore.Write, streams)
+	if !e.Slow {
+		return enterAtOnce(ctx, t, app.Store(), e, 0, n, streams)
+	}
+	const size = 4
+	livetest.Check(t, pgx.BeginFunc(ctx, app.Describe().Pool, func(tx pgx.Tx) (err error) {
+		for from := 0; from < n && err == nil; from += size {
+			token, err = token.Merge(enterAtOnce(ctx, t, app.WithTx(tx), e, from, min(size, n-from), streams))
+		}
+		return err
+	}))
+	return token
+}
+
+// enterAtOnce appends n events to consecutive streams, beginning with the number from.
+func enterAtOnce(ctx context.Context, t *testing.T, to eventstore.Appender, e behindEntry, from, n, streams int) eventstore.Token {
+	t.Helper()
+	writes := make([]eventstore.Write, min(streams, n))
 	for i := range n {
 		data, err := behindEvents.Encode(e)
 		livetest.Check(t, err)
 		w := &writes[i%streams]
-		id := fmt.Sprint(i % streams)
+		id := fmt.Sprint((from + i) % streams)
 		if e.Poison {
 			id = "bad" + id
 		}
 		*w = eventstore.To(eventstore.NewStreamID("journal", id).InTenant(tenancy.From(ctx)), eventstore.AnyVersion, append(w.Events, data)...)
 	}
-	result, err := app.Store().Append(ctx, writes...)
+	result, err := to.Append(ctx, writes...)
 	livetest.Check(t, err)
 	return result.Token
 }
