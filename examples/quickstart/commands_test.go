@@ -199,8 +199,8 @@ func TestGuideMiddleware(t *testing.T) {
 	configure := func() (config daybook.Config, _ error) {
 		// region middleware
 		authorize := func(_ context.Context, c *bus.Command) error {
-			if _, ok := c.Payload.(Withdraw); ok && c.Metadata.Actor == "" {
-				return errors.New("sign in to withdraw")
+			if _, public := c.Payload.(Deposit); !public && c.Metadata.Actor == "" {
+				return errors.New("sign in first")
 			}
 			return nil
 		}
