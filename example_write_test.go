@@ -263,7 +263,7 @@ func ExampleApp_Store_invoiceNumbers() {
 			return bus.Reply{}, err
 		}
 		number, err := strconv.Atoi(string(receipt.Result)) // for a duplicate, the first number
-		return bus.Reply{Result: number, Token: receipt.Token}, err
+		return bus.Reply{Result: number}, err
 	})
 	// endregion
 	if err := app.Migrate(ctx); err != nil {

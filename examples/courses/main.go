@@ -98,9 +98,9 @@ func run(ctx context.Context, pool *pgxpool.Pool, out io.Writer) (err error) {
 // region handle
 func handle[C any](app *daybook.App, name string, decide func(*aggregate.Work, C) error) {
 	daybook.Handle(app, name, func(ctx context.Context, _ string, c C) (bus.Reply, error) {
-		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return decide(w, c) },
+		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return decide(w, c) },
 			aggregate.Refuses("course_full", ErrFull), aggregate.Refuses("too_many_courses", ErrTooMany))
-		return bus.Reply{Token: receipt.Token}, err
+		return bus.Reply{}, err
 	})
 }
 
