@@ -12,18 +12,25 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/daybook-go/daybook/examples/ledger/reports"
 	"github.com/daybook-go/daybook/examples/shared/exampletest"
+	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// totals are exact sums by account and commodity.
+// totals are exact sums by account and commodity. The accounts of the transfers count as one.
 type totals map[string]*big.Rat
 
-func (s totals) add(t *testing.T, place, amount string) {
+func (s totals) add(t *testing.T, account, commodity, amount string) {
 	t.Helper()
+	if strings.HasPrefix(account, "transfers:") {
+		account = "transfers"
+	}
+	place := account + " " + commodity
 	n, ok := new(big.Rat).SetString(amount)
 	if !ok {
-		t.Fatalf("%s has the amount %q", place, amount)
+		t.Errorf("%s has the amount %q", place, amount)
+		return
 	}
 	if s[place] != nil {
 		n.Add(n, s[place])
@@ -32,6 +39,19 @@ func (s totals) add(t *testing.T, place, amount string) {
 	if n.Sign() == 0 {
 		delete(s, place)
 	}
+}
+
+// queryTotals reads the view as the command does, but without its start and its wait.
+func queryTotals(t *testing.T, db projection.Querier) string {
+	lines, err := reports.Now(t.Context(), db)
+	if err != nil {
+		t.Error(err)
+	}
+	got := totals{}
+	for _, line := range lines {
+		got.add(t, line.Account, line.Commodity, line.Balance.String())
+	}
+	return fmt.Sprint(got)
 }
 
 // Each reading must be the result of the journal's first entries, and its transfers must add up to zero.
@@ -44,7 +64,7 @@ func TestBalancesShowWholeEntries(t *testing.T) {
 	whole := map[string]bool{fmt.Sprint(sums): true}
 	for _, e := range readEntries(t, path) {
 		for _, p := range e.Postings {
-			sums.add(t, p.Account+" "+p.Commodity, p.Amount.String())
+			sums.add(t, p.Account, p.Commodity, p.Amount.String())
 		}
 		whole[fmt.Sprint(sums)] = true
 	}
@@ -67,10 +87,7 @@ func TestBalancesShowWholeEntries(t *testing.T) {
 		}
 		got := totals{}
 		for _, row := range rows[1:] {
-			if strings.HasPrefix(row[0], "transfers:") {
-				row[0] = "transfers"
-			}
-			got.add(t, row[0]+" "+row[1], row[2])
+			got.add(t, row[0], row[1], row[2])
 		}
 		return fmt.Sprint(got)
 	}
@@ -94,6 +111,9 @@ func TestBalancesShowWholeEntries(t *testing.T) {
 					body := entryJSON(key, fmt.Sprint("transfers:to:", caller), fmt.Sprint("transfers:from:", (caller+n)%20), fmt.Sprint(1+n))
 					if r := server.postWithKey(t, key, body); r.status != http.StatusCreated {
 						t.Errorf("transfer %s: got %d %s", key, r.status, r.text)
+					}
+					if got := queryTotals(t, pool); !whole[got] {
+						t.Errorf("after transfer %s, the view shows a part of an entry: %s", key, got)
 					}
 				}
 			})
