@@ -83,8 +83,8 @@ func TestIncapableSuccessorReportsStoredOutcomes(t *testing.T) {
 			if r := f.awaitReply(never, want); r.Code != code {
 				t.Errorf("got reply %+v, want code %q", r, code)
 			}
-			if o := f.awaitState(id, bus.OperationDone); o.Stream != tillType.Stream("queued") || o.Version != 1 || len(o.Result) > 0 {
-				t.Errorf("got operation %+v, want the stream at version 1 and no result", o)
+			if o := f.awaitState(id, bus.OperationDone); o.Stream != tillType.Stream("queued") || o.Version != 1 || len(o.Result) > 0 || o.Token.IsZero() {
+				t.Errorf("got operation %+v, want the stream at version 1, a token and no result", o)
 			}
 			if _, err := capable.Dispatch(t.Context(), toBusCommand(never)); !errors.Is(err, aggregate.ErrExpired) {
 				t.Errorf("rerun of the cancelled command: got %v, want ErrExpired", err)
