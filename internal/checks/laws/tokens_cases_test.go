@@ -85,6 +85,7 @@ func tokenLiveView(t *testing.T, a *tokenApp) {
 }
 
 func TestLoadInTheMiddleOfACommandIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	type (
 		changed struct{}
 		change  struct{ Categories []string }

@@ -159,6 +159,7 @@ func (a *tokenApp) wantCovered(ctx context.Context, token eventstore.Token, item
 
 // Commands on a hot stream decide on appends that are not committed yet, and whose positions are unknown.
 func TestTokenCoversHotStreams(t *testing.T) {
+	t.Parallel()
 	type glance struct{ Writes bool }
 	hot := tokenItem{"hot", "hot", "spot"}
 	a := tokenNewApp(pgtest.New(t), daybook.Config{})
