@@ -201,9 +201,11 @@ func (c *processChart) drawLeftOut(s *stepPlan, next string) {
 
 // drawOptionalFailure draws how an optional step before the pivot starts compensation.
 func (c *processChart) drawOptionalFailure(s *stepPlan) {
-	switch s.kind {
-	case flow.KindWait:
-	case flow.KindEach:
+	switch {
+	case s.leavesOutFaults():
+	case s.kind == flow.KindEach && s.deadline > 0:
+		c.add("%s -.->|%s| %s", c.node[s], label("all items are left out"), c.onRefusal[s])
+	case s.kind == flow.KindEach:
 		c.add("%s -.->|%s| %s", c.node[s], label("all items are left out, or one fails for good"), c.onRefusal[s])
 	default:
 		c.add("%s -.->|%s| %s", c.node[s], label("fails for good"), cmp.Or(c.undo[s], c.onRefusal[s]))

@@ -222,6 +222,10 @@ func (t *transition) foldRefusal(step *stepPlan, code string) {
 // giveUp records that a step definitely did not happen and will not be retried. Before the pivot this starts
 // compensation. After the pivot it makes the instance stuck.
 func (t *transition) giveUp(step *stepPlan, s *flow.Step, result flow.Result, text string) error {
+	if step.leavesOutFaults() && t.i.State == flow.Running {
+		t.note("failed", step.name, text)
+		return t.onOptionalFault(step, s, text)
+	}
 	t.reportEnd(s, result, text)
 	if s.State == flow.Refused && t.in.Action != nil { // the operator only confirms that a failed step had no effect
 		result = flow.StepFailed
@@ -308,6 +312,9 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 	t.note("failed", step.name, text)
 	if s.Again {
 		return t.sendUndo(step, s, true)
+	}
+	if step.leavesOutFaults() {
+		return t.onOptionalFault(step, s, text)
 	}
 	t.reportEnd(s, t.failure(), text)
 	if !step.afterPivot {

@@ -45,6 +45,9 @@ func (m *processMachine) ChangedOptional(extra map[string]string) string {
 // invalid, and the state could not learn which items that concerns.
 func (s *stepPlan) canLeaveOut() bool { return s.optional && s.kind != flow.KindEach }
 
+// leavesOutFaults reports whether the step is left out when it is given up, as it would be at its deadline.
+func (s *stepPlan) leavesOutFaults() bool { return s.canLeaveOut() && s.deadline > 0 }
+
 // renewsDeadline reports whether each attempt of the step has a deadline of its own.
 func (s *stepPlan) renewsDeadline() bool { return s.afterPivot && !s.optional }
 
@@ -94,8 +97,24 @@ func (t *transition) onOptionalDeadline(step *stepPlan, s *flow.Step, text strin
 	}
 	t.recordDeadline(step, text)
 	t.reportEnd(s, deadlineResult(step, s), text)
-	t.i.LeaveOut(s.Name, flow.Omission{TimedOut: true})
 	t.note(flow.LeftOutEntry, s.Name, "it missed its deadline")
+	return t.leaveOutOverdue(step, s, text)
+}
+
+// onOptionalFault leaves out a step that was given up, and so can no longer meet its deadline. The state learns of it as
+// of a missed deadline, because a definition may have no other function for a step that is left out.
+func (t *transition) onOptionalFault(step *stepPlan, s *flow.Step, text string) error {
+	t.reportEnd(s, t.failure(), text)
+	t.cancelStepTimers(step, s)
+	t.note(flow.LeftOutEntry, s.Name, "it was given up before its deadline")
+	if step.onDeadline != nil {
+		t.i.Data = step.onDeadline(t.i.Data)
+	}
+	return t.leaveOutOverdue(step, s, text)
+}
+
+func (t *transition) leaveOutOverdue(step *stepPlan, s *flow.Step, text string) error {
+	t.i.LeaveOut(s.Name, flow.Omission{TimedOut: true})
 	s.Again = false
 	if !undoing(s) {
 		s.Text = text

@@ -45,10 +45,22 @@ func TestOptionalItems(t *testing.T) {
 	})
 	t.Run("a fault is no refusal", func(t *testing.T) {
 		for _, fault := range []flow.Reply{gaveUp, {State: flow.ReplyExpired}} {
-			d := withoutA(t, partialProcess())
+			p := partialProcess()
+			p.Steps[reserveStep].Deadline = 0
+			d := withoutA(t, p)
 			d.done("reserve:b")
 			d.reply("reserve:c", fault)
 			d.want(string(d.i.State), "compensating")
+		}
+	})
+	t.Run("a fault before the deadline leaves the item out", func(t *testing.T) {
+		for _, fault := range []flow.Reply{gaveUp, {State: flow.ReplyExpired}, {State: flow.ReplyFailed, Code: flow.CodePermanent}} {
+			d := withoutA(t, partialProcess())
+			d.done("reserve:b")
+			d.want(d.reply("reserve:c", fault), "reserve:c undo, charge")
+			d.want(strings.Join(d.state().SoldOut, ", "), "a sold_out, c "+saga.CodeDeadline)
+			d.done("charge", "ship", "mail", "reserve:c undo")
+			d.wantEnd(flow.Completed)
 		}
 	})
 	overdue := func(t *testing.T) *basketDriver {
@@ -104,6 +116,11 @@ func TestOptionalStepAfterThePivot(t *testing.T) {
 
 	gift.Undo = plainCall
 	gift.Deadline = time.Hour
+	withOnDeadline := gift
+	withOnDeadline.OnDeadline = func(s sale) sale { return sale{Receipts: s.Receipts + "no gift"} }
+	start(withOnDeadline).WhenCallReturns("gift", nil, errProvider).ThenCompensates("gift").ThenCompleted().ThenLeftOut("gift").
+		ThenState(sale{Receipts: "no gift"})
+
 	gift.Retry.Forever = true
 	start(gift).WhenReply("gift", saga.ReplyFailed).ThenCompensates("gift").After(59 * time.Minute).ThenSends(sagatest.Call("gift")).
 		After(time.Minute).ThenCompensates("gift").ThenCompleted().ThenState(sale{Receipts: saga.CodeDeadline})
@@ -200,7 +217,7 @@ func TestDiagramOfOptionalSteps(t *testing.T) {
 	got := saga.Define(p).Diagram()
 	for _, want := range []string{
 		`for each item<br/>optional"]`, `s1 -.->|"no outcome within 1m0s<br/>the item is left out and undone"| s2`,
-		`s1 -.->|"all items are left out, or one fails for good"| u1`, `s6 -.->|"refused<br/>left out"| completed`,
+		`s1 -.->|"all items are left out"| u1`, `s6 -.->|"refused<br/>left out"| completed`,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the diagram lacks %s:\n%s", want, got)

@@ -28,8 +28,11 @@ type Step[S any] struct {
 	// unencrypted, so they must not be personal values. Any other list makes the instance stuck before an item starts.
 	Each func(S) []string
 	// Optional lets the process go on without this step, or without one of its items, if that is refused or misses its
-	// deadline. It applies before and after the pivot, which cannot be optional itself. A fault is no refusal: it is
-	// retried and given up as in any step. If all items of a step before the pivot are left out, the process compensates.
+	// deadline. It applies before and after the pivot, which cannot be optional itself. If all items of a step before
+	// the pivot are left out, the process compensates.
+	//
+	// A fault is retried as in any step. A step with a Deadline that is given up counts as having missed that deadline.
+	// Without a Deadline, it makes the process compensate, or after the pivot makes the instance stuck.
 	//
 	// The state learns once of each step or item that is left out:
 	//   - A Refused event calls its fold.
