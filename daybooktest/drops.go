@@ -18,14 +18,14 @@ const logDropsTimeout = 2 * time.Second
 
 // FailOnDrops makes the test fail, at its end, if a saga has dropped a start event, a delayed command or an answer. By
 // default these are only logged. An answer whose key still has no instance then counts as dropped. Config.Accept
-// exempts a saga that drops events on purpose.
+// exempts a saga that drops events on purpose. A delayed command that equals the waiting one fails no test.
 //
 // A start event is dropped only while an earlier instance runs, so send overlapping commands before you call [App.Settle].
 func (a *App) FailOnDrops(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
-		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf), a.failForEarlyAnswers(t)); err != nil {
+		if err := errors.Join(a.reportDrops(settleTimeout, t.Errorf, flow.CodeCommandMerged), a.failForEarlyAnswers(t)); err != nil {
 			t.Errorf("daybooktest: FailOnDrops: %v", err)
 		}
 	})
@@ -54,12 +54,12 @@ func (a *App) logDrops(t testing.TB) {
 	t.Cleanup(func() { _ = a.reportDrops(logDropsTimeout, t.Logf) })
 }
 
-func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any)) error {
+func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any), exemptCodes ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	found, err := sagadrops.Findings(ctx, a.Pool, a.Describe().Schema)
 	for _, f := range found {
-		if !f.Accepted {
+		if !f.Accepted && !slices.Contains(exemptCodes, f.Code) {
 			report("daybooktest: %v", f)
 		}
 	}

@@ -44,7 +44,8 @@ type Cancel struct{ keys []AnyKey }
 //
 // The delay counts from the time the event was recorded, by the store's clock. The instance key is the command's
 // target, unless you pass [KeyedBy]. Further start events for that key are dropped until the command has been executed.
-// The finding saga-start-dropped reports that, unless an equal command is still waiting.
+// The finding saga-start-dropped reports that. If an equal command is still waiting, the finding is the suspicion
+// saga-command-merged.
 //
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
 // backoff of up to 60 s. An error that is marked with bus.Permanent makes the instance stuck instead.
@@ -213,10 +214,10 @@ func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.In
 		r.fx.Ignored++
 	case in.Event != nil && len(m.keys[in.Event.Type]) > 0 && s == nil:
 		m.end(r, "not sent: "+in.Event.Type)
-	case in.Event != nil && len(m.keys[in.Event.Type]) == 0 && (s != nil || !m.repeatsCommand(r)):
+	case in.Event != nil && len(m.keys[in.Event.Type]) == 0:
+		r.fx.Merged = s == nil && m.repeatsCommand(r)
 		r.ignore("", flow.RunningPrefix+in.Event.Type)
 	case in.Event != nil:
-		r.fx.Duplicate = true
 		r.ignore("", "late or duplicate event: "+in.Event.Type)
 	case in.Reply != nil:
 		m.onReply(r, s)

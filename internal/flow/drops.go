@@ -15,6 +15,7 @@ type DropCause string
 const (
 	StartDropped    DropCause = "start"     // a run of its key was active
 	DelayedDropped  DropCause = "delayed"   // another delayed command had its key
+	DelayedMerged   DropCause = "merged"    // an equal delayed command was waiting under its key
 	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
 	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
@@ -23,12 +24,17 @@ const (
 // The codes of the findings that drops cause.
 const (
 	CodeStartDropped    = "saga-start-dropped"
+	CodeCommandMerged   = "saga-command-merged"
 	CodeAnswerEarly     = "saga-answer-early"
 	CodeAnswerUnmatched = "saga-answer-unmatched"
 )
 
 // OfStart reports whether the dropped event is a start event.
 func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched }
+
+// IsSuspicion reports whether a correct program can have such drops: an answer may concern no instance, and one reminder
+// may serve for many events.
+func (c DropCause) IsSuspicion() bool { return !c.OfStart() || c == DelayedMerged }
 
 // Finding describes count drops of events of the given types.
 func (c DropCause) Finding(saga string, count int64, types ...string) finding.Finding {
@@ -44,6 +50,11 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		reason = "another one had the same key"
 		f.Remedy = "give each command a key of its own with saga.KeyedBy, and let Unless return that key; " +
 			"it then no longer cancels the commands that already wait, and the dropped ones are not sent"
+	case DelayedMerged:
+		f.Code = CodeCommandMerged
+		noun = "delayed command"
+		reason = "an equal one of another event was waiting under the same key"
+		f.Remedy = "if each event needs its command, give each a key of its own with saga.KeyedBy, and let Unless return that key"
 	case TargetMissing:
 		noun = "delayed command"
 		reason = "saga.When returned no target"
@@ -68,9 +79,12 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 	return f
 }
 
-// StartDropCause returns the cause with which m drops a start event whose key is taken.
-func StartDropCause(m Machine) DropCause {
-	if m.Kind() == "after" {
+// StartDropCause returns the cause with which a reaction of m has dropped a start event whose key is taken.
+func StartDropCause(m Machine, fx Effects) DropCause {
+	switch {
+	case fx.Merged:
+		return DelayedMerged
+	case m.Kind() == "after":
 		return DelayedDropped
 	}
 	return StartDropped
@@ -79,7 +93,7 @@ func StartDropCause(m Machine) DropCause {
 // IgnoredStart reports whether a reaction has ignored a start event of the instance's own key.
 func IgnoredStart(m Machine, i *Instance, in Input, fx Effects) bool {
 	// An event that reaches an ended run by its cause goes on to start the next run.
-	if in.Event == nil || fx.Ignored == 0 || fx.Duplicate || in.Origin != (Origin{}) && i.HasEnded() {
+	if in.Event == nil || fx.Ignored == 0 || in.Origin != (Origin{}) && i.HasEnded() {
 		return false
 	}
 	key, starts, err := m.Starts(in.Event, in.Payload)

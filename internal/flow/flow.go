@@ -312,8 +312,8 @@ type Effects struct {
 	Withdrawn []Command
 	// Ignored counts inputs that changed nothing.
 	Ignored int
-	// Duplicate is set if an ignored start event asks only for what the instance will do anyway.
-	Duplicate bool
+	// Merged is set if an ignored start event asks for a command that equals the one which the instance will send.
+	Merged bool
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
 	// Guesses lists what the reaction has decided without a declaration.

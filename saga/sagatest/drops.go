@@ -7,7 +7,8 @@ import (
 )
 
 // FailOnDrops makes the scenario fail if the saga drops a start event, a delayed command, or an answer that precedes its
-// start. By default it only logs them, because a saga may drop events on purpose.
+// start. By default it only logs them, because a saga may drop events on purpose. A delayed command that equals the
+// waiting one is always only logged.
 func (s *Scenario) FailOnDrops() *Scenario {
 	s.failOnDrops = true
 	return s
@@ -17,7 +18,7 @@ func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input
 	s.t.Helper()
 	f := cause.Finding(s.def.Name(), 1, in.Event.Type)
 	const format = "%s: %s: %s\n  started by: %T%+[4]v\n  dropped:    %T%+[5]v"
-	if s.failOnDrops {
+	if s.failOnDrops && cause != flow.DelayedMerged {
 		s.fatalf(format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
 	}
 	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)

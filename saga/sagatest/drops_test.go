@@ -84,6 +84,17 @@ func TestDropsAreLoggedByDefault(t *testing.T) {
 	}
 }
 
+func TestEqualDelayedCommandIsLogged(t *testing.T) {
+	t.Parallel()
+	tb := &loggingTB{TB: t}
+	sagatest.For(tb, askLater("ada")).FailOnDrops().Given(given{"a"}, given{"a"}).After(time.Minute).ThenSends(ask{"a"})
+	for _, want := range []string{"an equal one of another event", "saga.KeyedBy", "saga-command-merged:"} {
+		if !strings.Contains(tb.log, want) {
+			t.Errorf("got the log %q, want %q", tb.log, want)
+		}
+	}
+}
+
 func TestEarlierAnswersAreDeclaredOrLogged(t *testing.T) {
 	t.Parallel()
 	start := func(earlier saga.EarlierAnswers, age time.Duration) (*sagatest.Scenario, string) {

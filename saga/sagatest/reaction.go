@@ -50,7 +50,7 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	s.instance = decoded
 	s.applyEffects(fx)
 	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
-		s.reportDrop(method, flow.StartDropCause(s.parts.Machine), in)
+		s.reportDrop(method, flow.StartDropCause(s.parts.Machine, fx), in)
 	}
 	s.endElapsedPauses(method, fx.Timers)
 	return nil

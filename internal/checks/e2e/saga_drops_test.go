@@ -181,7 +181,7 @@ func TestEveryKindOfSagaCountsItsDrops(t *testing.T) {
 	livetest.Check(t, err)
 	app.Settle(t)
 	wantColumn(t, app.Pool, dropCountsSQL, "each unmatched 2", "ends early 1", "ends start 1",
-		"flow start 2", "no-target target 3", "paused start 2", "remind delayed 1")
+		"flow start 2", "no-target target 3", "paused start 2", "remind delayed 1", "remind merged 1")
 	wantColumn(t, app.Pool, "SELECT saga FROM daybook.saga_history WHERE text = 'order.paid, after the instance had ended'", "ends")
 
 	sendEach(t, ctx, app.App, "for-nobody", apptest.Pay{})

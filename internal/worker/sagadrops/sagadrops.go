@@ -98,9 +98,7 @@ func Findings(ctx context.Context, db pgsql.DB, schema string) ([]finding.Findin
 		err := row.Scan(&saga, &cause, &count, &types, &accepted)
 		f := cause.Finding(saga, count, types...)
 		f.Accepted = accepted
-		if !cause.OfStart() { // the event may concern no instance
-			f.Suspicion = true
-		}
+		f.Suspicion = cause.IsSuspicion()
 		return f, err
 	})
 	if err != nil && !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {

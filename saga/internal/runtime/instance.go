@@ -194,7 +194,7 @@ func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 			inst.keepFailures(in, before, fx)
 		}
 		if err == nil && (flow.IgnoredStart(inst.machine, inst.state, in.Input, fx) || in.startsNewer && fx.Ignored > 0) {
-			t.drop(flow.StartDropCause(inst.machine), inst.Key, in.Event)
+			t.drop(flow.StartDropCause(inst.machine, fx), inst.Key, in.Event)
 		}
 		return err
 	})
