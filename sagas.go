@@ -27,7 +27,7 @@ var ErrNoInstance = sentinel.ErrNoInstance
 // In a route of package commandhttp, ReadSaga also waits for the request's token.
 //
 // ReadSaga works in every role, and takes no lock. It uses the pool passed to [New], for one round trip apart from the wait
-// and from keys that are not cached.
+// and from keys that are not cached. If the instance is behind its time, further statements find out whether it is stuck.
 func ReadSaga[S any](ctx context.Context, app *App, name, key string, atLeast ...eventstore.Token) (saga.Progress[S], error) {
 	p, err := readSaga[S](ctx, app, name, key, atLeast)
 	if err != nil {

@@ -371,3 +371,8 @@ func TestScenarioAcceptsReleasedWording(t *testing.T) {
 	askedCarrier(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenAwaits("somebody to decide about ask").
 		WhenOperatorIsRefused(sagatest.Retry, "ask", "only reactions make new ones")
 }
+
+func TestScenarioFindsAnOverdueAnswer(t *testing.T) {
+	t.Parallel()
+	askedCarrier(t, parcelDefinition).After(time.Hour + time.Second).ThenSends(tell{}).ThenStuck("reply_overdue")
+}

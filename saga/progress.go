@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
@@ -18,7 +20,8 @@ type Progress[S any] struct {
 	State S
 	// Status is Running, Compensating, Completed or Compensated.
 	Status Status
-	// Stuck reports that the instance needs an operator, for example because its event or reply is a dead letter.
+	// Stuck reports that the instance needs an operator, by the rule of `daybook status`. For example, its event or reply
+	// is a dead letter, or a step without a deadline has had no answer for an hour.
 	Stuck bool
 	// Delayed reports that the instance is paused, or has inputs that it could not apply yet. The other fields do not
 	// reflect those inputs.
@@ -45,7 +48,7 @@ type StepProgress struct {
 	// Code is the code with which the handler or function has refused, such as the argument of bus.Refuse. It is empty
 	// for a Refused event.
 	Code string
-	// TimedOut reports that the step has missed its deadline.
+	// TimedOut reports that the step has missed its deadline, or is optional and was given up before it.
 	TimedOut bool
 	// Awaits has the sorted names of the event types that would end a waiting [Wait].
 	Awaits []string
@@ -53,6 +56,8 @@ type StepProgress struct {
 	Until time.Time
 	// Items has the items of a step with Each once it has started, or the members of a Together group. The step is
 	// refused, failed or compensating as soon as one of them is. It is left out if all of them are.
+	//
+	// In a Flow, it has the commands of a name that has several, named by [Reply.Attempt]. The step describes the latest.
 	Items []StepProgress
 	// StartedAt is zero until the step has started.
 	StartedAt time.Time
@@ -101,6 +106,11 @@ func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progres
 		State: state, Status: Status(i.State), Stuck: i.Stuck.Reason != "" || read.Parked, Delayed: read.Delayed,
 		Run: i.Run, Version: i.Version, StartedAt: i.StartedAt.UTC(), EndedAt: read.EndedAt.UTC(),
 	}
+	if !p.Stuck && read.Slow {
+		if p.Stuck, err = m.isStuck(ctx, m.sagas[n], i.Ref); err != nil {
+			return Progress[S]{}, err
+		}
+	}
 	if process, ok := read.Machine.(*processMachine); ok {
 		p.CancelPending = i.Extra[flow.CancelExtra] != ""
 		p.CancelRefused = i.Step(flow.CancelRefusedStep) != nil
@@ -110,4 +120,18 @@ func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progres
 		p.Timers = read.Timers
 	}
 	return p, nil
+}
+
+// isStuck applies the rules of the operators' tools to a run that no manager has marked as stuck.
+func (m *Manager) isStuck(ctx context.Context, s *runtime.Saga, ref flow.Ref) (bool, error) {
+	options := []admin.ExplainOption{admin.InSchema(s.Store.Schema), admin.OfRun(ref.Run)}
+	simulated := s.Store.Now()
+	if simulated != nil {
+		options = append(options, admin.At(*simulated))
+	}
+	e, err := admin.Explain(tenancy.Replace(ctx, ""), m.pool, ref.Saga, ref.Key, options...)
+	return slices.ContainsFunc(e.Problems, func(p admin.Problem) bool {
+		// Leases follow real time, so a test's clock cannot tell whether a process has stalled.
+		return flow.MakesStuck(p.Reason) && (simulated == nil || !flow.IsStall(p.Reason))
+	}), err
 }

@@ -21,6 +21,20 @@ const (
 	failedTimerExtra = "standing:"
 )
 
+// The times after which readers count a wait as a problem.
+const (
+	// OverdueAfter is how long a step without a deadline may wait for its answer.
+	OverdueAfter = time.Hour
+	// StalledAfter is how long work that is due may wait for a process.
+	StalledAfter = 30 * time.Second
+)
+
+// MakesStuck reports whether a problem with this reason code makes an instance stuck. A pause is a state of its own.
+func MakesStuck(reason string) bool { return reason != Retrying && reason != Paused }
+
+// IsStall reports whether a problem with this reason code is one of a process, and ends when that process works again.
+func IsStall(reason string) bool { return reason == OutboxBlocked || reason == TimerOverdue }
+
 // Cause identifies the input that made an instance stuck. It is zero if the instance is stuck at a step.
 type Cause struct {
 	Code  string `json:"code"`

@@ -132,25 +132,35 @@ func (s *Scenario) requireEnded(method string, want flow.State) *Scenario {
 	return s
 }
 
-// ThenRunning checks that the saga has not ended, is not compensating and is not stuck.
+// ThenRunning checks that the saga has not ended, is not compensating and is not stuck. It only logs an overdue
+// answer, because a scenario need not deliver every result.
 func (s *Scenario) ThenRunning() *Scenario {
 	s.t.Helper()
 	s.requireInstance("ThenRunning")
 	if s.instance.State != flow.Running || s.instance.Stuck.Reason != "" {
 		s.fatalf("ThenRunning: the saga is %s%s", s.instance.State, stuckText(s.instance))
 	}
+	if s.isOverdue() {
+		s.t.Logf("sagatest: ThenRunning: an App would report the saga as stuck (%s), because it has waited more than %v for %s",
+			flow.ReplyOverdue, flow.OverdueAfter, s.parts.Machine.Awaits(s.instance))
+	}
 	return s
 }
 
 // ThenStuck checks that the saga is stuck for the given reason: "dead_letter", "reply_overdue" or
-// "compensation_failed".
+// "compensation_failed". As in an App, a command without a deadline is overdue after an hour without its answer.
 func (s *Scenario) ThenStuck(reason string) *Scenario {
 	s.t.Helper()
 	s.requireInstance("ThenStuck")
-	if s.instance.Stuck.Reason != reason {
+	if s.instance.Stuck.Reason != reason && (reason != flow.ReplyOverdue || !s.isOverdue()) {
 		s.fatalf("ThenStuck: want %q, but the saga is %s%s", reason, s.instance.State, stuckText(s.instance))
 	}
 	return s
+}
+
+func (s *Scenario) isOverdue() bool {
+	since, _ := flow.WaitingSince(s.parts.Machine, s.instance)
+	return since != nil && !s.instance.State.Over() && s.now.Sub(*since) > flow.OverdueAfter
 }
 
 func stuckText(i *flow.Instance) string {

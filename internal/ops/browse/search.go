@@ -3,6 +3,7 @@ package browse
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -10,15 +11,18 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/saga/admin"
 )
 
 const (
-	maxMatches  = 100 // of each kind
-	maxPrefixed = 20
-	maxSearch   = 2000 // bytes
+	maxMatches   = 100 // of each kind
+	maxPrefixed  = 20
+	maxExplained = 20   // saga instances
+	maxSearch    = 2000 // bytes
 )
 
 // Saga is one run of a saga instance.
@@ -40,6 +44,30 @@ const sagaColumns = `s.saga, s.key, s.run,
        CASE WHEN s.stuck <> '' THEN concat_ws(': ', nullif(s.stuck_step, ''), coalesce(nullif(s.stuck_text, ''), s.stuck))
             WHEN s.paused_at IS NOT NULL THEN s.paused_why ELSE s.awaits END,
        s.correlation_id, s.started_by::text, s.changed_at`
+
+// sagas runs a query of sagaColumns, and marks the instances that are stuck although their rows do not say so.
+func (r Reader) sagas(ctx context.Context, sql string, args ...any) ([]Saga, error) {
+	found, err := collect[Saga]("sagas", r.query(ctx, sql, args...))
+	db, canExplain := r.DB.(admin.DB)
+	if err != nil || !canExplain {
+		return found, err
+	}
+	for n := range found[:min(len(found), maxExplained)] {
+		s := &found[n]
+		if state := flow.State(s.State); state != flow.Running && state != flow.Compensating {
+			continue
+		}
+		e, err := admin.Explain(tenancy.Replace(ctx, ""), db, s.Name, s.Key, admin.InSchema(r.Schema), admin.OfRun(s.Run))
+		if err != nil && !errors.Is(err, admin.ErrNoInstance) {
+			return nil, err
+		}
+		if e.Stuck {
+			s.State = "stuck"
+			s.Detail = e.Reason // the text may quote the error of a dead letter
+		}
+	}
+	return found, nil
+}
 
 // DeadLetter is an open dead letter.
 type DeadLetter struct {
@@ -144,7 +172,7 @@ func (r Reader) related(ctx context.Context, streams []Stream, scope SearchScope
 		keys = append(keys, s.ID, id, s.PartitionKey, asSagaKey(s.ID), asSagaKey(s.PartitionKey))
 	}
 	m = Matches{Streams: streams, Scope: scope}
-	m.Sagas, err = collect[Saga]("sagas", r.query(ctx, sagasByKeySQL, distinct(slices.Concat(keys, scope.sagaKeys)), maxMatches))
+	m.Sagas, err = r.sagas(ctx, sagasByKeySQL, distinct(slices.Concat(keys, scope.sagaKeys)), maxMatches)
 	if err != nil {
 		return m, err
 	}

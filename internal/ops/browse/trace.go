@@ -231,7 +231,7 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 			hasEvents[n.CausationID] = true
 		}
 	}
-	sagas, err := collect[Saga]("sagas", r.query(ctx, traceSagasSQL, ids, distinct(keys), t.ID))
+	sagas, err := r.sagas(ctx, traceSagasSQL, ids, distinct(keys), t.ID)
 	if err != nil {
 		return err
 	}

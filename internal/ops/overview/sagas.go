@@ -60,14 +60,17 @@ func (r *reader) readSagas(ctx context.Context) error {
 }
 
 func (r *reader) readStuck(ctx context.Context, s *Saga) error {
-	stored := s.Stuck
-	if s.Running+s.Compensating+stored == 0 {
+	if s.Running+s.Compensating+s.Stuck == 0 {
 		return nil
 	}
-	if stored > 0 {
+	if s.Stuck > 0 {
 		if err := r.row(ctx, stuckSQL, []any{s.Saga, admin.CountsCap}, &s.StuckBy); err != nil {
 			return err
 		}
+	}
+	s.Stuck = 0 // the list adds those that are not stored, with their reasons
+	for _, stored := range s.StuckBy {
+		s.Stuck += stored
 	}
 	if err := r.listStuck(ctx, s, ""); err != nil || s.Stuck > 0 || !s.MoreStuck {
 		return err
@@ -91,7 +94,7 @@ func (r *reader) listStuck(ctx context.Context, s *Saga, reason string) error {
 	}
 	page, err := admin.List(ctx, r.tx, admin.Filter{Saga: s.Saga, Stuck: true, Reason: reason, Limit: limit}, admin.InSchema(r.Schema))
 	for i, instance := range page.Sagas { // those stored as stuck come first
-		if instance.Reason == admin.ReasonPaused {
+		if !flow.MakesStuck(instance.Reason) {
 			continue
 		}
 		if s.example.Key == "" {
@@ -110,7 +113,7 @@ func (r *reader) listStuck(ctx context.Context, s *Saga, reason string) error {
 }
 
 const stuckSQL = `
-SELECT json_object_agg(stuck, n) FROM (
+SELECT coalesce(json_object_agg(stuck, n), '{}') FROM (
   SELECT stuck, count(*) AS n FROM (SELECT stuck FROM {schema}.sagas WHERE saga = $1 AND stuck <> '' ORDER BY stuck_since LIMIT $2) s GROUP BY stuck) g`
 
 // Timer is a timer of a saga instance.

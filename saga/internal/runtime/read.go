@@ -16,6 +16,7 @@ type Reading struct {
 	Machine  flow.Machine
 	Delayed  bool // it is paused, or has inputs that are buffered or held up by a dead letter
 	Parked   bool // such a dead letter needs an operator
+	Slow     bool // see [store.Latest]
 	EndedAt  time.Time
 	Timers   map[string]time.Time // due times by name
 }
@@ -40,6 +41,6 @@ func (sg *Saga) Read(ctx context.Context, db pgsql.DB, key string) (Reading, err
 	}
 	return Reading{
 		Instance: inst.state, Machine: inst.machine, Delayed: inst.PausedAt != nil || inst.Buffered > 0 || latest.HeldUp,
-		Parked: latest.Parked, EndedAt: latest.EndedAt, Timers: latest.Timers,
+		Parked: latest.Parked, Slow: latest.Slow, EndedAt: latest.EndedAt, Timers: latest.Timers,
 	}, nil
 }

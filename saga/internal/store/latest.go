@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -22,6 +23,8 @@ type Latest struct {
 	Timers  map[string]time.Time // due times by name
 	// HeldUp means that a dead letter keeps an event or a reply from the run, and Parked that it needs an operator.
 	HeldUp, Parked bool
+	// Slow is set if the run may have a problem that only package admin can derive. It is false for a run on time.
+	Slow bool
 }
 
 // ReadLatest reads the latest run of a key in one statement, without a lock. It returns sentinel.ErrNoInstance if the key
@@ -36,9 +39,9 @@ func (s Store) ReadLatest(ctx context.Context, db pgsql.DB, key string) (Latest,
 	b := &pgx.Batch{} // one implicit transaction
 	b.Queue(IndexPlans)
 	b.Queue(s.sql(latestSQL), s.Saga, key, TimerQueue(s.Saga), names.First, names.End,
-		EventsConsumer(s.Saga), RepliesConsumer(s.Saga), ConsumerVersion).QueryRow(scan(
+		EventsConsumer(s.Saga), RepliesConsumer(s.Saga), ConsumerVersion, s.Now(), flow.StalledAfter, flow.OverdueAfter).QueryRow(scan(
 		&l.Run, &h.Version, &h.State, &h.Stuck.Reason, &h.Reopened, &h.StartedAt, &endedAt, &l.PausedAt, &l.Buffered,
-		&l.Progress, &l.ContentType, &l.Data, &timerNames, &dueTimes, &l.HeldUp, &l.Parked))
+		&l.Progress, &l.ContentType, &l.Data, &timerNames, &dueTimes, &l.HeldUp, &l.Parked, &l.Slow))
 	err := db.SendBatch(ctx, b).Close()
 	if errors.Is(err, pgx.ErrNoRows) {
 		return l, sentinel.ErrNoInstance
@@ -60,9 +63,16 @@ func (s Store) ReadLatest(ctx context.Context, db pgsql.DB, key string) (Latest,
 // latestSQL relates dead letters to the run by the same rules as package admin.
 var latestSQL = `
 SELECT s.run, s.version, s.state, s.stuck, s.reopened, s.started_at, s.ended_at, s.paused_at, s.held,
-       s.progress, s.content_type, s.data, t.names, t.due_times, l.held_up OR t.obstacles IS NOT NULL, l.parked
+       s.progress, s.content_type, s.data, t.names, t.due_times, l.held_up OR t.obstacles IS NOT NULL, l.parked,
+       s.ended_at IS NULL AND (
+         s.waits_since < n.at - $11::interval OR t.first_due < n.at - $10::interval OR t.failed
+         OR (SELECT min(c.sent_at) FROM {schema}.saga_commands c
+              WHERE c.saga = $1 AND c.key = $2 AND c.run = s.run AND c.state = 'sent' AND NOT c.closed) < n.at - $10::interval
+         OR ` + registry.StateSQL("$6", "$8") + ` <> 'running'
+         OR (SELECT m.leased FROM (` + registry.SummarySQL("$6", "$8") + `) m) = 0) IS TRUE
   FROM (SELECT * FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 ORDER BY s.run DESC LIMIT 1) s,
-       (SELECT array_agg(t.name) AS names, array_agg(t.due_at) AS due_times,
+       (SELECT coalesce($9::timestamptz, now()) AS at) n,
+       (SELECT array_agg(t.name) AS names, array_agg(t.due_at) AS due_times, min(t.due_at) AS first_due, bool_or(t.attempts > 0) AS failed,
                array_agg(t.error) FILTER (WHERE ` + timers.IsHeldSQL("t") + `) AS obstacles
           FROM {schema}.timers t WHERE t.queue = $3 AND t.name >= $4 AND t.name < $5) t,
        LATERAL (SELECT count(*) > 0 AS held_up, count(*) FILTER (WHERE l.state = 'parked') > 0 AS parked FROM (` + parking.OpenSQL + `) l
