@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -73,9 +74,9 @@ type Reply struct {
 	Undo bool
 	// Attempt numbers the commands of that name, from 1. Undos are numbered separately.
 	Attempt int
-	// Late is true if the flow was no longer waiting for this result: it has since sent another command or an undo of
-	// that name, or the command already had a result, possibly from an operator. A late reply says nothing about the
-	// latest command of that name.
+	// Late is true if the flow was no longer waiting for this result: it has since replaced or undone the command, or
+	// the command already had a result, possibly from an operator. A late reply says nothing about the latest command
+	// of that name.
 	//
 	// A late success has taken effect in addition to its replacement. Unless its undo was already sent, the reaction
 	// must compensate it. Use a command of another name, because Effects.Undo refers to the latest command.
@@ -187,15 +188,19 @@ func (fx *Effects) Command() string { return stepBase(fx.in.Origin.Step) }
 // Send sends a command to the target to. The name identifies the command within the instance, and follows the rules for
 // step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
 // state.
+//
+// One reaction may use a name for several commands. The flow awaits each, and [Reply.Attempt] tells their results apart.
+// A later reaction that uses the name replaces its command: if there are several, only one with the same target.
 func (fx *Effects) Send(name, to string, payload any) {
 	if fx.m.calls[name] != nil {
 		fx.fail(fmt.Errorf("saga: %s: command %q: a ReactCall has that name: use Effects.Call, or another name", fx.i.Ref, name))
 		return
 	}
-	s := fx.ensureStep(name)
-	if s == nil {
+	if fx.ensureStep(name) == nil {
 		return
 	}
+	fx.makeRoomForSend(name, to)
+	s := fx.i.Step(name)
 	s.Call = false // the name may have been that of a call
 	s.Intent++
 	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
@@ -211,6 +216,9 @@ func (fx *Effects) Send(name, to string, payload any) {
 
 // Undo sends a command that compensates the latest command of that name. Its handler finds the ID of that command in
 // bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
+//
+// If the name has several commands, call Undo for each. It prefers a command with the target to, then one that is neither
+// refused nor undone, then the one that the reaction is about, and then the latest.
 func (fx *Effects) Undo(name, to string, payload any) {
 	s := fx.i.Step(name)
 	if s != nil && s.Call {
@@ -221,18 +229,20 @@ func (fx *Effects) Undo(name, to string, payload any) {
 		fx.fail(fmt.Errorf("saga: %s: undo %q: no such command was sent", fx.i.Ref, name))
 		return
 	}
+	undoes := fx.makeRoomForUndo(name, to)
+	s = fx.i.Step(name)
 	s.UndoIntent++
-	s.State, s.SentAt, s.Undoes = flow.Undoing, fx.now, s.Intent
+	s.State, s.SentAt, s.Undoes = flow.Undoing, fx.now, undoes
 	fx.clearStuck(name)
 	sent, err := fx.addCommand(flow.Command{
-		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, s.Intent),
+		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, undoes),
 	}, to, payload)
 	if err != nil {
 		fx.fail(err)
 		return
 	}
 	s.Sent = sent
-	fx.closeDo(name, s.Intent)
+	fx.closeDo(name, undoes)
 	fx.note("undo", name, sent)
 }
 
@@ -241,6 +251,9 @@ func (fx *Effects) After(name string, d time.Duration) {
 	if len(fx.m.timers[name]) == 0 {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
 		return
+	}
+	if slices.ContainsFunc(fx.fx.Timers, func(t flow.Timer) bool { return t.Name == name }) {
+		fx.note("ignored", "", fmt.Sprintf("timer %q: the same reaction sets it again, so it fires only once", name))
 	}
 	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Description: "reacts to " + name})
 }
@@ -261,18 +274,27 @@ func (fx *Effects) Cancel(name string) {
 // stuck, until an operator retries or answers the command. A command of an earlier reaction is closed: it does not run
 // unless it has already begun. If such a call returns a result that the flow can no longer react to, the instance is
 // reopened too. So is one that is stuck at an unusable result, or at a failed undo that no reaction has seen.
+//
+// Commands that one reaction has sent under one name are not closed. They count as commands of this reaction.
 func (fx *Effects) Complete() { fx.end = flow.Completed }
 
 // Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
-// instance's work has been undone, or with the last undos.
+// instance's work has been undone, or with the last undos. It closes commands that share a name too, unless it
+// reacts to the success or an event of one of them.
 func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 
 // Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
-// that name again, an operator answers that name, or it ends.
+// that name again, an operator answers that name, or it ends. Among several commands of that name, the report
+// belongs to the one that the reaction is about, or else to the latest.
 func (fx *Effects) Stuck(name, reason string) {
-	if fx.ensureStep(name) != nil {
-		fx.markStuck(name, flow.DeadLetter, reason)
+	if fx.ensureStep(name) == nil {
+		return
 	}
+	if o := fx.in.Origin; flow.CommandName(o.Step) == name {
+		s := fx.i.Step(flow.StepOf(fx.i.Steps, name, o.Direction, o.Intent))
+		name = cmp.Or(undoOf(fx.i, s), s).Name
+	}
+	fx.markStuck(name, flow.DeadLetter, reason)
 }
 
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the

@@ -31,7 +31,7 @@ func (m *flowMachine) onAction(fx *Effects) error {
 		fx.noteAction("", "calling the flow's ReactCancel")
 		return fx.run(m.cancels, reactionInput{})
 	}
-	s := fx.i.Step(cmp.Or(a.Step, fx.i.Stuck.Step))
+	s := stepToResolve(fx.i, cmp.Or(a.Step, fx.i.Stuck.Step))
 	switch {
 	case s == nil:
 		return fx.actionError(a.Step, "no such command was sent", "name a command that the instance has sent")

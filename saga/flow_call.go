@@ -71,17 +71,13 @@ func (fx *Effects) Call(name string) {
 		fx.fail(fmt.Errorf("saga: %s: call %q: %d earlier calls are unresolved: retry or answer them", fx.i.Ref, name, MaxItems))
 		return
 	}
-	place := 1
-	if latest := fx.latestCall(name); latest != nil {
-		place = latest.Place + 1
-	}
-	s.Place = place
+	s.Place = fx.placeOfCall(name)
 	fx.startCall(s, call)
 }
 
 // UndoCall compensates the latest [Effects.Call] of that name, with the function of [Reaction.WithUndo]. If that call has
 // not begun, it never will, and the flow does not react to its result. A call that was refused or already has an undo
-// is left alone.
+// is left alone. If one reaction has made several calls of that name, each UndoCall compensates another of them.
 //
 // The success of the undo is passed to [ReactReply]. Its failure makes the instance stuck.
 func (fx *Effects) UndoCall(name string) {
@@ -91,7 +87,7 @@ func (fx *Effects) UndoCall(name string) {
 		fx.fail(fmt.Errorf("saga: %s: undo call %q: it has no undo: declare one with ReactCall and WithUndo", fx.i.Ref, name))
 	case s == nil:
 		fx.fail(fmt.Errorf("saga: %s: undo call %q: no such call was made", fx.i.Ref, name))
-	case wasRefused(s), undoing(s), s.State == flow.Undone:
+	case !callNeedsUndo(s):
 		fx.note("skipped", s.Name, "nothing is left to undo")
 	default:
 		fx.startUndo(s, call, nil)
@@ -152,10 +148,10 @@ func (m *flowMachine) bindCalls(c *validator) (calls []flow.Call) {
 	return calls
 }
 
-// stepBase returns the name that a flow has given to a step such as "charge:2".
+// stepBase returns the name that a flow has given to a step such as "charge:2" or "pay#1".
 func stepBase(step string) string {
 	name, _ := flow.SplitItem(step)
-	return name
+	return flow.CommandName(name)
 }
 
 // retriedStep returns the step that a timer would retry, if its name has that form.
@@ -191,15 +187,32 @@ func (fx *Effects) freeStep(name string, call *flowCall) *flow.Step {
 	return nil
 }
 
-// latestCall returns the step of the latest call of a name, or nil.
+// placeOfCall returns the rank of a new call among those of its name. The calls of one reaction have the same.
+func (fx *Effects) placeOfCall(name string) int {
+	latest := fx.latestCall(name)
+	switch {
+	case latest == nil:
+		return 1
+	case slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool { return c.Direction == flow.Do && stepBase(c.Step) == name }):
+		return latest.Place
+	}
+	return latest.Place + 1
+}
+
+// latestCall returns the step of the latest call of a name, or nil. Among the calls of one reaction, it prefers those
+// that are left to undo.
 func (fx *Effects) latestCall(name string) (latest *flow.Step) {
 	for n := range fx.i.Steps {
-		if s := &fx.i.Steps[n]; s.Call && stepBase(s.Name) == name && (latest == nil || s.Place > latest.Place) {
+		switch s := &fx.i.Steps[n]; {
+		case !s.Call || stepBase(s.Name) != name:
+		case latest == nil, s.Place > latest.Place, s.Place == latest.Place && callNeedsUndo(s):
 			latest = s
 		}
 	}
 	return latest
 }
+
+func callNeedsUndo(s *flow.Step) bool { return !wasRefused(s) && !followsUndo(s) }
 
 // startCall makes a call with a new intent, and therefore a new key.
 func (fx *Effects) startCall(s *flow.Step, call *flowCall) {

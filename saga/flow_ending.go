@@ -43,6 +43,7 @@ func (fx *Effects) endInstance() {
 	fx.i.State = fx.end
 	fx.cancelAllTimers()
 	fx.keepOwnCommands()
+	fx.keepSiblingsOpen()
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
 		if isStuck(fx.i, s) && !isLateReport(*s) {
@@ -72,6 +73,7 @@ func (fx *Effects) endStuckStep(s *flow.Step) {
 	unseen := fx.in.Action == nil || fx.in.Action.Name != flow.ActionCancel
 	state, code, _ := flow.RefusalOf(s.Text)
 	switch {
+	case unseen && s.State == flow.Refused && s.Outlives: // see [Effects.keepSiblingsOpen]
 	case unseen && s.State == flow.UndoFailed && (s.Call || len(fx.m.replies) == 0):
 	case unseen && s.Call && s.State == flow.Refused && state == flow.ReplyFailed && code == resultLost:
 		fx.markReturned(s, "the call returned")
@@ -88,8 +90,11 @@ func (fx *Effects) keepOwnCommands() {
 	for n := range fx.fx.Commands {
 		c := &fx.fx.Commands[n]
 		s := fx.i.Step(c.Step)
-		switch {
+		switch step := flow.StepOf(fx.i.Steps, c.Step, c.Direction, c.Intent); {
 		case slices.Contains(fx.fx.Closed, c.ID): // the reaction has undone it
+		case step != c.Step:
+			fx.forget(step)
+			fx.detach(c)
 		case c.Direction == flow.Do && c.Intent == s.Intent:
 			s.Outlives = true
 		case c.Direction == flow.Undo && c.Intent == s.UndoIntent && s.State == flow.Undoing:
@@ -141,6 +146,7 @@ func (fx *Effects) onClosedReply(s *flow.Step, r *flow.Reply) {
 		fx.fx.Ignored++
 		return
 	}
+	fx.warnOfUnheardEffect(s, r)
 	fx.ignore(s.Name, replyText(r)+", after the instance had ended")
 }
 

@@ -124,6 +124,7 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	if err != nil {
 		return flow.Effects{}, err
 	}
+	in.Origin.Step = flow.StepOf(i.Steps, in.Origin.Step, in.Origin.Direction, in.Origin.Intent)
 	fx := m.newEffects(ctx, prep, i, in)
 	switch retried := retryTimerStep(i, in.Timer); {
 	case in.Action != nil:
@@ -189,7 +190,7 @@ func (m *flowMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
 	}
 	var names []string
 	for n := range i.Steps {
-		if i.Steps[n].Intent > 0 {
+		if i.Steps[n].Intent > 0 && !i.Steps[n].IsSibling() {
 			names = append(names, i.Steps[n].Name)
 		}
 	}
@@ -226,7 +227,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		fx.fx.Ignored++ // a duplicate, or an operator has already set the result
 		return nil
 	case !undo && !done:
-		// The flow has moved on, and the command had no effect.
+		fx.warnOfUnheardEffect(s, &r)
 		fx.ignore(s.Name, fmt.Sprintf("attempt %d: %s, after it had been replaced, undone or answered", o.Intent, text))
 		return nil
 	default:
@@ -237,7 +238,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 			fx.reportSuccess(s, &r)
 		}
 		fx.note("late", s.Name, fmt.Sprintf("%s attempt %d: %s", kind, o.Intent, text))
-		if current && done && (s.State == flow.Refused || s.State == flow.UndoFailed) {
+		if current && done && (!undo && s.State == flow.Refused || undo && s.State == flow.UndoFailed) {
 			fx.recordResult(s, &r, undo) // a command that had been given up was redriven
 			fx.clearStuck(s.Name)
 		}
@@ -245,7 +246,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	}
 	if len(m.replies) > 0 && !flowEnded(fx.i) {
 		return fx.run(m.replies, reactionInput{reply: Reply{
-			Name: o.Step, Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
+			Name: flow.CommandName(o.Step), Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
 		}})
 	}
 	switch {

@@ -46,7 +46,7 @@ func (fx *Effects) reportOverdue() (first string) {
 		case timer == "":
 		case s.Marked, s.State != flow.RetryLater && fx.in.Origin.Step == s.Name && fx.in.Origin.Direction == flow.Do:
 			delete(fx.i.Extra, key)
-		case timer != timedOut && (undoing(s) || fx.end != ""):
+		case timer != timedOut && (undoing(s) || s.HandedToUndo() || fx.end != ""):
 			fx.endStep(s.Name, flow.Do, flow.StepTimedOut, "no answer before the timer "+timer)
 			fx.i.Extra[key] = timedOut
 			first = cmp.Or(first, s.Name)
@@ -70,7 +70,7 @@ func (fx *Effects) recordOutcome() {
 		case earlier == "" && (outcome == "" || fx.undidEarlier()):
 			fx.i.Extra[undoCauseExtra] = fx.indirectCause()
 		case earlier == "":
-			fx.i.Extra[undoCauseExtra] = outcome.At(step)
+			fx.i.Extra[undoCauseExtra] = outcome.At(stepBase(step))
 			blamed = step
 		case outcome != "" && outcome != earlier && outcome != flow.OutcomeCancelled:
 			fx.i.Extra[undoCauseExtra] = flow.OutcomeUnknown.At("")

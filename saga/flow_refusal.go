@@ -23,14 +23,24 @@ func (m *flowMachine) weighRefusal(fx *Effects, s *flow.Step, r flow.Reply) flow
 	return r
 }
 
+// warnOfUnheardEffect reports the refusal of a command that the flow has stopped awaiting without an undo, if its handler
+// may have had an effect.
+func (fx *Effects) warnOfUnheardEffect(s *flow.Step, r *flow.Reply) {
+	if r.Effect.NeedsUndo() && !wasUndone(s, fx.in.Origin.Intent) {
+		fx.presumeNoEffect(s.Name, r)
+	}
+}
+
 // compensatesFailure reports whether the flow would send something after the failure of a command that it does not send
 // after its refusal, apart from the command itself. A flow declares its undos nowhere else.
 func (m *flowMachine) compensatesFailure(fx *Effects, s *flow.Step, refusal flow.Reply) bool {
 	onFailure := m.commandsAfter(fx, s, refusal.AsFailure())
 	onRefusal := m.commandsAfter(fx, s, &refusal)
 	return slices.ContainsFunc(onFailure, func(c flow.Command) bool {
-		retries := c.Step == s.Name && c.Direction == flow.Do
-		return !retries && !slices.ContainsFunc(onRefusal, func(other flow.Command) bool { return other.ID == c.ID })
+		retries := c.Step == stepBase(s.Name) && c.Direction == flow.Do
+		return !retries && !slices.ContainsFunc(onRefusal, func(other flow.Command) bool {
+			return other.ID == c.ID && other.Target == c.Target && other.Undoes == c.Undoes // an ID tells only the name and the number
+		})
 	})
 }
 
@@ -46,7 +56,7 @@ func (m *flowMachine) commandsAfter(fx *Effects, s *flow.Step, r *flow.Reply) []
 	copied.Extra = maps.Clone(copied.Extra)
 	copied.Data = state
 	trial := m.newEffects(fx.ctx, fx.prep, &copied, fx.in)
-	reply := Reply{Name: s.Name, Attempt: s.Intent, State: r.State, Code: r.Code, Reason: r.Reason}
+	reply := Reply{Name: stepBase(s.Name), Attempt: s.Intent, State: r.State, Code: r.Code, Reason: r.Reason}
 	if trial.run(m.replies, reactionInput{reply: reply}) != nil || trial.prepareCalls() != nil {
 		return nil
 	}

@@ -131,9 +131,11 @@ func (m *flowMachine) onLateReply(fx *Effects, o flow.Origin, r flow.Reply) erro
 			return err
 		}
 	}
-	undoneAgain := slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool { return c.Step == o.Step && c.Direction == flow.Undo })
+	undoneAgain := slices.ContainsFunc(fx.fx.Commands, func(c flow.Command) bool {
+		return c.Step == flow.CommandName(o.Step) && c.Direction == flow.Undo
+	})
 	if unresolved && !undoneAgain {
-		fx.report(flow.LateStep+o.Step, "the handler of "+o.Step+" kept running after its command had been undone or given up: "+
+		fx.report(flow.LateStep+flow.CommandName(o.Step), "the handler of "+o.Step+" kept running after its command had been undone or given up: "+
 			"check its effect with the provider, and answer this step")
 	}
 	return nil

@@ -1,7 +1,9 @@
 package saga
 
 import (
+	"cmp"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -101,16 +103,30 @@ func flowProgress(i *flow.Instance) []StepProgress {
 	var steps []StepProgress
 	for n := range i.Steps {
 		s := &i.Steps[n]
-		if s.Intent == 0 { // Effects.Stuck has named it, and nothing was sent
+		if s.Intent == 0 || s.IsSibling() { // without an intent, Effects.Stuck has named it, and nothing was sent
 			continue
 		}
-		p := storedProgress(s)
-		if p.Status == Skipped || p.Status == Running && flowEnded(i) && !s.Outlives {
-			p.Status = Closed
+		p := commandProgress(i, s)
+		commands := siblingCommands(i, s.Name)
+		if len(commands) > 0 && !followsUndo(s) {
+			commands = append(commands, s)
+		}
+		for _, command := range commands {
+			item := commandProgress(i, cmp.Or(undoOf(i, command), command))
+			item.Name = strconv.Itoa(command.Intent)
+			p.Items = append(p.Items, item)
 		}
 		steps = append(steps, p)
 	}
 	return steps
+}
+
+func commandProgress(i *flow.Instance, s *flow.Step) StepProgress {
+	p := storedProgress(s)
+	if p.Status == Skipped || p.Status == Running && flowEnded(i) && !s.Outlives {
+		p.Status = Closed
+	}
+	return p
 }
 
 // storedProgress describes a step as far as its stored form tells.

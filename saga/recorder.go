@@ -25,7 +25,9 @@ type recorder struct {
 	fx   flow.Effects
 	over bool // the instance had ended before the input
 
-	deferred []deferredCall // only in a flow; it is here so that Effects stays comparable
+	// Only a flow has these. They are here so that Effects stays comparable.
+	deferred []deferredCall
+	earlier  map[string]intents // by name; see [Effects.earlierIntents]
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {
@@ -68,7 +70,7 @@ func (r *recorder) endStep(name string, direction flow.Direction, result flow.Re
 	if r.in.Action != nil {
 		return
 	}
-	step, _ := flow.SplitItem(name)
+	step := stepBase(name)
 	if direction == flow.Undo {
 		step += flow.UndoSuffix
 	}
@@ -112,7 +114,7 @@ func (r *recorder) prepare(c *flow.Command, to string, payload any) error {
 
 // resend records that a step's latest command or undo is to be sent again, with the same ID and payload.
 func (r *recorder) resend(s *flow.Step, direction flow.Direction, retry flow.Retry) {
-	c := flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent, Again: true, Retry: retry}
+	c := flow.Command{Step: flow.CommandName(s.Name), Direction: direction, Intent: s.Intent, Again: true, Retry: retry}
 	if direction == flow.Undo {
 		c.Intent, c.Undoes = s.UndoIntent, flow.CommandID(r.i.Ref, s.Name, flow.Do, s.Undoes)
 	}
@@ -287,5 +289,5 @@ func describeCommand(name, to string) string {
 	if to == "" {
 		return name
 	}
-	return name + " to " + to
+	return name + flow.SentTo + to
 }

@@ -57,7 +57,7 @@ var commandIDs = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:saga:comman
 // 1. A resent command keeps its intent, and therefore its ID. IDs are stored, so the derivation must not change.
 func CommandID(ref Ref, step string, direction Direction, intent int) uuid.UUID {
 	var name []byte
-	for _, part := range [...]string{ref.Saga, ref.Key, strconv.Itoa(ref.Run), step, string(direction), strconv.Itoa(intent)} {
+	for _, part := range [...]string{ref.Saga, ref.Key, strconv.Itoa(ref.Run), CommandName(step), string(direction), strconv.Itoa(intent)} {
 		name = append(strconv.AppendInt(name, int64(len(part)), 10), ':')
 		name = append(name, part...)
 	}

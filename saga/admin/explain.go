@@ -52,9 +52,9 @@ func At(now time.Time) ExplainOption { return func(o *settings) { o.at = now } }
 func OverdueAfter(d time.Duration) ExplainOption { return func(o *settings) { o.overdue = d } }
 
 const (
-	defaultOverdue = time.Hour
+	defaultOverdue = flow.OverdueAfter
 	// stallThreshold is the delay after which due work counts as stalled.
-	stallThreshold   = 30 * time.Second
+	stallThreshold   = flow.StalledAfter
 	statementTimeout = 10 * time.Second
 )
 
@@ -141,6 +141,7 @@ func (r *inspection) awaitedCommands() []CommandInfo {
 			if !c.ended() {
 				all = append(all, c)
 			}
+		case s.IsSibling() && c.Where == WhereDone: // a release without siblings delivers the success, and leaves the step waiting
 		case s.State == flow.Waiting && c.Direction == string(flow.Do) && c.Intent == s.Intent && r.row.state == string(flow.Running),
 			s.State == flow.Waiting && c.Direction == string(flow.End) && c.Intent == s.Intent,
 			s.State == flow.Undoing && c.Direction == string(flow.Undo) && c.Intent == s.UndoIntent:
@@ -238,6 +239,9 @@ func (r *inspection) addSteps(e *Explanation) {
 	e.Order = slices.Clone(r.progress.Plan)
 	places := map[string]int{} // of the steps that have started
 	for _, s := range r.progress.Steps {
+		if s.HandedToUndo() {
+			continue
+		}
 		places[s.Name] = s.Place
 		if r.progress.Plan == nil || flow.IsFinalStep(s.Name) {
 			e.Order = append(e.Order, s.Name)

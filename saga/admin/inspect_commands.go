@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -119,6 +120,9 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		var retryAt time.Time
 		err = row.Scan(bulk.Into(&c.ID, &c.Step, &c.Direction, &c.Intent, &c.Undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
 			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt, &failures, &retryAt, &c.failingSince)...)
+		if r.row.kind == "flow" {
+			c.Step = flow.StepOf(r.progress.Steps, c.Step, flow.Direction(c.Direction), c.Intent)
+		}
 		c.storedFailures = failures
 		c.dispatcher = r.consumers[dispatcherName]
 		if c.Where = Whereabouts(state); c.ended() {

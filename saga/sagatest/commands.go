@@ -102,6 +102,8 @@ func (s *Scenario) lastCommand(step string) *sentCommand {
 	}
 	p := s.instance.Step(step)
 	switch {
+	case p.IsSibling():
+		return s.numberedCommand(step)
 	case flow.IsFinalStep(step):
 		return s.commandsByID[flow.CommandID(s.instance.Ref, step, flow.End, p.Intent)]
 	case p.State == flow.Undoing, p.ReplacesUndo():
@@ -125,7 +127,7 @@ func (s *Scenario) requireExecutable(method string, c *sentCommand) {
 // compensated. reason is the handler's explanation. As in a manager, a repeated result and any result after a success
 // are ignored. step has one of these forms:
 //
-//	"charge"         a step, or the name of a flow's command
+//	"charge"         a step, or the name of a flow's command; among several, the latest that awaits its result
 //	"reserve:sku-1"  one item of a step with Each
 //	"reserve"        each item of that step whose command awaits its result, in order
 //	"charge#1"       the first command of a step, even if it has been replaced or is being undone

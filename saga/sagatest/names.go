@@ -41,6 +41,9 @@ func (s *Scenario) hasItems(name string) bool {
 
 // commandsNamed returns the commands whose result a When method delivers for a name; see [Scenario.WhenReply].
 func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
+	if c := s.siblingNamed(name); c != nil {
+		return []*sentCommand{c}
+	}
 	for _, step := range s.stepsNamed(name) {
 		found = append(found, s.lastCommand(step))
 	}
@@ -50,6 +53,19 @@ func (s *Scenario) commandsNamed(name string) (found []*sentCommand) {
 	return slices.DeleteFunc(found, func(c *sentCommand) bool {
 		return c == nil || s.hasItems(name) && (c.result != "" || c.closed && !s.instance.Step(c.Step).ReplacesUndo())
 	})
+}
+
+// siblingNamed returns the command that a name means among several of one name in a flow, or nil if the usual rules apply.
+func (s *Scenario) siblingNamed(name string) *sentCommand {
+	if last := s.lastCommand(name); last == nil || last.result == "" {
+		return nil
+	}
+	for _, p := range slices.Backward(s.instance.Steps) {
+		if p.IsSibling() && flow.CommandName(p.Name) == name && (p.State == flow.Waiting || p.State == flow.Undoing) {
+			return s.numberedCommand(p.Name)
+		}
+	}
+	return nil
 }
 
 // numberedCommand returns the command with a name such as "charge#1" or "charge.undo#1", or nil if there is none.
