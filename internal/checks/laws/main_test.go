@@ -26,6 +26,7 @@ var children = map[string]func(context.Context, livetest.Worker) error{
 	"rebuilt views": viewsChild,
 
 	// Law 4.
+	"sagas": sagaChild,
 
 	// Law 5.
 	"erasure": erasureChild,

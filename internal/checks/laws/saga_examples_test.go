@@ -1,0 +1,94 @@
+package laws
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+func TestSagaReadersAgree(t *testing.T) {
+	type state struct{ Order string }
+	start := saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} })
+	silent := saga.Define(saga.Process[state]{
+		Name: "silent", Version: 1, Events: apptest.Events, Start: start,
+		Steps: []saga.Step[state]{{
+			Name: "pay", Pivot: true, Do: saga.Send(func(s state) (string, sagaDecide) { return s.Order, sagaDecide{} }),
+			Succeeded: []saga.Answer[state]{saga.On(func(s state, _ saga.Event[apptest.Paid]) state { return s })},
+		}},
+	})
+	payout := saga.Define(saga.Flow[state]{
+		Name: "payout", Version: 1, Events: apptest.Events, Start: start,
+		Reactions: []saga.Reaction[state]{saga.React(func(s state, _ saga.Event[apptest.Placed], fx *saga.Effects) state {
+			fx.Send("pay", "ann", sagaDecide{sagaRefuses})
+			fx.Send("pay", "bob", sagaDecide{})
+			return s
+		})},
+	})
+	giveBack := saga.After("give-back", time.Minute, apptest.Events,
+		saga.When(func(saga.Event[apptest.Placed]) (string, sagaDecide) { return "tea", sagaDecide{} }), saga.Unless())
+	var log livetest.LogBuffer
+	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns}
+	app := daybooktest.StartAt(t, time.Now().Add(-2*time.Hour), cfg, func(app *daybook.App) {
+		daybook.Command(app, "decide", apptest.RegisterOrders(app), func(c sagaDecide, _ apptest.Order) ([]apptest.Event, error) {
+			_, err := c.decide(sagaBook{})
+			return nil, err
+		})
+		app.Sagas(silent, payout, giveBack)
+	})
+	app.FailOnDrops(t)
+	ctx := t.Context()
+	read := func(name string) saga.Progress[state] {
+		p, err := daybook.ReadSaga[state](ctx, app.App, name, "1")
+		livetest.Check(t, err)
+		return p
+	}
+	apptest.PlaceOrder(t, app.App, "1")
+	apptest.PlaceOrder(t, app.App, "2")
+	app.Advance(t, time.Hour)
+	if read("silent").Stuck {
+		t.Error("the instance is stuck before its answer is overdue")
+	}
+	app.Advance(t, time.Hour)
+
+	t.Run("a command without events", func(t *testing.T) {
+		status, err := overview.Read(ctx, app.Pool, "daybook")
+		livetest.Check(t, err)
+		n := slices.IndexFunc(status.Sagas, func(s overview.Saga) bool { return s.Saga == "silent" })
+		if s := status.Sagas[n]; s.Stuck != 2 || s.StuckBy[admin.ReasonReplyOverdue] != 2 || !read("silent").Stuck {
+			t.Errorf("got the status %+v and the progress %+v, want both instances stuck", s, read("silent"))
+		}
+		found, err := browse.Reader{DB: app.Pool, Schema: "daybook"}.Search(ctx, browse.SearchQuery{Text: "1"})
+		if !slices.ContainsFunc(found.Sagas, func(s browse.Saga) bool { return s.Name == "silent" && s.State == "stuck" }) {
+			t.Errorf("the search finds %+v and %v, want a stuck instance", found.Sagas, err)
+		}
+	})
+	t.Run("commands of one name", func(t *testing.T) {
+		p := read("payout")
+		if items := p.Steps[0].Items; !p.Stuck || len(items) != 2 || items[0].Status != saga.Refused || items[1].Status != saga.Completed {
+			t.Errorf("got %+v, want a stuck flow with a refused and a completed command", p)
+		}
+		why, err := admin.Explain(ctx, app.Pool, "payout", "1")
+		if err != nil || len(why.Problems) != 1 || why.Problems[0].Step != "pay#1" {
+			t.Errorf("got the problems %+v and %v, want one of pay#1", why.Problems, err)
+		}
+	})
+	t.Run("equal delayed commands", func(t *testing.T) {
+		found, err := app.Findings(ctx)
+		if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-command-merged:give-back" && f.Suspicion }) {
+			t.Errorf("got the findings %v and %v, want a suspicion", found, err)
+		}
+		if !strings.Contains(log.String(), "saga.KeyedBy") {
+			t.Errorf("the log lacks the remedy:\n%s", log.String())
+		}
+	})
+}

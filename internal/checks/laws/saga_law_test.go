@@ -1,0 +1,243 @@
+package laws
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// Law 4: a saga hears the result of every command, and undoes every step that may have had an effect. Otherwise it is
+// stuck, for every reader.
+func TestSagasHearAndUndo(t *testing.T) {
+	check(t, 100, func(rt *rapid.T) { sagaCheck(t, rt, sagaDrawProgram(rt), nil) })
+}
+
+// Each kill follows an effect, before its handler has returned.
+func TestSagasHearAndUndoWithKills(t *testing.T) {
+	testscale.Long(t)
+	check(t, 30, func(rt *rapid.T) {
+		sagaCheck(t, rt, sagaDrawProgram(rt), rapid.SliceOfN(rapid.IntRange(1, 30), 1, 2).Draw(rt, "kills"))
+	})
+}
+
+// The attempt after the kill skips the effect, and only passes on the refusal of its own append.
+func TestSagaUndoesAnEffectBeforeAKill(t *testing.T) {
+	testscale.Long(t)
+	p := sagaProgram{Tenants: []string{""}, Processes: []sagaProcess{{
+		Name: "writer", Steps: []sagaStep{{Name: "debit", Form: sagaWriter}},
+		Orders: []sagaOrder{{Process: "writer", ID: "1", Fates: map[string]sagaFate{"debit": sagaRefusesLate}}},
+	}}}
+	for _, violation := range sagaRun(t, p, []int{1}) {
+		t.Error(violation)
+	}
+}
+
+// sagaCheck runs a program in a subtest, which removes its database.
+func sagaCheck(t *testing.T, rt *rapid.T, p sagaProgram, kills []int) {
+	var violations []string
+	ran := t.Run("program", func(t *testing.T) { violations = sagaRun(t, p, kills) })
+	if !ran || len(violations) > 0 {
+		rt.Fatalf("law 4 does not hold:\n%s", strings.Join(violations, "\n"))
+	}
+}
+
+// sagaRun returns the violations of the law. For each element of kills, a child first runs up to that many effects.
+func sagaRun(t *testing.T, p sagaProgram, kills []int) []string {
+	a := sagaNewApp(pgtest.New(t), p, 0, func() {})
+	t.Cleanup(a.Close)
+	livetest.Exec(t, a.pool, sagaProviderSQL)
+	livetest.Check(t, a.Migrate(t.Context()))
+	a.appendInput(t)
+	encoded, err := json.Marshal(p)
+	livetest.Check(t, err)
+	for _, n := range kills {
+		child := livetest.Spawn(t, livetest.Child{DB: a.pool, Role: "sagas", At: fmt.Sprintf("effect:%d:kill", n), Options: "2s 0 " + string(encoded)})
+		livetest.Eventually(t, "the child is killed, or has nothing left to do", func() bool {
+			select {
+			case <-child.Done():
+				return true
+			default:
+				entries, busy := a.activity(t)
+				return entries > 0 && !busy
+			}
+		})
+		child.Kill()
+		child.Wait()
+	}
+	apptest.Start(t, a.App)
+	for hasTimers := true; hasTimers; {
+		a.waitForRest(t)
+		hasTimers = livetest.QueryValue[bool](t, a.pool, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue LIKE 'saga:%')`)
+		a.skipped.Add(int64(3 * time.Hour))
+	}
+	return a.violations(t)
+}
+
+func sagaChild(ctx context.Context, w livetest.Worker) error {
+	var p sagaProgram
+	if err := json.Unmarshal([]byte(w.Extra), &p); err != nil {
+		return err
+	}
+	reach := livetest.SignalAt(w.At)
+	return sagaNewApp(w.Pool, p, w.Lease, func() { reach("effect") }).Run(ctx)
+}
+
+// tenant returns the context of a saga's nth instance.
+func (a *sagaApp) tenant(t *testing.T, n int) context.Context {
+	if name := a.program.Tenants[n%len(a.program.Tenants)]; name != "" {
+		return daybook.WithTenant(t.Context(), name)
+	}
+	return t.Context()
+}
+
+func (a *sagaApp) record(ctx context.Context, t *testing.T, id string, event any) eventstore.Token {
+	data, err := sagaEvents.Encode(event)
+	livetest.Check(t, err)
+	stream := eventstore.NewStreamID("input", id).InTenant(eventstore.MetadataFrom(ctx).Tenant)
+	result, err := a.Store().Append(ctx, eventstore.To(stream, eventstore.AnyVersion, data))
+	livetest.Check(t, err)
+	return result.Token
+}
+
+func (a *sagaApp) appendInput(t *testing.T) {
+	for _, name := range a.program.Tenants {
+		if name != "" {
+			apptest.AddTenant(t, a.App, name)
+		}
+	}
+	for _, p := range a.program.Processes {
+		for n, o := range p.Orders {
+			a.record(a.tenant(t, n), t, o.ID, o)
+			if slices.ContainsFunc(sagaLeaves(p.Steps), func(s sagaStep) bool { return s.Form == sagaWait && o.Fates[s.Name].succeeds() }) {
+				a.record(a.tenant(t, n), t, o.ID, sagaSignaled{p.Name, o.ID})
+			}
+		}
+	}
+	for n, script := range a.program.Flows {
+		a.record(a.tenant(t, n), t, script.ID, script)
+	}
+}
+
+// activity counts the entries of all histories, and reports whether a command is under way or a timer is about to fire.
+func (a *sagaApp) activity(t *testing.T) (entries int, busy bool) {
+	livetest.Check(t, a.pool.QueryRow(t.Context(), `
+SELECT (SELECT count(*) FROM daybook.saga_history),
+       EXISTS (SELECT FROM daybook.saga_commands WHERE state = 'sent' AND NOT closed)
+       OR EXISTS (SELECT FROM daybook.timers WHERE queue LIKE 'saga:%' AND due_at < $1)`, a.now().Add(5*time.Second)).Scan(&entries, &busy))
+	return entries, busy
+}
+
+// waitForRest waits until only time can advance an instance. WaitIdle would fail at the commands that were given up.
+func (a *sagaApp) waitForRest(t *testing.T) {
+	ctx, cancel := context.WithTimeout(a.tenant(t, 0), livetest.Timeout)
+	defer cancel()
+	names := []string{sagaFlowName(false), sagaFlowName(true)}
+	for _, p := range a.program.Processes {
+		names = append(names, p.Name)
+	}
+	livetest.Eventually(t, "the sagas come to rest", func() bool {
+		before, busy := a.activity(t)
+		if busy {
+			return false
+		}
+		head := a.record(ctx, t, "marker", sagaBooked{})
+		for _, name := range names {
+			if _, err := daybook.ReadSaga[any](ctx, a.App, name, "none", head); !errors.Is(err, daybook.ErrNoInstance) {
+				t.Fatal(err)
+			}
+		}
+		after, busy := a.activity(t)
+		return after == before && !busy
+	})
+}
+
+// sagaAudit compares instances at rest with the oracle.
+type sagaAudit struct {
+	*sagaApp
+	t     *testing.T
+	stuck map[string][]string // the keys that ReadSaga calls stuck, by saga
+	found []string
+}
+
+func (a *sagaApp) violations(t *testing.T) []string {
+	audit := &sagaAudit{sagaApp: a, t: t, stuck: map[string][]string{}}
+	for _, p := range a.program.Processes {
+		for n, o := range p.Orders {
+			about := fmt.Sprintf("%v of the steps %+v", o.Fates, p.Steps)
+			if end := audit.checkEnd(a.tenant(t, n), p.Name, o.ID, about, p.ends(o)...); end == sagaCompleted || end == sagaCompensated {
+				audit.checkEffects(a.tenant(t, n), p.effects(o, end), about)
+			}
+		}
+	}
+	for n, script := range a.program.Flows {
+		about := fmt.Sprintf("%+v", script)
+		if want, effects := script.result(); audit.checkEnd(a.tenant(t, n), sagaFlowName(script.Deaf), script.ID, about, want) == want {
+			audit.checkEffects(a.tenant(t, n), effects, about)
+		}
+	}
+	audit.checkLists()
+	return audit.found
+}
+
+func (a *sagaAudit) report(format string, args ...any) {
+	a.found = append(a.found, fmt.Sprintf(format, args...))
+}
+
+func (a *sagaAudit) checkEnd(ctx context.Context, name, key, about string, want ...sagaEnd) sagaEnd {
+	p, err := daybook.ReadSaga[any](ctx, a.App, name, key)
+	livetest.Check(a.t, err)
+	end := sagaEnd(p.Status)
+	if p.Stuck {
+		end = sagaStuck
+		a.stuck[name] = append(a.stuck[name], key)
+	}
+	if !slices.Contains(want, end) {
+		a.report("%s is %s, want %s: %s", key, end, want, about)
+	}
+	if p.EndedAt.IsZero() {
+		why, err := admin.Explain(ctx, a.pool, name, key)
+		livetest.Check(a.t, err)
+		if why.Stuck != p.Stuck {
+			a.report("%s is %s for ReadSaga, but Explain says: %s", key, end, why.Sentence)
+		}
+	}
+	return end
+}
+
+func (a *sagaAudit) checkEffects(ctx context.Context, want map[string]int, about string) {
+	for work, n := range want {
+		book, err := a.books.Load(ctx, work)
+		livetest.Check(a.t, err)
+		charges := livetest.QueryValue[int](a.t, a.pool, `SELECT count(*) FROM charges WHERE work = $1 AND NOT refunded`, work)
+		if got := book.State.Count + charges; got != n {
+			a.report("%s has %d effects, want %d: %s", work, got, n, about)
+		}
+	}
+}
+
+func (a *sagaAudit) checkLists() {
+	counts, err := admin.Counts(a.t.Context(), a.pool)
+	livetest.Check(a.t, err)
+	for _, c := range counts {
+		page, err := admin.List(a.t.Context(), a.pool, admin.Filter{Saga: c.Saga, Stuck: true})
+		livetest.Check(a.t, err)
+		if want := a.stuck[c.Saga]; c.Stuck != len(want) || len(page.Sagas) != len(want) {
+			a.report("%s has %d stuck instances for Counts, %d for List, and %q for ReadSaga", c.Saga, c.Stuck, len(page.Sagas), want)
+		}
+	}
+}
