@@ -56,6 +56,7 @@ func (m *flowMachine) commandsAfter(fx *Effects, s *flow.Step, r *flow.Reply) []
 	copied.Extra = maps.Clone(copied.Extra)
 	copied.Data = state
 	trial := m.newEffects(fx.ctx, fx.prep, &copied, fx.in)
+	trial.recordResult(copied.Step(s.Name), r, false) // it decides which command an undo means
 	reply := Reply{Name: stepBase(s.Name), Attempt: s.Intent, State: r.State, Code: r.Code, Reason: r.Reason}
 	if trial.run(m.replies, reactionInput{reply: reply}) != nil || trial.prepareCalls() != nil {
 		return nil

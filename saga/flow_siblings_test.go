@@ -137,11 +137,7 @@ func TestEachUndoReversesItsOwnCommand(t *testing.T) {
 func TestRefusalAfterAnEffectAmongCommandsOfOneName(t *testing.T) {
 	t.Parallel()
 	m, i, sent := startMachine(t, scriptedFlow(payAll, nil, saga.ReactReply(func(s replyLog, r saga.Reply, fx *saga.Effects) replyLog {
-		if r.State == saga.ReplyFailed {
-			fx.Undo("pay", "ann", releaseStock{})
-		} else {
-			fx.Undo("pay", "bob", releaseStock{})
-		}
+		fx.Undo(r.Name, "bank", releaseStock{})
 		return s
 	})))
 	refusal := replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyRefused, Effect: refusals.Possible})
