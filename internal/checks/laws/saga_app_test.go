@@ -19,7 +19,11 @@ import (
 // The commands. Their target names the piece of work.
 type (
 	sagaDecide struct{ Fate sagaFate }
-	sagaWrite  struct{ Fate sagaFate }
+	sagaWrite  struct {
+		Fate sagaFate
+		// Repeats is set for a pivot without Undo. If that skipped its effect after a kill, it would be an exception to the law.
+		Repeats bool
+	}
 	sagaRevert struct{}
 	sagaCharge struct{ Fate sagaFate }
 	sagaRefund struct{ Fate sagaFate }
@@ -104,7 +108,7 @@ func (c sagaDecide) decide(sagaBook) ([]any, error) {
 	return []any{sagaBooked{1}}, nil
 }
 
-// write has its effect under a key of its own, and then appends under the command's key. A later attempt skips the effect.
+// write has its effect under a key of its own, and then appends under the command's key. A later attempt may skip the effect.
 func (a *sagaApp) write(ctx context.Context, work string, c sagaWrite) (bus.Reply, error) {
 	if c.Fate == sagaRefuses {
 		return bus.Reply{}, bus.Refuse("cover", errSagaDeclared)
@@ -114,7 +118,7 @@ func (a *sagaApp) write(ctx context.Context, work string, c sagaWrite) (bus.Repl
 		return bus.Reply{}, err
 	}
 	first := book.State.Count == 0
-	if first {
+	if first || c.Repeats {
 		command, _ := bus.CommandFrom(ctx)
 		key := aggregate.WithIdempotencyKey(command.Key+"/effect", aggregate.ForRequest(nil))
 		if _, err := a.books.Handle(ctx, work, sagaDecide{}.decide, key); err != nil {
@@ -125,7 +129,7 @@ func (a *sagaApp) write(ctx context.Context, work string, c sagaWrite) (bus.Repl
 	if err := c.Fate.fault(first); err != nil {
 		return bus.Reply{}, err
 	}
-	_, err = a.books.Handle(ctx, work+".receipt", sagaDecide(c).decide)
+	_, err = a.books.Handle(ctx, work+".receipt", sagaDecide{c.Fate}.decide)
 	return bus.Reply{}, err
 }
 
@@ -225,7 +229,7 @@ func (a *sagaApp) buildCommands(s sagaStep) (do, undo saga.Command[sagaOrder]) {
 	revert := sagaCommand(s, func(sagaFate) sagaRevert { return sagaRevert{} })
 	switch s.Form {
 	case sagaWriter:
-		return sagaCommand(s, func(f sagaFate) sagaWrite { return sagaWrite{f} }), revert
+		return sagaCommand(s, func(f sagaFate) sagaWrite { return sagaWrite{f, s.NoUndo} }), revert
 	case sagaCaller:
 		do = sagaCommand(s, func(f sagaFate) sagaCharge { return sagaCharge{f} })
 		return do, sagaCommand(s, func(f sagaFate) sagaRefund { return sagaRefund{f} })

@@ -35,15 +35,17 @@ func TestSagasHearAndUndoWithKills(t *testing.T) {
 	})
 }
 
-// The attempt after the kill skips the effect, and only passes on the refusal of its own append.
-func TestSagaUndoesAnEffectBeforeAKill(t *testing.T) {
+// The attempt after the kill writes nothing new, and passes on the refusal of its own append.
+func TestSagaKnowsOfAnEffectBeforeAKill(t *testing.T) {
 	testscale.Long(t)
-	p := sagaProgram{Tenants: []string{""}, Processes: []sagaProcess{{
-		Name: "writer", Steps: []sagaStep{{Name: "debit", Form: sagaWriter}},
-		Orders: []sagaOrder{{Process: "writer", ID: "1", Fates: map[string]sagaFate{"debit": sagaRefusesLate}}},
-	}}}
-	for _, violation := range sagaRun(t, p, []int{1}) {
-		t.Error(violation)
+	for _, pivot := range []bool{false, true} {
+		p := sagaProgram{Tenants: []string{""}, Processes: []sagaProcess{{
+			Name: "writer", Steps: []sagaStep{{Name: "debit", Form: sagaWriter, Pivot: pivot, NoUndo: pivot}},
+			Orders: []sagaOrder{{Process: "writer", ID: "1", Fates: map[string]sagaFate{"debit": sagaRefusesLate}}},
+		}}}
+		for _, violation := range sagaRun(t, p, []int{1}) {
+			t.Error(violation)
+		}
 	}
 }
 
