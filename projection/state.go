@@ -131,6 +131,9 @@ func (v *untypedView) explainValue(err error, column *mapping.Column, state refl
 	if !v.holdsState() {
 		return err
 	}
+	if column.ExceedsSearch(state) {
+		return fmt.Errorf("%w; the fold of StateOf is the aggregate's evolve function, and projection.OnAll takes another", err)
+	}
 	return fmt.Errorf("projection: column %q cannot hold %s: %w: replace the value in the aggregate's evolve function, "+
 		"or in a fold for projection.OnAll instead of StateOf", column.Name, column.Locate(state), wire.Problem(err))
 }

@@ -162,6 +162,24 @@ func TestStateViewNamesFieldsThatShareMemory(t *testing.T) {
 	}
 }
 
+func TestStateViewNamesARemedyForRefusedText(t *testing.T) {
+	t.Parallel()
+	type note struct{ Text, Author string }
+	for want, text := range map[string]string{
+		`projection: column "text" cannot hold state note.Text: the text contains a zero byte`: "\x00",
+		`): projection: field Search: the columns ["text"]`:                                    "a" + strings.Repeat("\u0301\u0323", 4000),
+	} {
+		v := viewOfState(func(note, added) note { return note{Text: text} })
+		v.Search = []string{"text"}
+		_, err := v.Replay(func(yield func(eventstore.RecordedEvent, error) bool) {
+			yield(eventstore.RecordedEvent{EventData: encode(t, added{})[0], Stream: stream("a")}, nil)
+		})
+		if got := fmt.Sprint(err); !strings.Contains(got, want) || !strings.Contains(got, "evolve function") {
+			t.Errorf("got %v, want %q and a remedy in the evolve function", err, want)
+		}
+	}
+}
+
 func TestAuditReportsInlineRowsThatDependOnOrder(t *testing.T) {
 	t.Parallel()
 	var w *fixture

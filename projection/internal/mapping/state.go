@@ -39,6 +39,11 @@ func isStoredForm(field reflect.Value) bool {
 	return field.Type() == reflect.TypeFor[string]()
 }
 
+// ExceedsSearch reports whether the column refuses the state v for its searched text, which may be in other columns.
+func (c *Column) ExceedsSearch(v reflect.Value) bool {
+	return c.words != nil && c.words.check(v) != nil
+}
+
 // Locate names the part of the state v that the column cannot hold, as in "state Order.Lines[].Note".
 func (c *Column) Locate(v reflect.Value) string {
 	if field, ok := c.Field(v); ok && c.IsDocument() {
