@@ -168,10 +168,13 @@ func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (mo
 	if err := sendGuarded(ctx, tx, claiming); err != nil || len(claim.Positions) == 0 {
 		return false, err
 	}
-	if !b.IsShadow() {
-		if err := d.completeClaim(ctx, tx, &claim); err != nil {
-			return false, err
-		}
+	if b.IsShadow() { // it has no readers to warn, but may have a unique index
+		_, err = claim.Complete(ctx, tx, b.Ref)
+	} else {
+		err = d.completeClaim(ctx, tx, &claim)
+	}
+	if err != nil {
+		return false, err
 	}
 	batch, err := d.planQueued(ctx, tx, b.Ref, d.bind(b, nil), claim.Types, claim.Positions)
 	if err != nil {

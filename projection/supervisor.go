@@ -216,6 +216,9 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Ordered && !spec.ByTenant {
 		cfg.OnFailure = Stop
 	}
+	if b.IsView() && spec.WholeAppends != nil {
+		spec.WholeAppends = wholeIfUnique(ctx, s.conns.Background, b, spec.WholeAppends)
+	}
 	g := &workerGroup{b, consumer.NewSegments(spec, s.bound.limit(s.source, b), cfg), stop, make(chan struct{})}
 	s.pollSoon()
 	s.running.Go(func() {

@@ -121,3 +121,30 @@ func TestRebuildExchangesUniqueValuesAndLogsChangedRows(t *testing.T) {
 		t.Errorf("the rows are %v, want %v", got, want)
 	}
 }
+
+// The throttle would end a transaction inside each append.
+func TestRebuildWithUniqueIndexKeepsAppendsWhole(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, inline := range []bool{true, false} {
+		v := seatsView(inline)
+		w := newFixture(t, v)
+		w.exec(uniqueSeatsSQL)
+		if inline {
+			w = w.withInline(v)
+			w.startInlineRunner(v)
+		} else {
+			w.start(w.runner(Config{}, v))
+		}
+		w.wantDealt(v, seatCircles...)
+		want := rowsOf(w, v)
+		w.exec("DELETE FROM readmodels.seats_v1")
+		ops := admin.New(w.pool, "")
+		livetest.Check(t, ops.Throttle(t.Context(), v.Name, 5))
+		livetest.Check(t, ops.Rebuild(t.Context(), v.Name))
+		livetest.Check(t, ops.Wait(t.Context(), v.Name, nil))
+		if got := rowsOf(w, v); !maps.Equal(got, want) {
+			t.Errorf("inline %t: the rows are %v, want %v", inline, got, want)
+		}
+	}
+}

@@ -279,6 +279,9 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 	}
 	const maxScanned = 20_000 // keeps the transaction short when few events match
 	page, err := logOf(tx, b.Store).Scan(ctx, eventlog.Query{After: b.Backfilled, Through: b.Target, MaxSpan: maxScanned, Types: b.Types, Limit: limit})
+	if err == nil {
+		err = completeHistory(ctx, tx, b, &page)
+	}
 	if err != nil {
 		return nil, err
 	}
