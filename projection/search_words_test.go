@@ -203,3 +203,20 @@ func TestTheLongestSearchesFindTheirRows(t *testing.T) {
 		}
 	}
 }
+
+func TestOneTypedCharacterNeedsOneTerm(t *testing.T) {
+	t.Parallel()
+	v := searchedTitles("books")
+	w := newFixture(t, v)
+	d, err := v.define()
+	livetest.Check(t, err)
+	w.setTitles(v.Name, "款X-ray ۱-۲", "box")
+	for text, want := range map[string]int{"x": 1, "R": 1, "1": 1, "xr": 2} {
+		count, err := mapping.NewCount(d.table, mapping.Query{Search: text})
+		livetest.Check(t, err)
+		terms := strings.Count(count.Args[0].(string), "'") / 2
+		if got := searchKeys(t, w.pool, v, Query{Search: text}); len(got) != 1 || terms != want {
+			t.Errorf("%q finds %d rows with %d terms, want 1 and %d", text, len(got), terms, want)
+		}
+	}
+}

@@ -50,7 +50,7 @@ func (t *Table) WithTenants() *Table {
 			c.path = slices.Concat([]int{1}, c.path)
 			other.Keys = append(other.Keys, c)
 		}
-		other.Keys[1:].limitWords(t.searched, maxKeyWords) // for the new paths
+		other.Keys[1:].limitWords(t, maxKeyWords) // for the new paths
 	}
 	other.build()
 	return &other

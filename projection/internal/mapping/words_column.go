@@ -43,8 +43,8 @@ func (t *Table) AddSearch(names []string, indexes [][]string) error {
 		}
 		t.searched = append(t.searched, c)
 	}
-	t.Keys.limitWords(t.searched, maxKeyWords)
-	t.Values.limitWords(t.searched, maxStateWords)
+	t.Keys.limitWords(t, maxKeyWords)
+	t.Values.limitWords(t, maxStateWords)
 	t.declared = indexes
 	t.build()
 	return nil
@@ -85,22 +85,23 @@ func (t *Table) searchColumn() (fingerprint, declaration string) {
 
 // wordLimit limits the words that the searched columns of a key or a state have together.
 type wordLimit struct {
+	table   string
 	columns Columns
 	bytes   int
 }
 
 // limitWords attaches the limit to the last column, which is normalized after all others.
-func (cs Columns) limitWords(searched Columns, bytes int) {
+func (cs Columns) limitWords(t *Table, bytes int) {
 	own := slices.DeleteFunc(slices.Clone(cs), func(c Column) bool {
-		return !slices.ContainsFunc(searched, func(s Column) bool { return s.Name == c.Name })
+		return !slices.ContainsFunc(t.searched, func(s Column) bool { return s.Name == c.Name })
 	})
 	if len(own) > 0 {
-		cs[len(cs)-1].words = &wordLimit{own, bytes}
+		cs[len(cs)-1].words = &wordLimit{t.Schema + "." + t.Name, own, bytes}
 	}
 }
 
 // check returns an error if the words of v, a key or a state, exceed the limit, or if the server would be slow to
-// compute them.
+// compute them. It warns if they fit, but the added words may not.
 func (l *wordLimit) check(v reflect.Value) error {
 	texts := make([]string, 0, 8)
 	for i := range l.columns {
@@ -110,6 +111,14 @@ func (l *wordLimit) check(v reflect.Value) error {
 		return fmt.Errorf("projection: field Search: the columns %q have long runs of combining marks, which PostgreSQL is too slow to sort: "+
 			"refuse such text in the command, or keep at most %d marks after each letter in the fold", l.names(), freeMarks)
 	}
+	if err := l.checkSize(texts); err != nil {
+		return err
+	}
+	l.warnOfLongRow(texts)
+	return nil
+}
+
+func (l *wordLimit) checkSize(texts []string) error {
 	if largestSize(texts) <= l.bytes {
 		return nil
 	}

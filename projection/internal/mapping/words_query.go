@@ -54,12 +54,18 @@ func (s *Search) matches(t *Table, text string) (string, error) {
 	case wire.CheckText(text) != nil:
 		return refuse("is not text", "pass valid UTF-8 without a zero byte")
 	}
-	for _, word := range Words(text) {
+	words := Words(text)
+	for _, word := range words {
 		if utf8.RuneCountInString(word) > maxWordLength {
 			return refuse("has a word that is too long", fmt.Sprintf("pass at most %d characters of each word", maxWordLength))
 		}
 	}
-	query := cmp.Or(typedQuery(text), hasWord(".")) // no row has this word
+	query := typedQuery(text)
+	if query.terms() > maxTerms {
+		searchWarning{t.Schema + "." + t.Name, longQueryMessage}.logOnce("bytes", len(text))
+		query = eachOf(words, hasPrefix)
+	}
+	query = cmp.Or(query, hasWord(".")) // no row has this word
 	return "x." + control.SearchColumn + " @@ " + s.Bind(string(query)) + "::tsquery", nil
 }
 

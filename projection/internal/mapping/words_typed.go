@@ -132,10 +132,7 @@ func typedQuery(text string) tsquery {
 		}
 		fields = fields[n:]
 	}
-	if query := allOf(append(terms, rules.matchFields(others))...); query.terms() <= maxTerms {
-		return query
-	}
-	return eachOf(Words(text), hasPrefix)
+	return allOf(append(terms, rules.matchFields(others))...)
 }
 
 // spacedNumber returns how many of the first fields have spaces between digits. If they could be one long number, as of
@@ -166,8 +163,16 @@ func (rules *typedRules) matchFields(fields []field) tsquery {
 			terms = append(terms, rules.matchField(f))
 		}
 	}
-	matchWord := func(word string) tsquery { return anyOf(hasPrefix(word), startsTail(word)) }
 	return allOf(append(terms, eachOf(words, matchWord))...)
+}
+
+// matchWord accepts a row that has links inside word. One character has no place for a link, and the first part of each
+// tail is also a word of the row.
+func matchWord(word string) tsquery {
+	if len(word) == 1 {
+		return hasPrefix(word)
+	}
+	return anyOf(hasPrefix(word), startsTail(word))
 }
 
 // matchField accepts the basic words or the added ones. For an identifier, the basic words decide only in a row that
