@@ -58,6 +58,7 @@ func TestSearchFindsIdentifiersAndUnspacedText(t *testing.T) {
 		{"wifi|wi-fi|Wi‑Fi", "Wi-Fi|WiFi|Wi‐Fi-Router", "Hi-Fi"},
 		{"att|at&t", "AT&T|ATT", "AB&C"},
 		{"1000|1,000", "1,000|1000|1 000", "100"},
+		{"ann@exam", "ann@example.com|annabel@example.com", "bob@example.com"},
 		{"jean-paul|paul,jean", "Jean Paul jean@example.org|Jean-Paul", "Jean-Luc"},
 		{"state-of-the-art", "state of the art|state-of-the-art", "state of the union"},
 		{"қаз-12|ҚАЗ12", "ҚАЗ-12", "ҚАЗ-21"},

@@ -23,10 +23,11 @@ func (c compound) isIdentifier() bool {
 	if len(c.parts) == 1 || strings.ContainsAny(c.text, ",&") {
 		return false
 	}
-	return len(c.parts) > 2 || c.isAddress() || countDigits(c.text) > 0 || strings.HasPrefix(c.parts[0], c.parts[1])
+	return len(c.parts) > 2 || countDigits(c.text) > 0 || strings.HasPrefix(c.parts[0], c.parts[1])
 }
 
-func (c compound) isAddress() bool { return strings.Contains(c.text, "@") }
+// isAddress is false for a pair such as "ann@exa", of which either part may be unfinished.
+func (c compound) isAddress() bool { return len(c.parts) > 2 && strings.Contains(c.text, "@") }
 
 // match returns the condition that a row with added words has c.
 func (c compound) match() tsquery {
