@@ -91,6 +91,8 @@ type erasureProgram struct {
 	Handlers                  []erasureHandlers
 	Version                   int // of the views
 	Keyset                    string
+
+	extend func(erasureApp) // registers what only one test needs; a child process lacks it
 }
 
 func erasureDrawProgram(t *rapid.T) erasureProgram {
@@ -215,6 +217,9 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	}
 	if p.Saga {
 		app.addSaga()
+	}
+	if p.extend != nil {
+		p.extend(app)
 	}
 	return app
 }

@@ -1,17 +1,23 @@
 package laws
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection"
 )
 
 func TestErasedValuesLeaveTheStatistics(t *testing.T) {
@@ -99,6 +105,55 @@ func TestWorkersRenewTheStatisticsOfEarlierErasures(t *testing.T) {
 	livetest.Until(t, w.super, "the statistics are renewed", "SELECT count(*) = 1 FROM daybook.erasures WHERE statistics_due = '{}'")
 	w.verify()
 	w.wantFindings()
+}
+
+// erasureVisits adds a projection that copies a member's state, although its events have no personal field.
+func erasureVisits(onForget func(context.Context, pgx.Tx, string) error) func(erasureApp) {
+	events := eventstore.NewCatalog(eventstore.TypeOf[erasureVisit]("visit.made"))
+	visits := aggregate.Define("visit", func(n int, _ erasureVisit) int { return n + 1 }, events)
+	return func(app erasureApp) {
+		daybook.Command(app.App, "visit.make", daybook.Aggregate(app.App, visits), func(c erasureVisit, _ int) ([]erasureVisit, error) {
+			return []erasureVisit{c}, nil
+		})
+		insert := func(ctx context.Context, tx pgx.Tx, e projection.Event[erasureVisit]) error {
+			_, err := tx.Exec(ctx, "INSERT INTO visits VALUES ($1, $2)", e.Stream.ID, fmt.Sprint(app.members.Load(ctx, e.Stream.ID)))
+			return err
+		}
+		app.Project(projection.Projection{Name: "visits", Version: 1, Events: events, OnForget: onForget, Handlers: []projection.Handler{projection.Handle(insert)}})
+	}
+}
+
+type erasureVisit struct{}
+
+func TestLaterOnForgetRenewsTheStatistics(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w := erasureOpen(t, erasureProgram{Role: erasureAsOwner, extend: erasureVisits(nil)})
+	livetest.Exec(t, w.owner, "CREATE TABLE visits (person text, member text)")
+	for i := range 3 {
+		w.write(erasureWrite{})
+		_, err := w.app.Send(t.Context(), w.people[i].id, erasureVisit{})
+		livetest.Check(t, err)
+	}
+	w.settle()
+	w.analyze()
+	p := w.people[0]
+	w.condemn(p, erasureOfSubject)
+	w.erase(p)
+	if !strings.Contains(p.reported, "visits") || !erasureInStatistics(w, p) {
+		t.Fatalf("the erasure has reported %q, want the projection, with the value in its statistics", p.reported)
+	}
+	w.stop()
+	w.program.extend = erasureVisits(func(ctx context.Context, tx pgx.Tx, subject string) error {
+		_, err := tx.Exec(ctx, "DELETE FROM visits WHERE person = $1", subject)
+		return err
+	})
+	w.deploy()
+	livetest.Until(t, w.super, "OnForget has run", "SELECT count(*) = 2 FROM visits")
+	w.stop()
+	w.deploy() // a running worker would take up to ten minutes
+	livetest.Until(t, w.super, "the statistics are renewed", "SELECT statistics_due IS NOT DISTINCT FROM '{}' FROM daybook.erasures")
+	w.verify()
 }
 
 func TestErasureWaitsForARunningAnalysis(t *testing.T) {
