@@ -55,6 +55,11 @@ func (e *Erasures) rowsOf(ctx context.Context, tx pgx.Tx, stream string) (ownRow
 	return ownRows{sagas: tenantsql.SagaRowsSQL(tenant), messages: tenantsql.MessagesSQL(tenant)}, nil
 }
 
+// operationStreamSQL is the stored ID of the stream of operation o, or empty if it names none. It equals the SQL function
+// operation_stream, which an older schema lacks.
+const operationStreamSQL = `CASE WHEN ` + tenantsql.HasTenantsSQL + `
+  THEN regexp_replace(o.stream, '-', '-' || split_part(o.scope, '/', 1) || '/') ELSE o.stream END`
+
 // recordDeletion closes the stream and stores the request. A deletion that is reapplied also blocks the ID of a stream
 // that the store lacks.
 func (e *Erasures) recordDeletion(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
@@ -101,7 +106,7 @@ SELECT saga, key, count(*) OVER () FROM (
   UNION SELECT saga, key FROM unfinished s, LATERAL (
     SELECT command, target FROM {schema}.saga_commands c WHERE (c.saga, c.key, c.run) = (s.saga, s.key, s.run) OFFSET 0) c
    WHERE (c.command::text IN (SELECT causation_id FROM own) OR {schema}.saga_target_key(key, c.target) IN ($1, {schema}.target_key(substring($1 FROM '-(.*)')))
-     AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1) OFFSET 0))
+     AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND `+operationStreamSQL+` NOT IN ('', $1) OFFSET 0))
 ) live ORDER BY saga, key LIMIT 5`), stream)
 	if _, err := pgx.ForEachRow(rows, []any{&saga, &key, &total}, func() error {
 		named = append(named, fmt.Sprintf("%s %q", saga, key))
@@ -235,7 +240,7 @@ UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)',
          AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '' OFFSET 0)
       UNION SELECT q.position FROM {schema}.queued_commands q
        WHERE q.key = ANY (`+targetsSQL+`)
-         AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = q.id AND p.stream NOT IN ('', `+control.DeletedStreamSQL+`) OFFSET 0)
+         AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = q.id AND `+operationStreamSQL+` NOT IN ('', `+control.DeletedStreamSQL+`) OFFSET 0)
       UNION SELECT q.position FROM {schema}.deleted_events d, LATERAL (SELECT q.position FROM {schema}.queued_commands q WHERE q.id = d.id OFFSET 0) q
        WHERE d.stream_id = `+control.DeletedStreamSQL+`) commands
     UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
