@@ -415,7 +415,8 @@ DECLARE
 BEGIN
   FOR instance IN
     SELECT s AS subject FROM unnest(p_subjects) s WHERE NOT EXISTS (
-      SELECT FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE e.subject = s AND e.completed_at IS NULL AND k.erasure IS NOT NULL)
+      SELECT FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE e.subject = s AND k.erasure IS NOT NULL
+       AND (e.completed_at IS NULL OR has_tenants AND e.statistics_kept IS NULL))  -- before schema 63, it has missed queued commands
   LOOP
     RAISE 'subject % is not being forgotten: use `daybook forget`', quote_literal(instance.subject);
   END LOOP;
@@ -618,7 +619,8 @@ DECLARE
 BEGIN
   FOR stream IN SELECT s FROM unnest(p_streams) s WHERE NOT EXISTS (
     SELECT FROM {schema}.erasures e, {schema}.streams t
-     WHERE e.subject = {schema}.deletion_subject(s) AND e.completed_at IS NULL AND t.stream_id = s AND t.closed)
+     WHERE e.subject = {schema}.deletion_subject(s) AND t.stream_id = s AND t.closed
+       AND (e.completed_at IS NULL OR has_tenants AND e.statistics_kept IS NULL))  -- before schema 63, it has missed queued commands
   LOOP
     RAISE 'stream % is not being deleted: use `daybook stream delete`', quote_literal(stream);
   END LOOP;

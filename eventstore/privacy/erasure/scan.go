@@ -39,31 +39,37 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := e.scanDeletions(ctx, tx, deletions); err != nil || len(subjects) == 0 {
 		return err
 	}
-	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
-		return err
-	}
 	var digest string // read first, so that a tag added during the scan makes the erasure outdated
 	var hasTenants bool
 	err := tx.QueryRow(ctx, e.sql("SELECT "+shapecheck.PersonalDigestSQL+", "+tenantsql.HasTenantsSQL)).Scan(&digest, &hasTenants)
 	if err != nil {
 		return err
 	}
-	tags, err := e.readTags(ctx, tx)
+	found, err := e.find(ctx, tx, subjects, hasTenants)
 	if err != nil {
 		return err
+	}
+	return e.saveScan(ctx, tx, found, digest)
+}
+
+// find returns the occurrences of each subject.
+func (e *Erasures) find(ctx context.Context, tx pgx.Tx, subjects []string, hasTenants bool) (map[string]*occurrences, error) {
+	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
+		return nil, err
+	}
+	tags, err := e.readTags(ctx, tx)
+	if err != nil {
+		return nil, err
 	}
 	found := map[string]*occurrences{}
 	for tenant, subjects := range groupByTenant(subjects, hasTenants) {
 		s := search{tags: tags, found: map[string]*occurrences{}, hasTenants: hasTenants}
 		if err := e.search(ctx, tx, s, tenant, subjects); err != nil {
-			return err
+			return nil, err
 		}
 		maps.Copy(found, s.found)
 	}
-	if err := eventlog.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
-		return err
-	}
-	return e.saveScan(ctx, tx, found, digest)
+	return found, eventlog.RequireAll(ctx, tx, e.schema) // a table partition may have been detached during the scan
 }
 
 // groupByTenant returns the subjects of each search. The search of the tenant "" reads the whole store.

@@ -1,6 +1,7 @@
 package erasure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,25 +154,30 @@ const storeOwnerSQL = `(SELECT relowner FROM pg_class WHERE oid = '{schema}.eras
 var retriedSQL = `ARRAY(SELECT t FROM unnest(e.statistics_kept) t JOIN pg_class c ON c.oid = ` + versions.TableNamedSQL("t") + `
   WHERE pg_has_role(c.relowner, 'USAGE') OR pg_has_role(` + storeOwnerSQL + `, c.relowner, 'USAGE') ORDER BY c.relkind, c.oid)`
 
+// noteCleanIndexesSQL must precede any other update of the completed erasures $1; see the SQL function with_clean_indexes.
+var noteCleanIndexesSQL = indexesSQL + " UPDATE {schema}.erasures e SET outside = {schema}.with_clean_indexes(outside, projections)" + `
+ WHERE subject = ANY ($1) AND NOT EXISTS (SELECT FROM indexes x WHERE ` + overlookedSQL + ")"
+
 // revisit renews the statistics that completed erasures have left. An earlier release may have completed them, or a
-// table may have been busy. It reports whether there were any.
+// table may have been busy. It first removes any copies that they have missed, and reports whether there was work.
 func (e *Erasures) revisit(ctx context.Context, which selection, subject string) (found bool, err error) {
 	if granted, err := inventory.RenewStatistics.Held(ctx, e.pool, e.schema); !granted {
 		return false, err
 	}
+	failed := e.eraseMissed(ctx, which, subject)
 	err = pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		var all, unlisted []string
 		err := tx.QueryRow(ctx, e.sql(`
 SELECT array_agg(subject), array_agg(subject) FILTER (WHERE statistics_due IS NULL) FROM (
   SELECT subject, statistics_due FROM {schema}.erasures e
-   WHERE `+string(which)+` AND (statistics_due IS DISTINCT FROM '{}' OR statistics_kept <> '{}' AND `+retriedSQL+` <> '{}')
+   WHERE `+string(which)+` AND NOT `+missedSQL+`
+     AND (statistics_due IS DISTINCT FROM '{}' OR statistics_kept <> '{}' AND `+retriedSQL+` <> '{}')
    ORDER BY requested_at FOR UPDATE) e`), subject).Scan(&all, &unlisted)
 		if found = len(all) > 0; !found {
 			return err
 		}
 		b := &pgx.Batch{}
-		b.Queue(e.sql(indexesSQL+" UPDATE {schema}.erasures e SET outside = {schema}.with_clean_indexes(outside, projections)"+`
- WHERE subject = ANY ($1) AND NOT EXISTS (SELECT FROM indexes x WHERE `+overlookedSQL+")"), all)
+		b.Queue(e.sql(noteCleanIndexesSQL), all)
 		b.Queue(e.sql("UPDATE {schema}.erasures e SET statistics_due = "+retriedSQL+" WHERE subject = ANY ($1) AND statistics_due = '{}'"), all)
 		if err := tx.SendBatch(ctx, b).Close(); err != nil {
 			return err
@@ -188,7 +194,7 @@ SELECT array_agg(subject), array_agg(subject) FILTER (WHERE statistics_due IS NU
 			backoff.Sleep(ctx, 100*time.Millisecond)
 		}
 	}
-	return found, err
+	return found, cmp.Or(failed, err)
 }
 
 // keptSQL joins each completed erasure e with the names t of its kept tables. A table of another owner counts until an

@@ -31,8 +31,10 @@ var (
 	ownErasureSQL = `$1 IN ('', CASE WHEN ` + control.IsDeletionSQL + ` THEN {schema}.tenant_of(e.subject) ELSE ` + tenantsql.OwnerSQL("e.subject") + ` END)`
 	ownScopeSQL   = `($1 = '' OR ` + tenantsql.InRangeSQL("$1", "o.scope") + `)`
 
+	// Without statistics_kept, an erasure may have missed rows that move with it, so the target has to revisit it.
 	erasuresSQL = `
-SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": [], "statistics_due": [], "statistics_kept": []}'
+SELECT 'erasures', to_jsonb(e) || '{"number": 0, "projections": [], "readers": []}'
+    || CASE WHEN to_jsonb(e) ->> 'statistics_kept' IS NULL THEN '{}' ELSE '{"statistics_due": [], "statistics_kept": []}' END::jsonb
     || jsonb_build_object('outside', ` + versions.ToCarrySQL + `)
   FROM {schema}.erasures e WHERE ` + ownErasureSQL
 	streamsSQL = `

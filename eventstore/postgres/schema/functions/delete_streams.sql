@@ -22,7 +22,8 @@ DECLARE
 BEGIN
   FOR stream IN SELECT s FROM unnest(p_streams) s WHERE NOT EXISTS (
     SELECT FROM {schema}.erasures e, {schema}.streams t
-     WHERE e.subject = {schema}.deletion_subject(s) AND e.completed_at IS NULL AND t.stream_id = s AND t.closed)
+     WHERE e.subject = {schema}.deletion_subject(s) AND t.stream_id = s AND t.closed
+       AND (e.completed_at IS NULL OR has_tenants AND e.statistics_kept IS NULL))  -- before schema 63, it has missed queued commands
   LOOP
     RAISE 'stream % is not being deleted: use `daybook stream delete`', quote_literal(stream);
   END LOOP;

@@ -38,7 +38,8 @@ DECLARE
 BEGIN
   FOR instance IN
     SELECT s AS subject FROM unnest(p_subjects) s WHERE NOT EXISTS (
-      SELECT FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE e.subject = s AND e.completed_at IS NULL AND k.erasure IS NOT NULL)
+      SELECT FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject) WHERE e.subject = s AND k.erasure IS NOT NULL
+       AND (e.completed_at IS NULL OR has_tenants AND e.statistics_kept IS NULL))  -- before schema 63, it has missed queued commands
   LOOP
     RAISE 'subject % is not being forgotten: use `daybook forget`', quote_literal(instance.subject);
   END LOOP;
