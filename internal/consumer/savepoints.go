@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -96,10 +98,17 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 	l := s.l
 	events := batch.Events[:n]
 	appendBegan := s.began
-	for i, e := range events {
+	for i := 0; i < n; i++ {
+		e := events[i]
 		s.done = i
 		if batch.mayEnd(i) {
 			appendBegan = time.Now()
+			if whole := batch.after(i).smallest(); i+len(whole) <= n && s.applyTogether(whole) {
+				i += len(whole) - 1
+				continue
+			} else if s.err != nil {
+				return nil
+			}
 		}
 		if l.skip(s.changes, s.blockedFrom, e) {
 			continue
@@ -154,6 +163,47 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 	return nil
 }
 
+// applyTogether tries the events of one append in one savepoint, and reports whether they are applied. The rows of a view
+// may be valid only after all of them, as when two exchange a unique value. If the transaction is lost, it sets s.err.
+func (s *savepointTx) applyTogether(events []eventstore.RecordedEvent) bool {
+	l := s.l
+	n := len(events)
+	if n < 2 || !l.w.spec.Applier.Relaxed() || s.notesEach || l.limitSize(n) < n || s.overdue(s.began) || slices.ContainsFunc(events, s.mayNotRun) {
+		return false
+	}
+	admitted, err := s.carried.admit(events)
+	if err != nil {
+		return false
+	}
+	plan, err := l.applyInSavepoint(s.conn, s.tx, admitted, l.mayReorder(s.changes, events))
+	failed, isFailure := errors.AsType[*failedError](err)
+	if isFailure && l.rollbackEvent(s.conn) {
+		return false
+	}
+	if isFailure && failed.index >= 0 {
+		err = failed.at(s.done + failed.index)
+	}
+	if p, ok := plan.(Committed); ok {
+		s.plans = append(s.plans, p)
+	}
+	s.ran += n
+	s.done += n
+	s.lastRan = s.done - 1
+	s.err = err
+	return err == nil
+}
+
+// mayNotRun reports whether e has failed already, or [batchLoop.skip] may skip it.
+func (s *savepointTx) mayNotRun(e eventstore.RecordedEvent) bool {
+	l := s.l
+	tenant := tenancy.Of(&e.EventData)
+	_, behind := s.changes.BacklogOf(tenant, e.Partition)
+	if behind && !l.backlogs.draining || !behind && l.bursts.leaving[tenant] {
+		return true
+	}
+	return l.culprits[e.Position] != nil || s.changes.IsBlocked(parking.Key{PartitionKey: e.PartitionKey}) || l.deferred(e)
+}
+
 // overdue reports whether Config.Timeout has passed since a time. Notes take time of their own, so they suspend it.
 func (s *savepointTx) overdue(since time.Time) bool {
 	timeout := s.l.w.cfg.Timeout
@@ -169,7 +219,7 @@ func (s *savepointTx) applyOne(e eventstore.RecordedEvent, reordered bool) (Plan
 		}
 		defer end()
 	}
-	return s.l.applyInSavepoint(s.conn, s.tx, e, reordered)
+	return s.l.applyInSavepoint(s.conn, s.tx, []eventstore.RecordedEvent{e}, reordered)
 }
 
 const (
@@ -183,9 +233,8 @@ var afterEventSQL = [...]string{
 	"savepoint daybook_check", "set constraints all immediate", "rollback to savepoint daybook_check", "release savepoint daybook_event",
 }
 
-// applyInSavepoint applies one event in a savepoint of tx. Any statement that fails is charged to the event.
-func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, e eventstore.RecordedEvent, reordered bool) (_ Plan, err error) {
-	events := []eventstore.RecordedEvent{e}
+// applyInSavepoint applies events in a savepoint of tx. Any statement that fails is charged to them.
+func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, events []eventstore.RecordedEvent, reordered bool) (_ Plan, err error) {
 	spans, traced := t.w.startSpans(t.work, events)
 	defer spans.end(&err)
 	r, err := t.attempt(t.work, events, func(ctx context.Context, r *attemptResult) {
@@ -213,7 +262,7 @@ func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, e eventstore.Reco
 		}
 	}
 	r.fromApplier = true
-	return nil, t.attemptError(r, inspect(t.work, conn.Conn, r.err), 1)
+	return nil, t.attemptError(r, inspect(t.work, conn.Conn, r.err), len(events))
 }
 
 // rollbackEvent rolls back to the savepoint of a failed event. It reports false if the whole transaction is lost.

@@ -166,3 +166,16 @@ func TestWholeAppendsInTheQueueOfAnInlineView(t *testing.T) {
 	w.run()
 	w.settle()
 }
+
+// After a failure, the worker uses savepoints. The constraint holds only for a whole append of an even size.
+func TestWholeAppendAfterTheFailureOfAnother(t *testing.T) {
+	t.Parallel()
+	w := newWholeWorld(t, wholeOne(wholeView), wholeHooks{})
+	livetest.Exec(t, w.pool, "ALTER TABLE readmodels.parts0_v1 ADD CHECK (debits = credits)")
+	for _, events := range []int{4, 1, 2, 120, 6} {
+		w.append(w.app.Store(), wholeAppend{Events: events, Streams: 2})
+	}
+	delete(w.sizes, "a1")
+	w.run()
+	w.settle()
+}
