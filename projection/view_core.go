@@ -7,6 +7,7 @@ import (
 	"iter"
 	"reflect"
 	"slices"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -100,6 +101,8 @@ type compiled struct {
 	filter categoryFilter
 	merges *viewcheck.MergeWatch
 	losses *viewcheck.LossWatch // nil unless the view follows an aggregate
+	// warnedOfSlowRow is shared by all copies.
+	warnedOfSlowRow *atomic.Bool
 	// onlyAggregates is set if every fold comes from [StateOf] or [OnAll].
 	onlyAggregates bool
 	// exact leaves states unnormalized, and keepsGone ignores Gone; see [compiled.asAggregate].
@@ -128,7 +131,7 @@ func (c *compiled) in(tenants bool) *compiled {
 
 func (v *untypedView) compile() (*compiled, error) {
 	c := &compiled{
-		view: v, folds: map[reflect.Type][]*untypedFold{}, merges: &viewcheck.MergeWatch{View: v.name},
+		view: v, folds: map[reflect.Type][]*untypedFold{}, merges: &viewcheck.MergeWatch{View: v.name}, warnedOfSlowRow: new(atomic.Bool),
 		keySlice: reflect.SliceOf(mapping.KeyType(v.keyType())), stateSlice: reflect.SliceOf(v.stateType()),
 	}
 	errs := []error{checkName(v.name, v.version)}

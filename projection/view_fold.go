@@ -2,6 +2,7 @@ package projection
 
 import (
 	"errors"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/roundtrip"
@@ -30,6 +31,7 @@ type shortcut struct {
 
 // fold runs all steps, event by event. If a stored event decodes to several events, each of them counts separately.
 func (p *viewPlan) fold() error {
+	began := time.Now()
 	for _, s := range p.steps {
 		p.rows[s.key].steps++
 	}
@@ -46,6 +48,7 @@ func (p *viewPlan) fold() error {
 		}
 		from = to
 	}
+	p.warnIfSlow(time.Since(began))
 	return nil
 }
 

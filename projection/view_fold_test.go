@@ -3,9 +3,11 @@ package projection
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
@@ -200,5 +202,28 @@ func TestAuditReportsInlineRowsThatDependOnOrder(t *testing.T) {
 	found := append(w.audit(v), w.audit(sums)...)
 	if len(found) != 1 || found[0].ID() != "view-depends-on-order:digits" || !found[0].Suspicion {
 		t.Errorf("the rows %v have the findings %v, want one suspicion", rowsOf(w, v), found)
+	}
+}
+
+func TestSlowFoldsOfALargeRowAreLoggedOnce(t *testing.T) {
+	t.Parallel()
+	type lists struct{ All [][]int64 }
+	for size, want := range map[int]int{1: 0, 200: 1} {
+		v := View[string, lists]{Name: "rows", Version: 1, Events: testEvents}
+		v.Folds = append(v.Folds, On(ByStream, func(s lists, _ Event[added]) lists {
+			time.Sleep(slowFold) // the time that a much larger row takes
+			return lists{append(s.All, make([]int64, size))}
+		}))
+		c, err := v.compile()
+		livetest.Check(t, err)
+		var lines livetest.LogBuffer
+		c.merges.Logger = lines.Logger()
+		log := slices.Repeat([]eventstore.RecordedEvent{{EventData: encode(t, added{1})[0], Stream: stream("a")}}, slowSteps)
+		for range 2 {
+			livetest.Check(t, c.replay(log, map[rowKey]any{}, nil))
+		}
+		if got := strings.Count(lines.String(), "rows of their own"); got != want {
+			t.Errorf("lists of %d: got %d warnings, want %d", size, got, want)
+		}
 	}
 }
