@@ -243,6 +243,11 @@ UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)',
          AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = q.id AND `+operationStreamSQL+` NOT IN ('', `+control.DeletedStreamSQL+`) OFFSET 0)
       UNION SELECT q.position FROM {schema}.deleted_events d, LATERAL (SELECT q.position FROM {schema}.queued_commands q WHERE q.id = d.id OFFSET 0) q
        WHERE d.stream_id = `+control.DeletedStreamSQL+`) commands
+    UNION ALL SELECT 'replies to commands for its ID that the outbox retains' FROM {schema}.outbox
+     WHERE `+own.messages+` AND type = 'daybook.command.reply' AND causation_id = ANY (ARRAY(
+      SELECT o.id::text FROM {schema}.outbox o
+       WHERE `+own.messages+` AND o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`)
+         AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id OFFSET 0)))
     UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
     UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = `+key+` AND `+own.messages+` AND topic <> 'commands' AND type <> 'daybook.command.reply'
     UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = `+key+` AND stream_id = ''

@@ -81,8 +81,13 @@ func TestEarlierDeletionReportsCommandsWhoseOperationsHaveExpired(t *testing.T) 
 	request := w.condemn(p, erasureOfStream)
 	w.eraseAsSchema62(p)
 	livetest.Exec(t, w.super, "DELETE FROM daybook.operations")
+	livetest.Exec(t, w.super, `
+INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, id, type, tenant, flags, causation_id, data)
+SELECT p, p, o.partition, 'replies', o.key, gen_random_uuid(), 'daybook.command.reply', o.tenant, o.flags, o.id::text, '\x80'
+  FROM (SELECT * FROM daybook.outbox WHERE topic = 'commands' LIMIT 1) o, nextval('daybook.log_position') p`)
 	status, err := erasure.New(w.pool, "").Forget(t.Context(), request)
-	if want := []string{"commands for its ID that are queued, or that the outbox retains (rows: 2)"}; err != nil || !slices.Equal(status.NotErased, want) {
+	want := []string{"commands for its ID that are queued, or that the outbox retains (rows: 2)", "replies to commands for its ID that the outbox retains (rows: 1)"}
+	if err != nil || !slices.Equal(status.NotErased, want) {
 		t.Errorf("got %q, %v, want %q", status.NotErased, err, want)
 	}
 }
