@@ -68,6 +68,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 	}
 	drained := true
 	var changed int64
+	var ahead bool
 	err = transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, builds []Build) (err error) {
 		active, _ = Find(builds, active.Version)
 		next, _ = Find(builds, next.Version)
@@ -94,6 +95,9 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 			return err
 		}
 		if next.IsShadow() {
+			if ahead, err = isAhead(ctx, tx, next, goal); err != nil {
+				return err
+			}
 			if changed, err = replaceRows(ctx, tx, active, next); err != nil {
 				return err
 			}
@@ -105,7 +109,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 		return errNotReady
 	}
 	if err == nil {
-		s.logMerge(active, changed)
+		s.logMerge(active, changed, ahead)
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/rowswap"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // merge makes a view's table equal to its shadow, and writes only the rows that differ. Unlike a rename, this blocks no
@@ -55,13 +56,26 @@ SELECT array_agg(quote_ident(a.attname)), array_agg(quote_ident(a.attname)) FILT
 	return changed + deleted.RowsAffected(), err
 }
 
+// isAhead reports whether the shadow of an asynchronous view has applied events beyond the checkpoint of that view.
+func isAhead(ctx context.Context, tx pgx.Tx, shadow Build, live registry.Cut) (bool, error) {
+	if shadow.IsInline() || !shadow.IsView() {
+		return false, nil
+	}
+	cut, err := registry.ReadCut(ctx, tx, shadow.Ref)
+	return err == nil && !live.Covers(cut), err
+}
+
 // logMerge reports the rows that a rebuild has changed. An inline view gets a warning, because its rows can change although
 // its events and its code are the same.
-func (s *Switcher) logMerge(b Build, changed int64) {
+func (s *Switcher) logMerge(b Build, changed int64, ahead bool) {
 	if changed == 0 {
 		return
 	}
 	logger := cmp.Or(s.Logger, slog.Default()).With("consumer", b.Name, "version", b.Version, "rows", changed)
+	if ahead {
+		logger.Info("projection: the rebuild has brought rows up to date; their number includes those of events that the view had yet to apply")
+		return
+	}
 	if !b.IsInline() {
 		logger.Info("projection: the rebuild has changed rows")
 		return
