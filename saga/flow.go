@@ -17,7 +17,7 @@ import (
 // the same rules as in a Process.
 //
 // The start event is also passed to the reactions. An instance ends when a reaction calls [Effects.Complete] or
-// [Effects.Compensated]. No reaction is called after that.
+// [Effects.Compensated]. No reaction has an effect after that.
 type Flow[S any] struct {
 	// Name, Version, Events and Start have the same meaning as in a [Process].
 	Name    string
@@ -148,6 +148,8 @@ func ReactTimer[S any](name string, f func(S, *Effects) S) Reaction[S] {
 // If a command has since been replaced, undone or answered by an operator, f is called only for its success, with
 // Reply.Late set. Its failure needs no handling, and is only noted in the history. The results of undos are always
 // passed to f. The results of a [ReactCall] are not, except the success of its undo.
+//
+// If an undo does not succeed and f records no effect, the instance is stuck.
 func ReactReply[S any](f func(S, Reply, *Effects) S) Reaction[S] {
 	r := Reaction[S]{kind: replyReaction}
 	if f != nil {
@@ -202,6 +204,7 @@ func (fx *Effects) Send(name, to string, payload any) {
 	fx.makeRoomForSend(name, to)
 	s := fx.i.Step(name)
 	s.Call = false // the name may have been that of a call
+	s.Answered = false
 	s.Intent++
 	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
 	fx.clearStuck(name)
@@ -281,6 +284,9 @@ func (fx *Effects) Complete() { fx.end = flow.Completed }
 // Compensated ends the instance as compensated, and is otherwise like [Effects.Complete]. Call it when all of the
 // instance's work has been undone, or with the last undos. It closes commands that share a name too, unless it
 // reacts to the success or an event of one of them.
+//
+// Await or undo every command first. If one turns out to have run, and the reactions have an undo for it, the instance is
+// reopened as stuck. Without such an undo, the finding saga-effect-left reports it.
 func (fx *Effects) Compensated() { fx.end = flow.Compensated }
 
 // Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of

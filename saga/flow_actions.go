@@ -71,6 +71,8 @@ func direction(s *flow.Step) flow.Direction {
 func (fx *Effects) retry(s *flow.Step) error {
 	call := fx.m.calls[stepBase(s.Name)]
 	switch {
+	case !s.CanRetryInFlow() && undoing(s):
+		return fx.actionError(s.Name, "the undo was refused, and only a reaction can send a new one", "undo the step manually and mark it as undone")
 	case !s.CanRetryInFlow() || flowEnded(fx.i) && !s.Outlives && !undoing(s) || s.Call && call == nil:
 		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
 	case s.State == flow.Waiting || s.State == flow.Undoing:

@@ -43,6 +43,9 @@ func (fx *Effects) endInstance() {
 	fx.i.State = fx.end
 	fx.cancelAllTimers()
 	fx.keepOwnCommands()
+	if fx.end == flow.Compensated {
+		fx.markUnheard()
+	}
 	fx.keepSiblingsOpen()
 	for n := range fx.i.Steps {
 		s := &fx.i.Steps[n]
@@ -81,6 +84,9 @@ func (fx *Effects) endStuckStep(s *flow.Step) {
 	default:
 		fx.clearStuck(s.Name)
 		fx.note("ignored", s.Name, "it was stuck when the instance ended")
+		if unseen && s.State == flow.UndoFailed {
+			fx.suspectEffect(s.Name, "the flow ended after its undo had failed")
+		}
 	}
 }
 

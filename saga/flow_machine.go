@@ -153,6 +153,9 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	if err != nil {
 		return flow.Effects{}, err
 	}
+	if flowEnded(i) {
+		fx.checkUnheard()
+	}
 	if err := fx.finish(); err != nil {
 		return flow.Effects{}, err
 	}
@@ -178,6 +181,9 @@ func (m *flowMachine) onEvent(fx *Effects) error {
 	if len(reactions) == 0 {
 		fx.ignore(fx.in.Origin.Step, "no reaction for this event: "+e.Type)
 		return nil
+	}
+	if s := fx.i.Step(fx.in.Origin.Step); s != nil && fx.in.Origin.Direction == flow.Do && fx.in.Origin.Intent == s.Intent {
+		s.Answered = true
 	}
 	fx.note("answered", fx.in.Origin.Step, e.Type)
 	return fx.run(reactions, reactionInput{event: e, payload: fx.in.Payload})
@@ -245,9 +251,13 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		s.Carried = s.Carried || current && !undo
 	}
 	if len(m.replies) > 0 && !flowEnded(fx.i) {
-		return fx.run(m.replies, reactionInput{reply: Reply{
+		reply := Reply{
 			Name: flow.CommandName(o.Step), Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
-		}})
+		}
+		if undo && awaited && !done {
+			return fx.reactToFailedUndo(reply, text)
+		}
+		return fx.run(m.replies, reactionInput{reply: reply})
 	}
 	switch {
 	case done:

@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -47,16 +46,11 @@ func (m *flowMachine) compensatesFailure(fx *Effects, s *flow.Step, refusal flow
 // commandsAfter returns the commands with which a copy of the instance reacts to a reply. A reaction that fails sends none.
 func (m *flowMachine) commandsAfter(fx *Effects, s *flow.Step, r *flow.Reply) []flow.Command {
 	defer func() { _ = recover() }()
-	state, err := m.copyState(fx.i.Data)
+	trial, err := fx.onCopy()
 	if err != nil {
 		return nil
 	}
-	copied := *fx.i
-	copied.Steps = slices.Clone(copied.Steps)
-	copied.Extra = maps.Clone(copied.Extra)
-	copied.Data = state
-	trial := m.newEffects(fx.ctx, fx.prep, &copied, fx.in)
-	trial.recordResult(copied.Step(s.Name), r, false) // it decides which command an undo means
+	trial.recordResult(trial.i.Step(s.Name), r, false) // it decides which command an undo means
 	reply := Reply{Name: stepBase(s.Name), Attempt: s.Intent, State: r.State, Code: r.Code, Reason: r.Reason}
 	if trial.run(m.replies, reactionInput{reply: reply}) != nil || trial.prepareCalls() != nil {
 		return nil

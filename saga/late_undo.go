@@ -1,8 +1,6 @@
 package saga
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -90,14 +88,12 @@ func (fx *Effects) previewResult(call *flowCall, r *flow.Reply) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	copied := *fx.i
-	copied.Steps = slices.Clone(fx.i.Steps)
-	copied.Extra = maps.Clone(fx.i.Extra)
-	if copied.Data, err = fx.m.copyState(fx.i.Data); err != nil {
+	trial, err := fx.onCopy()
+	if err != nil {
 		return nil, err
 	}
-	if err := fx.m.newEffects(fx.ctx, fx.prep, &copied, fx.in).run(call.returned, reactionInput{payload: result}); err != nil {
+	if err := trial.run(call.returned, reactionInput{payload: result}); err != nil {
 		return nil, err
 	}
-	return fx.m.copyState(copied.Data) // this fails if the undo could not store the state
+	return fx.m.copyState(trial.i.Data) // this fails if the undo could not store the state
 }

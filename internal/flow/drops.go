@@ -19,18 +19,20 @@ const (
 	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
 	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
+	EffectLeft      DropCause = "effect"    // a flow has passed over the result of a command or undo, whose name stands for the type
 )
 
 // The codes of the findings that drops cause.
 const (
 	CodeStartDropped    = "saga-start-dropped"
 	CodeCommandMerged   = "saga-command-merged"
+	CodeEffectLeft      = "saga-effect-left"
 	CodeAnswerEarly     = "saga-answer-early"
 	CodeAnswerUnmatched = "saga-answer-unmatched"
 )
 
 // OfStart reports whether the dropped event is a start event.
-func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched }
+func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched && c != EffectLeft }
 
 // IsSuspicion reports whether a correct program can have such drops: an answer may concern no instance, and one reminder
 // may serve for many events.
@@ -59,6 +61,12 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		noun = "delayed command"
 		reason = "saga.When returned no target"
 		f.Remedy = "return a target, or pass saga.KeyedBy; to skip an event, return the zero command"
+	case EffectLeft:
+		f.Code = CodeEffectLeft
+		noun = "result"
+		reason = "a flow ended as compensated before it heard that a command had run, or went on after a failed undo"
+		f.Remedy = "check whether the command has left an effect; let the flow await or undo every command before it calls Compensated, " +
+			"and count only the undos that succeed"
 	case AnswerEarly:
 		f.Code = CodeAnswerEarly
 		noun = "answer"

@@ -98,7 +98,7 @@ type Step struct {
 	Call         bool      `json:"call,omitempty"`         // the step's command is a saga.Call
 	LacksResult  bool      `json:"lacksResult,omitempty"`  // an operator's answer must supply the result of the call
 	KeyIntent    int       `json:"keyIntent,omitempty"`    // intent of a call with an unknown outcome, whose key later calls reuse
-	Answered     bool      `json:"answered,omitempty"`     // a success event arrived before the result of the call
+	Answered     bool      `json:"answered,omitempty"`     // a success event arrived before the result of the call, or a flow has heard an event of the command
 	Text         string    `json:"text,omitempty"`         // reason for the refusal or the latest failure
 	Sent         string    `json:"sent,omitempty"`         // description of the latest command or undo, such as "TakePayment to 42"
 	BeganAt      time.Time `json:"beganAt,omitzero"`
@@ -112,6 +112,8 @@ type Step struct {
 
 	// Outlives is set if the reaction that ended a flow sent the step's latest command. The ending leaves it open.
 	Outlives bool `json:"outlives,omitempty"`
+	// Unheard is set if a flow ended as compensated without an undo of the command, whose reply or event may still come.
+	Unheard bool `json:"unheard,omitempty"`
 }
 
 // Reason codes for an instance that is stuck or delayed. Some are stored; Explain derives the others.
@@ -316,6 +318,8 @@ type Effects struct {
 	Merged bool
 	// Unmatched describes an event that the instance has missed, and the remedy; see [StreamWatcher].
 	Unmatched string
+	// NotUndone names the commands of a flow that may have left an effect; see [EffectLeft].
+	NotUndone []string
 	// Guesses lists what the reaction has decided without a declaration.
 	Guesses []GuessAt
 	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].

@@ -49,6 +49,10 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded
 	s.applyEffects(fx)
+	for _, name := range fx.NotUndone {
+		f := flow.EffectLeft.Finding(s.def.Name(), 1, name)
+		s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
+	}
 	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
 		s.reportDrop(method, flow.StartDropCause(s.parts.Machine, fx), in)
 	}

@@ -294,12 +294,15 @@ func (p sagaPayout) send(s sagaSend, fx *saga.Effects) sagaPayout {
 }
 
 func (p sagaPayout) undo(s sagaSend, fx *saga.Effects) sagaPayout {
-	fx.Undo(s.Name, p.Script.ID+s.To, sagaRefund{})
+	fx.Undo(s.Name, p.Script.ID+s.To, sagaRefund{s.Fate})
 	p.Unheard++
 	return p
 }
 
 func (p sagaPayout) hear(r saga.Reply, fx *saga.Effects) sagaPayout {
+	if r.Undo && r.State != saga.ReplyDone {
+		return p
+	}
 	p.Unheard--
 	if r.Undo {
 		return p.proceed(fx)
@@ -321,6 +324,11 @@ func (p sagaPayout) hear(r saga.Reply, fx *saga.Effects) sagaPayout {
 
 func (p sagaPayout) proceed(fx *saga.Effects) sagaPayout {
 	switch {
+	case p.Failed && p.Script.Hasty:
+		for _, s := range p.Paid {
+			p = p.undo(s, fx)
+		}
+		fx.Compensated()
 	case p.Unheard > 0:
 		return p
 	case p.Failed && len(p.Paid) == 0:

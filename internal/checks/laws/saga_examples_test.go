@@ -34,6 +34,23 @@ func TestSagaReadersAgree(t *testing.T) {
 			return s
 		})},
 	})
+	careless := saga.Define(saga.Flow[state]{
+		Name: "careless", Version: 1, Events: apptest.Events, Start: start,
+		Reactions: []saga.Reaction[state]{
+			saga.React(func(s state, _ saga.Event[apptest.Placed], fx *saga.Effects) state {
+				fx.Send("pay", "cy", sagaDecide{})
+				return s
+			}),
+			saga.ReactReply(func(s state, r saga.Reply, fx *saga.Effects) state {
+				if r.Undo {
+					fx.Compensated()
+				} else {
+					fx.Undo("pay", "cy", sagaDecide{sagaRefuses})
+				}
+				return s
+			}),
+		},
+	})
 	giveBack := saga.After("give-back", time.Minute, apptest.Events,
 		saga.When(func(saga.Event[apptest.Placed]) (string, sagaDecide) { return "tea", sagaDecide{} }), saga.Unless())
 	var log livetest.LogBuffer
@@ -43,7 +60,7 @@ func TestSagaReadersAgree(t *testing.T) {
 			_, err := c.decide(sagaBook{})
 			return nil, err
 		})
-		app.Sagas(silent, payout, giveBack)
+		app.Sagas(silent, payout, careless, giveBack)
 	})
 	app.FailOnDrops(t)
 	ctx := t.Context()
@@ -82,6 +99,13 @@ func TestSagaReadersAgree(t *testing.T) {
 			t.Errorf("got the problems %+v and %v, want one of pay#1", why.Problems, err)
 		}
 	})
+	t.Run("an ending after a refused undo", func(t *testing.T) {
+		found, err := app.Findings(ctx)
+		suspected := slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-effect-left:careless" && f.Suspicion })
+		if !suspected || !strings.Contains(log.String(), "after a failed undo") {
+			t.Errorf("got the findings %v and %v, want a suspicion that is also logged", found, err)
+		}
+	})
 	t.Run("equal delayed commands", func(t *testing.T) {
 		found, err := app.Findings(ctx)
 		if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == "saga-command-merged:give-back" && f.Suspicion }) {
@@ -91,4 +115,15 @@ func TestSagaReadersAgree(t *testing.T) {
 			t.Errorf("the log lacks the remedy:\n%s", log.String())
 		}
 	})
+}
+
+func TestSagaFlowsThatLeaveAnEffect(t *testing.T) {
+	p := sagaProgram{Tenants: []string{""}, Flows: []sagaScript{
+		{ID: "one-name", Hasty: true, Waves: [][]sagaSend{{{"pay", "ann", sagaRefuses}, {"pay", "bob", sagaSucceeds}, {"pay", "cy", sagaSucceeds}}}},
+		{ID: "two-names", Hasty: true, Waves: [][]sagaSend{{{"pay", "ann", sagaRefuses}, {"tell", "bob", sagaSucceeds}}}},
+		{ID: "refused-undo", Waves: [][]sagaSend{{{"pay", "ann", sagaRefuses}, {"pay", "bob", sagaIrreversible}}}},
+	}}
+	for _, violation := range sagaRun(t, p, nil) {
+		t.Error(violation)
+	}
 }

@@ -139,7 +139,7 @@ func (a *sagaApp) appendInput(t *testing.T) {
 func (a *sagaApp) activity(t *testing.T) (entries int, busy bool) {
 	livetest.Check(t, a.pool.QueryRow(t.Context(), `
 SELECT (SELECT count(*) FROM daybook.saga_history),
-       EXISTS (SELECT FROM daybook.saga_commands WHERE state = 'sent' AND NOT closed)
+       EXISTS (SELECT FROM daybook.saga_commands WHERE state = 'sent' AND (NOT closed OR saga = 'payout'))
        OR EXISTS (SELECT FROM daybook.timers WHERE queue LIKE 'saga:%' AND due_at < $1)`, a.now().Add(5*time.Second)).Scan(&entries, &busy))
 	return entries, busy
 }
@@ -188,7 +188,7 @@ func (a *sagaApp) violations(t *testing.T) []string {
 	}
 	for n, script := range a.program.Flows {
 		about := fmt.Sprintf("%+v", script)
-		if want, effects := script.result(); audit.checkEnd(a.tenant(t, n), sagaFlowName(script.Deaf), script.ID, about, want) == want {
+		if want, effects := script.result(); audit.checkEnd(a.tenant(t, n), sagaFlowName(script.Deaf), script.ID, about, want...) != sagaStuck {
 			audit.checkEffects(a.tenant(t, n), effects, about)
 		}
 	}

@@ -71,8 +71,8 @@ func (p sagaProcess) effects(o sagaOrder, end sagaEnd) map[string]int {
 	return effects
 }
 
-// result returns the end of a flow, and the effects that stand then.
-func (s sagaScript) result() (sagaEnd, map[string]int) {
+// result returns the ends that a flow may have, and the effects that stand unless it is stuck.
+func (s sagaScript) result() ([]sagaEnd, map[string]int) {
 	effects := map[string]int{}
 	for _, send := range slices.Concat(s.Waves...) {
 		effects[s.ID+send.To] = 0
@@ -82,17 +82,22 @@ func (s sagaScript) result() (sagaEnd, map[string]int) {
 			switch {
 			case send.Fate.succeeds():
 			case s.Deaf:
-				return sagaStuck, nil
-			case send.Fate != sagaRefuses || !s.Retry:
-				return sagaCompensated, effects
+				return []sagaEnd{sagaStuck}, nil
+			case send.Fate == sagaRefuses && s.Retry:
+			case s.Hasty && len(wave) > 1:
+				return []sagaEnd{sagaCompensated, sagaStuck}, effects
+			case slices.ContainsFunc(wave, func(other sagaSend) bool { return other.Fate == sagaIrreversible }):
+				return []sagaEnd{sagaStuck}, nil
+			default:
+				return []sagaEnd{sagaCompensated}, effects
 			}
 		}
 		for _, send := range wave {
 			effects[s.ID+send.To]++
 		}
 		if s.Deaf {
-			return sagaRunning, effects
+			return []sagaEnd{sagaRunning}, effects
 		}
 	}
-	return sagaCompleted, effects
+	return []sagaEnd{sagaCompleted}, effects
 }

@@ -84,6 +84,7 @@ type sagaScript struct {
 	ID    string
 	Deaf  bool         // the flow has no ReactReply, and sends one wave
 	Retry bool         // a later reaction replaces each command that is refused
+	Hasty bool         // the first command that goes wrong ends the flow, which undoes only what it has heard
 	Waves [][]sagaSend // the commands of each sending reaction
 }
 
@@ -210,11 +211,22 @@ func sagaDrawScript(t *rapid.T, id string) sagaScript {
 		}
 		if sagaRarely(t, "unlucky") {
 			s.Fate = rapid.SampledFrom([]sagaFate{sagaRefuses, sagaRefusesLate, sagaBreaks}).Draw(t, "mishap")
+		} else if sagaRarely(t, "irreversible") {
+			s.Fate = sagaIrreversible
 		}
 		return s
 	})
-	return sagaScript{
+	script := sagaScript{
 		ID: id, Deaf: sagaRarely(t, "deaf"), Retry: rapid.Bool().Draw(t, "retry"),
 		Waves: rapid.SliceOfN(rapid.SliceOfN(send, 1, 5), 1, 2).Draw(t, "waves"),
 	}
+	script.Hasty = !script.Deaf && !script.Retry && rapid.Bool().Draw(t, "hasty")
+	if script.Hasty { // only its target tells the undo of a heard command from that of an unheard one
+		for _, wave := range script.Waves {
+			for n := range wave {
+				wave[n].To += fmt.Sprint(n)
+			}
+		}
+	}
+	return script
 }

@@ -220,6 +220,9 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	for _, g := range fx.Guesses {
 		t.guesses = append(t.guesses, guess{g, inst.Key})
 	}
+	for _, name := range fx.NotUndone {
+		t.drops = append(t.drops, drop{t.dropKind(flow.EffectLeft, name), inst.Key, inst.Header.StartedBy})
+	}
 	if fx.Unmatched != "" {
 		t.counts[Unmatched]++
 	}
