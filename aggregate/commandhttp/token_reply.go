@@ -58,8 +58,28 @@ func (req *request) nextToken(own eventstore.Token) eventstore.Token {
 	if !known {
 		end = tokens.Unlimited
 	}
-	merged, _ := own.Merge(tokens.Clamp(earlier, tokens.End(own), end)) // cannot fail within an epoch
+	passed, rest := splitPassed(earlier, own)
+	merged, _ := own.Merge(passed) // cannot fail within an epoch
+	merged, _ = merged.Merge(tokens.Clamp(rest, tokens.End(own), end))
 	return tokens.Fit(merged, own)
+}
+
+// splitPassed separates the marks of earlier that own has reached in their partitions. They need not move, so a repeated
+// request that carries the token of its first response gets that token again.
+func splitPassed(earlier, own eventstore.Token) (passed, rest eventstore.Token) {
+	reached := map[int]eventstore.Position{}
+	for _, m := range own.Marks() {
+		reached[m.Partition] = m.Position
+	}
+	var behind, others []eventstore.Mark
+	for _, m := range earlier.Marks() {
+		if m.Position.After(reached[m.Partition]) {
+			others = append(others, m)
+		} else {
+			behind = append(behind, m)
+		}
+	}
+	return eventstore.MakeToken(earlier.Epoch(), behind...), eventstore.MakeToken(earlier.Epoch(), others...)
 }
 
 // tokenStore is the store to which the token of a response belongs. Partitions is 0 if it is unknown.
