@@ -130,7 +130,7 @@ func sagaDrawProgram(t *rapid.T) sagaProgram {
 }
 
 func sagaRarely(t *rapid.T, label string) bool {
-	return rapid.Bool().Draw(t, label) && rapid.Bool().Draw(t, label)
+	return rapid.Bool().Draw(t, label) && rapid.Bool().Draw(t, label+" again")
 }
 
 // sagaDrawProcess returns a process with at least one step of a form.
