@@ -59,7 +59,7 @@ func (o *output) String() string {
 func (s shell) start(t *testing.T, readyText string, args ...string) *daemon {
 	t.Helper()
 	// The test's context would be canceled before the cleanup stops the process.
-	ctx, cancel := context.WithTimeout(context.Background(), 2*runTimeout)
+	ctx, cancel := context.WithCancel(context.Background())
 	cmd, _, _ := s.command(ctx, args...)
 	d := &daemon{stdout: newOutput(), stderr: newOutput(), ended: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = d.stdout, d.stderr
