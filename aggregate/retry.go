@@ -319,7 +319,8 @@ func (c *command) appendTo(ctx context.Context, appender ability.Appender) (even
 		outcome.Token, outcome.RecordedAt = result.Token, result.RecordedAt
 	}
 	if !outcome.Repeated {
-		outcome.Streams, outcome.Result, outcome.Code = streams, c.work.result, decidedOn
+		outcome.Streams, outcome.Result = streams, c.work.result
+		outcome.Code = decidedOn
 	}
 	return outcome, err
 }

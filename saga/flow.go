@@ -235,7 +235,9 @@ func (fx *Effects) Undo(name, to string, payload any) {
 	undoes := fx.makeRoomForUndo(name, to)
 	s = fx.i.Step(name)
 	s.UndoIntent++
-	s.State, s.SentAt, s.Undoes = flow.Undoing, fx.now, undoes
+	s.State = flow.Undoing
+	s.SentAt = fx.now
+	s.Undoes = undoes
 	fx.clearStuck(name)
 	sent, err := fx.addCommand(flow.Command{
 		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, undoes),

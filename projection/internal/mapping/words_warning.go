@@ -97,7 +97,9 @@ func largestAddedLength(text string) (total int) {
 			endCompound()
 			length++
 		}
-		last, gap, isApart = r, 0, false
+		last = r
+		gap = 0
+		isApart = false
 	}
 	endCompound()
 	return total
