@@ -220,8 +220,9 @@ func (fx *Effects) Send(name, to string, payload any) {
 // Undo sends a command that compensates the latest command of that name. Its handler finds the ID of that command in
 // bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
 //
-// If the name has several commands, call Undo for each. It prefers a command with the target to, then one that is neither
-// refused nor undone, then the one that the reaction is about, and then the latest.
+// If the name has several commands, call Undo for each. It reverses the one with the target to that is neither refused
+// nor undone. If several fit, it takes the likeliest and reports the suspicion saga-effect-left: give such commands
+// names of their own.
 func (fx *Effects) Undo(name, to string, payload any) {
 	s := fx.i.Step(name)
 	if s != nil && s.Call {

@@ -84,7 +84,11 @@ func (fx *Effects) makeRoomForUndo(name, to string) int {
 	}
 	fx.setAside(s)
 	hasTarget := func(c *flow.Step) bool { return c.Target() == to }
-	command := preferred(siblingCommands(fx.i, name), hasTarget, fx.needsUndo, fx.causedInput)
+	candidates := narrow(siblingCommands(fx.i, name), hasTarget, fx.needsUndo)
+	if len(candidates) > 1 {
+		fx.suspectUndo(name)
+	}
+	command := fx.likeliest(candidates)
 	intent, replaced := command.Intent, command.UndoIntent
 	command.State = flow.Skipped
 	command.Undoes = intent
@@ -96,14 +100,31 @@ func (fx *Effects) makeRoomForUndo(name, to string) int {
 	return intent
 }
 
-// preferred narrows the candidates by each criterion that one of them meets, and returns the last that is left.
+// likeliest returns the command that an undo most likely means. A timer gives up a command without a result. Any other
+// reaction undoes what the flow has heard of, and the others stay awaited.
+func (fx *Effects) likeliest(commands []*flow.Step) *flow.Step {
+	if fx.in.Timer != "" {
+		return preferred(commands, func(c *flow.Step) bool { return c.State == flow.Waiting && !c.Answered })
+	}
+	hasEvent := func(c *flow.Step) bool { return c.Answered }
+	hasResult := func(c *flow.Step) bool { return c.State != flow.Waiting }
+	return preferred(commands, fx.causedInput, hasEvent, hasResult)
+}
+
+// preferred returns the last candidate that [narrow] leaves.
 func preferred(candidates []*flow.Step, criteria ...func(*flow.Step) bool) *flow.Step {
+	candidates = narrow(candidates, criteria...)
+	return candidates[len(candidates)-1]
+}
+
+// narrow filters the candidates by each criterion that one of them meets.
+func narrow(candidates []*flow.Step, criteria ...func(*flow.Step) bool) []*flow.Step {
 	for _, meets := range criteria {
 		if slices.ContainsFunc(candidates, meets) {
 			candidates = slices.DeleteFunc(candidates, func(s *flow.Step) bool { return !meets(s) })
 		}
 	}
-	return candidates[len(candidates)-1]
+	return candidates
 }
 
 // causedInput reports whether the reaction is to a result or an event of a sibling command, or of its undo.

@@ -34,7 +34,7 @@ func (fx *Effects) checkUnheard() {
 	switch {
 	case !ok:
 	case o.Intent != s.Intent:
-		if !wasUndone(s, o.Intent) && !fx.m.hearsEvents() { // otherwise an event may have answered it
+		if !wasUndone(s, o.Intent) {
 			fx.suspectEffect(s.Name, "a replaced command may have had an effect")
 		}
 	case !s.Unheard:
@@ -49,16 +49,6 @@ func (fx *Effects) checkUnheard() {
 	case r != nil || s.State == flow.Done: // otherwise its reply reports it
 		fx.suspectEffect(s.Name, "the flow ended before it heard that this command had run")
 	}
-}
-
-// hearsEvents reports whether the flow reacts to events of its commands.
-func (m *flowMachine) hearsEvents() bool {
-	for eventType := range m.byCause {
-		if _, starts := m.starts[eventType]; !starts {
-			return true
-		}
-	}
-	return false
 }
 
 // trialInput is an input for a copy of an instance, with the reactions to it.
@@ -176,4 +166,12 @@ func (fx *Effects) reactToFailedUndo(r Reply, text string) error {
 func (fx *Effects) suspectEffect(step, cause string) {
 	fx.fx.NotUndone = append(fx.fx.NotUndone, stepBase(step))
 	fx.note("ignored", step, "it is not undone: "+cause)
+}
+
+// suspectUndo reports an undo that fits several commands. Its payload may belong to another one than it names.
+func (fx *Effects) suspectUndo(name string) {
+	if !slices.Contains(fx.fx.NotUndone, name) {
+		fx.fx.NotUndone = append(fx.fx.NotUndone, name)
+		fx.note("ignored", name, "its undo fits several commands, and may name the wrong one: give each a name of its own")
+	}
 }

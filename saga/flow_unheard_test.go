@@ -87,3 +87,58 @@ func TestIgnoredFailureOfAnUndoIsStuck(t *testing.T) {
 		return s
 	})).ThenSends(releaseStock{}).ThenRunning()
 }
+
+func TestUndoThatFitsSeveralCommandsIsASuspicion(t *testing.T) {
+	t.Parallel()
+	payThrice := func(fx *saga.Effects) {
+		for range 3 {
+			fx.Send("pay", "ann", tell{})
+		}
+	}
+	for _, c := range []struct {
+		name      string
+		send      func(*saga.Effects)
+		timer     bool
+		undone    int
+		suspected []string
+	}{
+		{"a refusal undoes the heard command", payThrice, false, 0, []string{"pay"}},
+		{"a timer undoes an overdue command", payThrice, true, 2, []string{"pay"}},
+		{"the target tells", payAll, true, 0, nil},
+	} {
+		m, i, sent := startMachine(t, scriptedFlow(c.send, undoPayments("ann"), giveUpAtOnce((*saga.Effects).Undo)))
+		cause := replyTo(sent.Commands[1], flow.Reply{State: flow.ReplyRefused})
+		if c.timer {
+			cause = flow.Input{Now: noon, Timer: "later"}
+		}
+		fx := reactToAll(t, m, i, replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyDone}), cause)
+		if len(fx.Commands) != 1 || fx.Commands[0].Undoes != sent.Commands[c.undone].ID || !slices.Equal(fx.NotUndone, c.suspected) {
+			t.Errorf("%s: got %+v and the suspicions %q, want the undo of %s and %q", c.name, fx.Commands, fx.NotUndone, sent.Commands[c.undone].ID, c.suspected)
+		}
+	}
+}
+
+func TestReplacedCommandThatSucceedsAfterTheEndIsASuspicion(t *testing.T) {
+	t.Parallel()
+	pay := func(fx *saga.Effects) { fx.Send("pay", "ann", tell{}) }
+	listen := saga.React(func(s replyLog, _ saga.Event[shipped], _ *saga.Effects) replyLog { return s })
+	m, i, first := startMachine(t, scriptedFlow(pay, pay, listen, giveUpAtOnce((*saga.Effects).Undo)))
+	second := reactToAll(t, m, i, flow.Input{Now: noon, Timer: "later"})
+	fx := reactToAll(t, m, i,
+		replyTo(second.Commands[0], flow.Reply{State: flow.ReplyRefused}), replyTo(first.Commands[0], flow.Reply{State: flow.ReplyDone}))
+	if i.State != flow.Compensated || !slices.Equal(fx.NotUndone, []string{"pay"}) {
+		t.Errorf("got a %s flow and the suspicions %q, want a compensated one and pay", i.State, fx.NotUndone)
+	}
+}
+
+// reactToAll returns the effects of the last input.
+func reactToAll(t *testing.T, m flow.Machine, i *flow.Instance, inputs ...flow.Input) (fx flow.Effects) {
+	t.Helper()
+	for _, in := range inputs {
+		var err error
+		if fx, err = m.React(t.Context(), stubPreparer{}, i, in); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return fx
+}

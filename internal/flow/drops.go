@@ -19,7 +19,7 @@ const (
 	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
 	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
-	EffectLeft      DropCause = "effect"    // a flow has passed over the result of a command or undo, whose name stands for the type
+	EffectLeft      DropCause = "effect"    // a flow may not have undone a command, whose name stands for the type
 )
 
 // The codes of the findings that drops cause.
@@ -41,6 +41,7 @@ func (c DropCause) IsSuspicion() bool { return !c.OfStart() || c == DelayedMerge
 // Finding describes count drops of events of the given types.
 func (c DropCause) Finding(saga string, count int64, types ...string) finding.Finding {
 	f := finding.Finding{Code: CodeStartDropped, Subject: saga}
+	verb := "has dropped"
 	var noun, reason string
 	switch c {
 	case StartDropped:
@@ -63,10 +64,12 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		f.Remedy = "return a target, or pass saga.KeyedBy; to skip an event, return the zero command"
 	case EffectLeft:
 		f.Code = CodeEffectLeft
-		noun = "result"
-		reason = "a flow ended as compensated before it heard that a command had run, or went on after a failed undo"
+		verb = "may have left"
+		noun = "effect"
+		reason = "a flow ended as compensated before it heard that a command had run, went on after a failed undo, " +
+			"or sent an undo that fits several commands"
 		f.Remedy = "check whether the command has left an effect; let the flow await or undo every command before it calls Compensated, " +
-			"and count only the undos that succeed"
+			"count only the undos that succeed, and give commands different names if their targets do not tell them apart"
 	case AnswerEarly:
 		f.Code = CodeAnswerEarly
 		noun = "answer"
@@ -82,7 +85,7 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 	if count != 1 {
 		noun += "s"
 	}
-	f.Cause = fmt.Sprintf("saga %q has dropped %d %s (%s), because %s", saga, count, noun, strings.Join(types, ", "), reason)
+	f.Cause = fmt.Sprintf("saga %q %s %d %s (%s), because %s", saga, verb, count, noun, strings.Join(types, ", "), reason)
 	f.Remedy += fmt.Sprintf("; if this is intended, add %q to Config.Accept", f.ID())
 	return f
 }

@@ -221,12 +221,5 @@ func sagaDrawScript(t *rapid.T, id string) sagaScript {
 		Waves: rapid.SliceOfN(rapid.SliceOfN(send, 1, 5), 1, 2).Draw(t, "waves"),
 	}
 	script.Hasty = !script.Deaf && !script.Retry && rapid.Bool().Draw(t, "hasty")
-	if script.Hasty { // only its target tells the undo of a heard command from that of an unheard one
-		for _, wave := range script.Waves {
-			for n := range wave {
-				wave[n].To += fmt.Sprint(n)
-			}
-		}
-	}
 	return script
 }
