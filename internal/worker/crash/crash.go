@@ -153,16 +153,16 @@ func (n Notes) Begin(ctx context.Context, messages ...ID) (end func(), err error
 	if deaths >= single {
 		_ = c.store(ctx, statementTimeout, deaths+1, c.owner)
 	}
-	end = func() {
+	if ctx.Err() != nil { // the call does not happen, so it proves nothing
+		defer unlock()
+		_ = c.store(context.WithoutCancel(ctx), shutdownTimeout, deaths, "")
+		return nil, context.Cause(ctx)
+	}
+	return func() {
 		defer unlock()
 		backoff.Sleep(ctx, linger)
 		c.clear(ctx)
-	}
-	if ctx.Err() != nil {
-		end()
-		return nil, context.Cause(ctx)
-	}
-	return end, nil
+	}, nil
 }
 
 // BeginOptional is [Notes.Begin] for tasks that may be skipped, and that several processes may run at once. It reports

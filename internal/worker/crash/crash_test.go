@@ -68,6 +68,7 @@ func TestDeathBeforeTheLastCallResetsTheCount(t *testing.T) {
 	livetest.Until(t, db, "the worker waits with a count of 1", "SELECT max(deaths) = 1 FROM daybook.suspects")
 	cancel()
 	<-done
+	livetest.Until(t, db, "a worker that only loses its lease restores the count", "SELECT max(deaths) = 3 FROM daybook.suspects")
 }
 
 func TestMissingGrantStopsNothing(t *testing.T) {
