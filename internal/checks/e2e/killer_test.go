@@ -379,14 +379,19 @@ func (r *killerRun) run(at, query string) (deaths int) {
 }
 
 // await reports whether query becomes true before the child dies. It has no time limit while a rebuild advances: the audit
-// of views dies at the same event, and the batch that it interrupts is then applied one event at a time.
+// of views dies at the same event, and the batch that it interrupts is then applied one event at a time. Nor has it one while
+// a backlog of commands shrinks.
 func (r *killerRun) await(child *livetest.Process, query string) (done bool) {
 	r.t.Helper()
 	rebuilt := func() int64 {
 		return livetest.QueryValue[int64](r.t, r.pool, `SELECT coalesce(max(floor), 0) FROM daybook.segments WHERE version < 0`)
 	}
+	queued := func() int64 {
+		return livetest.QueryValue[int64](r.t, r.pool, `SELECT count(*) FROM daybook.queued_commands`)
+	}
 	for died := false; !died && !done; {
 		from := rebuilt()
+		var most int64
 		livetest.Eventually(r.t, "the child dies, or: "+query, func() bool {
 			r.restarts = max(r.restarts, livetest.QueryValue[int](r.t, r.pool, `SELECT coalesce(max(`+registry.RestartsSQL+`), 0) FROM daybook.segments s`))
 			select {
@@ -395,7 +400,9 @@ func (r *killerRun) await(child *livetest.Process, query string) (done bool) {
 			default:
 				done = livetest.QueryValue[bool](r.t, r.pool, `SELECT (`+query+`) IS TRUE`)
 			}
-			return died || done || rebuilt() >= from+100
+			left := queued()
+			most = max(most, left)
+			return died || done || rebuilt() >= from+100 || left <= most-100
 		})
 	}
 	return done

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -59,6 +60,17 @@ CREATE TRIGGER point AFTER INSERT ON daybook.outcomes FOR EACH ROW EXECUTE FUNCT
 CREATE TRIGGER point AFTER INSERT ON daybook.erasures FOR EACH ROW EXECUTE FUNCTION point('removal');
 CREATE TRIGGER point AFTER UPDATE ON daybook.placements FOR EACH ROW WHEN (NEW.target IS NULL) EXECUTE FUNCTION point('end')`
 
+// openOrders counts the orders that are not yet shipped on the shard that serves the tenant. An error counts as none.
+func openOrders(ctx context.Context, pools shardsPools) (total int) {
+	for _, pool := range pools {
+		var n int
+		_ = pool.QueryRow(ctx, `
+SELECT count(*) FROM daybook.streams s, daybook.tenants t WHERE s.stream_id LIKE 'order-%' AND s.version < 3 AND t.state = 'active'`).Scan(&n)
+		total += n
+	}
+	return total
+}
+
 func TestMoveSurvivesKillsAndRivals(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -78,7 +90,16 @@ func TestMoveSurvivesKillsAndRivals(t *testing.T) {
 		return err
 	}
 	livetest.Check(t, place("first"))
-	stop := moveWriters(t, place)
+	stop := moveWriters(t, func(id string) error {
+		// A move waits for the orders' commands, so the writers must not outrun them. A repeat adds none, and meets the move too.
+		for openOrders(acme, pools) > 4 {
+			if err := place("first"); err != nil {
+				return err
+			}
+			backoff.Sleep(acme, 150*time.Millisecond)
+		}
+		return place(id)
+	})
 	defer func() {
 		if t.Failed() {
 			t.Log(livetest.QueryColumn[string](t, pools["s1"], `SELECT to_json(p)::text FROM daybook.placements p`))
