@@ -26,7 +26,7 @@ type (
 var (
 	orderEvents = eventstore.NewCatalog(
 		eventstore.TypeOf[placed]("order.placed"), eventstore.TypeOf[approved]("order.approved"),
-		eventstore.TypeOf[withdrawn]("order.withdrawn"), eventstore.TypeOf[rated]("order.rated"))
+		eventstore.TypeOf[withdrawn]("order.withdrawn"), eventstore.TypeOf[rated]("order.rated"), eventstore.TypeOf[settled]("order.settled"))
 	// An order's state is the number of its events.
 	orderType = aggregate.Define("order", func(n int, _ any) int { return n + 1 }, orderEvents)
 )
@@ -34,7 +34,7 @@ var (
 func (p place) decide(int) ([]any, error) { return []any{placed(p)}, nil }
 
 func (r respond) decide(int) ([]any, error) {
-	byKind := map[string]any{"approve": approved{}, "withdraw": withdrawn{}, "rate": rated{}}
+	byKind := map[string]any{"approve": approved{}, "withdraw": withdrawn{}, "rate": rated{}, "settle": settled{}}
 	return []any{byKind[r.Kind]}, nil
 }
 

@@ -1,4 +1,4 @@
-// Command grocer is the App of the tests of search, state views, history files and optional steps, which build it against
+// Command grocer is the App of the tests of search, state views, history files, flows and optional steps, which build it against
 // each release since ee8c4b46 and the working tree. It may use only the API of ee8c4b46. DAYBOOK_DATABASE_URL names its
 // database, and DAYBOOK_KEYSET_FILE its keys.
 //
@@ -53,6 +53,7 @@ func main() {
 	defer g.app.Close()
 	g.registerArticles()
 	g.registerBaskets()
+	g.registerPayouts()
 	if flag.Arg(0) == "migrate" {
 		check(g.app.Migrate(ctx))
 		must(pool.Exec(ctx, provider.Tables))
@@ -88,7 +89,7 @@ func (g *grocer) answer(ctx context.Context, request string, args []string) stri
 		return strconv.Itoa(must(g.app.ExportHistory(ctx, args[0], 1)))
 	case "place": // ORDER ARTICLES
 		return send(place{strings.Fields(args[1])})
-	case "approve", "withdraw", "rate": // ORDER
+	case "approve", "withdraw", "rate", "settle": // ORDER
 		return send(respond{request})
 	case "progress": // ORDER
 		return g.progress(ctx, args[0])
