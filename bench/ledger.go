@@ -52,21 +52,32 @@ func compareLedgers(title string, sides ...ledger.Side) ([][]float64, error) {
 	return compare(title, all...)
 }
 
-// releaseFigures builds the program teller with this tree and with speedBaseline, and compares the builds.
-func releaseFigures(measure func(ledger.Builds, context.Context, ledger.Rig) ([]ledger.Result, error)) func(context.Context, *env) ([]figure, error) {
-	return ledgerFigures("release", func(ctx context.Context, rig ledger.Rig) ([]ledger.Result, error) {
+// buildsMeasure compares two builds of the program teller.
+type buildsMeasure func(ledger.Builds, context.Context, ledger.Rig) ([]ledger.Result, error)
+
+func releaseFigures(measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
+	return buildsFigures("release", speedBaseline, measure)
+}
+
+func latestFigures(measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
+	return buildsFigures("latest", release.Commit, measure)
+}
+
+// buildsFigures builds the program teller with this tree and with a commit, and compares the builds.
+func buildsFigures(group, commit string, measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
+	return ledgerFigures(group, func(ctx context.Context, rig ledger.Rig) ([]ledger.Result, error) {
 		temp, err := os.MkdirTemp("", "daybook-release-")
 		if err != nil {
 			return nil, err
 		}
 		defer os.RemoveAll(temp)
 		source := filepath.Join(temp, "source")
-		if err := release.Extract(ctx, "..", speedBaseline, source); err != nil {
+		if err := release.Extract(ctx, "..", commit, source); err != nil {
 			return nil, err
 		}
 		// The release's module bench gets today's workload.
 		module := filepath.Join(source, "bench")
-		for _, dir := range []string{"ledger", "memory"} {
+		for _, dir := range []string{"ledger", "memory", "statements"} {
 			target := filepath.Join(module, dir)
 			if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
 				return nil, err
@@ -77,7 +88,7 @@ func releaseFigures(measure func(ledger.Builds, context.Context, ledger.Rig) ([]
 		if err := errors.Join(buildTeller(ctx, ".", own), buildTeller(ctx, module, released)); err != nil {
 			return nil, err
 		}
-		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: speedBaseline, Events: *rebuildEvents}
+		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: commit, Events: *rebuildEvents}
 		if *cpuProfile != "" {
 			builds.Own = append(builds.Own, "-cpuprofile", *cpuProfile+".teller")
 		}

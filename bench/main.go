@@ -89,6 +89,8 @@ var groups = []group{
 	{"release/read", releaseFigures(ledger.Builds.Read)},
 	{"release/inline", releaseFigures(ledger.Builds.InlineRead)},
 	{"release/rebuild", releaseFigures(ledger.Builds.Rebuild)},
+	{"latest/commands", latestFigures(ledger.Builds.KeptRates)},
+	{"latest/rebuild", latestFigures(ledger.Builds.KeptRebuild)},
 	{"service/whole", wholeServiceFigures},
 	{"service/signups", serviceFigure(service.SignUps, "sign-up rate with a personal field", 0.47)},
 	{"service/relay", serviceFigure(service.Relay, "command rate with a relay", 0.5)},

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/bench/statements"
 )
 
 const (
@@ -22,6 +24,8 @@ type process struct {
 	cmd     *exec.Cmd
 	orders  io.WriteCloser
 	answers *json.Decoder
+
+	statements int64 // as of its last answer
 }
 
 type action string
@@ -46,6 +50,8 @@ type order struct {
 type answer struct {
 	Sent    tally
 	Rebuilt rebuilt
+
+	Statements int64 // since the process has started
 }
 
 // startProcess runs the command line argv on the database of pool, and gives it its first order.
@@ -89,6 +95,7 @@ func (p *process) ask(o order) (answer, error) {
 	if err != nil {
 		return a, fmt.Errorf("ask the other process to %s: %w", o.Action, err)
 	}
+	p.statements = a.Statements
 	return a, nil
 }
 
@@ -127,6 +134,8 @@ func Serve(ctx context.Context) (err error) {
 		return err
 	}
 	cfg.ConnConfig.Database = os.Getenv(databaseVar)
+	var sent statements.Counter
+	cfg.ConnConfig.Tracer = &sent
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
 		return err
@@ -148,6 +157,7 @@ func Serve(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
+		a.Statements = sent.Load()
 		if err := json.NewEncoder(os.Stdout).Encode(a); err != nil {
 			return err
 		}

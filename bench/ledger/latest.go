@@ -1,0 +1,84 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	// minKept is the share of each rate of the latest release that this tree must keep.
+	minKept = 0.95
+	// turns is how often each build runs in one round. Short turns cancel changes in the machine's speed, which exceed
+	// the differences of interest.
+	turns = 12
+)
+
+// KeptRates compares the rates of commands with those of the latest release.
+func (b Builds) KeptRates(ctx context.Context, rig Rig) (results []Result, _ error) {
+	err := b.with(ctx, rig, order{Action: createBank}, func(own, released *process, _ *pgxpool.Pool) error {
+		for _, c := range []struct {
+			name string
+			work load
+		}{
+			{"one caller with token reads", load{Callers: 1, Accounts: loneAccounts, Read: true}}, // it expects unused accounts
+			{"one caller", load{Callers: 1, Accounts: loneAccounts}},
+			{Spread.name, load{Callers: callerCount, Accounts: accounts}},
+			{Hot.name, load{Callers: callerCount, Accounts: accounts, Hot: true}},
+		} {
+			rounds, err := rig.takeTurns(c.work, own, released)
+			if err != nil {
+				return err
+			}
+			results = append(results, Result{Name: "transfer rate, " + c.name, Against: "release " + b.Release, Bound: minKept, Rounds: rounds})
+		}
+		_, ownErr := own.ask(order{Action: auditBank})
+		_, releasedErr := released.ask(order{Action: auditBank})
+		return errors.Join(ownErr, releasedErr)
+	})
+	return results, err
+}
+
+// takeTurns returns the rate of own divided by that of released, for each round.
+func (r Rig) takeTurns(work load, own, released *process) ([]float64, error) {
+	sides := [2]*contestant{{name: "Daybook", run: own.sendUntilCurrent}, {name: "the release", run: released.sendUntilCurrent}}
+	ownBefore, releasedBefore := own.statements, released.statements
+	work.Duration = r.Slot
+	if err := errors.Join(sides[0].warmUp(work), sides[1].warmUp(work)); err != nil {
+		return nil, err
+	}
+	work.Duration = r.Slot / 8
+	rounds, err := r.Compare("transfers/s", Side{"Daybook ÷ release", func() (float64, error) {
+		var sums [2]float64
+		for turn := range turns {
+			for _, side := range []int{turn % 2, 1 - turn%2} {
+				rate, err := sides[side].round(work)
+				if err != nil {
+					return 0, err
+				}
+				sums[side] += rate
+			}
+		}
+		return sums[0] / sums[1], nil
+	}})
+	if err != nil {
+		return nil, err
+	}
+	fmt.Printf("  statements per transfer, with those of the workers: Daybook %.2f, the release %.2f\n",
+		float64(own.statements-ownBefore)/float64(len(sides[0].total.Latencies)),
+		float64(released.statements-releasedBefore)/float64(len(sides[1].total.Latencies)))
+	return rounds[0], nil
+}
+
+// KeptRebuild compares the rate of a rebuild with that of the latest release.
+func (b Builds) KeptRebuild(ctx context.Context, rig Rig) ([]Result, error) {
+	results, err := b.Rebuild(ctx, rig)
+	if err != nil {
+		return nil, err
+	}
+	rate := results[0]
+	rate.Bound = minKept
+	return []Result{rate}, nil
+}
