@@ -24,6 +24,8 @@ var behindScale = flag.Float64("behind-scale", 1, "size factor for the other ten
 const (
 	slowHandler    = time.Millisecond
 	neighbourCalls = 60 // in a round
+	// roundLimit ends a round of slow calls, and its warm-up, so that the backlog lasts for all rounds.
+	roundLimit = 5 * time.Second
 )
 
 type (
@@ -57,6 +59,7 @@ func (f filed) handle() {
 type load struct {
 	name            string
 	events, streams int
+	perAppend       int // events
 	payloads        []any
 }
 
@@ -67,8 +70,9 @@ func Behind(ctx context.Context, c *contest) (results []Result, _ error) {
 		return nil, err
 	}
 	for n, l := range []load{
-		{name: "200,000 slow events", events: 200_000, streams: 2000, payloads: []any{filed{Slow: true}}},
-		{name: "10,000 poison keys", events: 10_000, streams: 10_000, payloads: []any{filed{Poison: true}, ordered{Poison: true}}},
+		{name: "200,000 slow events", events: 200_000, streams: 2000, perAppend: 1000, payloads: []any{filed{Slow: true}}},
+		{name: "200,000 slow events in appends of 10", events: 200_000, streams: 20_000, perAppend: 10, payloads: []any{filed{Slow: true}}},
+		{name: "10,000 poison keys", events: 10_000, streams: 10_000, perAppend: 1000, payloads: []any{filed{Poison: true}, ordered{Poison: true}}},
 	} {
 		beside, err := newNeighbourhood(ctx, c, fmt.Sprint("bench_tenants_behind_", n), l)
 		if err != nil {
@@ -183,7 +187,7 @@ func (h *neighbourhood) appendLoad(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if writes = append(writes, w); len(writes)*perStream >= 1000 || left == 1 {
+		if writes = append(writes, w); len(writes)*perStream >= h.load.perAppend || left == 1 {
 			if _, err := h.app.Store().Append(daybook.WithTenant(ctx, "loud"), writes...); err != nil {
 				return err
 			}
@@ -236,7 +240,7 @@ func (h *neighbourhood) median(ctx context.Context, call neighbourCall) (_ float
 		err = errors.Join(err, <-ended)
 	}()
 	quiet := daybook.WithTenant(ctx, "quiet")
-	for range 10 { // warm connections and plans
+	for n, start := 0, time.Now(); n < 10 && time.Since(start) < roundLimit; n++ { // warm connections and plans
 		if err := call.run(h, quiet); err != nil {
 			return 0, err
 		}
@@ -248,7 +252,7 @@ func (h *neighbourhood) median(ctx context.Context, call neighbourCall) (_ float
 		}
 	}
 	var times []float64
-	for range neighbourCalls {
+	for start := time.Now(); len(times) < neighbourCalls && time.Since(start) < roundLimit; {
 		began := time.Now()
 		if err := call.run(h, quiet); err != nil {
 			return 0, err
