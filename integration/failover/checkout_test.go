@@ -84,7 +84,7 @@ func TestCheckoutMovesThereAndBackWithKills(t *testing.T) {
 	}
 	move := func(args ...string) (m placement.Move) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, 4*timeout) // --wait spans a check, a copy, a pause and a removal
 		defer cancel()
 		cmd := exec.CommandContext(ctx, cli, append([]string{"tenant", "move", "nomad", "-o", "json"}, args...)...)
 		cmd.Env = []string{"DAYBOOK_SHARD_URLS=" + urls}
