@@ -153,7 +153,7 @@ CREATE POLICY known ON sales USING (json IS NULL)`
 			return err
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
-			_, err := tx.Exec(ctx, "INSERT INTO sales (tenant, id) VALUES ('acme', $1)", e.Stream.ID)
+			_, err := tx.Exec(ctx, "INSERT INTO sales (tenant, id) VALUES ($1, $2)", e.Metadata.Tenant, e.Stream.ID)
 			return err
 		})},
 	}
