@@ -71,21 +71,8 @@ func buildsFigures(group, commit string, measure buildsMeasure) func(context.Con
 			return nil, err
 		}
 		defer os.RemoveAll(temp)
-		source := filepath.Join(temp, "source")
-		if err := release.Extract(ctx, "..", commit, source); err != nil {
-			return nil, err
-		}
-		// The release's module bench gets today's workload.
-		module := filepath.Join(source, "bench")
-		for _, dir := range []string{"ledger", "memory", "statements"} {
-			target := filepath.Join(module, dir)
-			if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
-				return nil, err
-			}
-		}
-		own := filepath.Join(temp, "own")
-		released := filepath.Join(temp, "released")
-		if err := errors.Join(buildTeller(ctx, ".", own), buildTeller(ctx, module, released)); err != nil {
+		own, released, err := buildTwice(ctx, "./ledger/teller", commit, temp)
+		if err != nil {
 			return nil, err
 		}
 		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: commit, Events: *rebuildEvents}
@@ -96,12 +83,31 @@ func buildsFigures(group, commit string, measure buildsMeasure) func(context.Con
 	})
 }
 
-func buildTeller(ctx context.Context, module, binary string) error {
+// buildTwice builds a program of this module into the directory temp, with this tree and with a commit.
+func buildTwice(ctx context.Context, program, commit, temp string) (own, released string, _ error) {
+	source := filepath.Join(temp, "source")
+	if err := release.Extract(ctx, "..", commit, source); err != nil {
+		return "", "", err
+	}
+	// The release's module bench gets today's workloads.
+	module := filepath.Join(source, "bench")
+	for _, dir := range []string{"callers", "child", "ledger", "memory", "service", "statements"} {
+		target := filepath.Join(module, dir)
+		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
+			return "", "", err
+		}
+	}
+	own = filepath.Join(temp, "own")
+	released = filepath.Join(temp, "released")
+	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released))
+}
+
+func buildProgram(ctx context.Context, module, program, binary string) error {
 	// With -trimpath, runs share the compiled packages of an extracted release.
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "./ledger/teller")
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program)
 	cmd.Dir = module
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build teller in %s: %w: %s", module, err, out)
+		return fmt.Errorf("build %s in %s: %w: %s", program, module, err, out)
 	}
 	return nil
 }

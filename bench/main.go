@@ -26,6 +26,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/cost"
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/queue"
 	"github.com/daybook-go/daybook/bench/readside"
@@ -91,6 +92,16 @@ var groups = []group{
 	{"release/rebuild", releaseFigures(ledger.Builds.Rebuild)},
 	{"latest/commands", latestFigures(ledger.Builds.KeptRates)},
 	{"latest/rebuild", latestFigures(ledger.Builds.KeptRebuild)},
+	{"latest/service", costFigures("latest", cost.KeptRate)},
+	{"cost/50", costFigures("cost", cost.Fifty.Compare)},
+	{"cost/50x2", costFigures("cost", cost.FiftyInTwo.Measure)},
+	{"cost/10", costFigures("cost", cost.Ten.Measure)},
+	{"cost/10x2", costFigures("cost", cost.TenInTwo.Measure)},
+	{"cost/40views", costFigures("cost", cost.FortyViews.Measure)},
+	{"cost/1of40", costFigures("cost", cost.OneOfForty.Measure)},
+	{"cost/lag", costFigures("cost", cost.Lag)},
+	{"cost/watchers", costFigures("cost", cost.Watchers)},
+	{"cost/reads", costFigures("cost", cost.Reads)},
 	{"service/whole", wholeServiceFigures},
 	{"service/signups", serviceFigure(service.SignUps, "sign-up rate with a personal field", 0.47)},
 	{"service/relay", serviceFigure(service.Relay, "command rate with a relay", 0.5)},

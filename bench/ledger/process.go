@@ -2,15 +2,13 @@ package ledger
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/bench/child"
 	"github.com/daybook-go/daybook/bench/statements"
 )
 
@@ -21,10 +19,7 @@ const (
 
 // process is another program that has called [Serve]. It answers one order after another.
 type process struct {
-	cmd     *exec.Cmd
-	orders  io.WriteCloser
-	answers *json.Decoder
-
+	child      *child.Process[order, answer]
 	statements int64 // as of its last answer
 }
 
@@ -56,21 +51,11 @@ type answer struct {
 
 // startProcess runs the command line argv on the database of pool, and gives it its first order.
 func startProcess(ctx context.Context, pool *pgxpool.Pool, argv []string, first order) (*process, error) {
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Env = append(os.Environ(), serverVar+"="+pool.Config().ConnString(), databaseVar+"="+pool.Config().ConnConfig.Database)
-	cmd.Stderr = os.Stderr
-	input, err := cmd.StdinPipe()
+	started, err := child.Start[order, answer](ctx, argv, serverVar+"="+pool.Config().ConnString(), databaseVar+"="+pool.Config().ConnConfig.Database)
 	if err != nil {
 		return nil, err
 	}
-	output, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	p := &process{cmd: cmd, orders: input, answers: json.NewDecoder(output)}
+	p := &process{child: started}
 	if _, err := p.ask(first); err != nil {
 		return nil, errors.Join(err, p.stop())
 	}
@@ -87,11 +72,7 @@ func startSecondProcess(ctx context.Context, pool *pgxpool.Pool) (*process, erro
 }
 
 func (p *process) ask(o order) (answer, error) {
-	var a answer
-	err := json.NewEncoder(p.orders).Encode(o)
-	if err == nil {
-		err = p.answers.Decode(&a)
-	}
+	a, err := p.child.Ask(o)
 	if err != nil {
 		return a, fmt.Errorf("ask the other process to %s: %w", o.Action, err)
 	}
@@ -122,7 +103,7 @@ func (p *process) sendBeside(ctx context.Context, first *bank, l load) (tally, e
 	return sent, first.awaitView(ctx)
 }
 
-func (p *process) stop() error { return errors.Join(p.orders.Close(), p.cmd.Wait()) }
+func (p *process) stop() error { return p.child.Stop() }
 
 // IsSecondProcess reports whether [Processes] started this program. It must then call [Serve].
 func IsSecondProcess() bool { return os.Getenv(serverVar) != "" }
@@ -147,22 +128,11 @@ func Serve(ctx context.Context) (err error) {
 			err = errors.Join(err, t.stop())
 		}
 	}()
-	orders := json.NewDecoder(os.Stdin)
-	for orders.More() {
-		var o order
-		if err := orders.Decode(&o); err != nil {
-			return err
-		}
+	return child.Serve(func(o order) (answer, error) {
 		a, err := t.carryOut(ctx, o)
-		if err != nil {
-			return err
-		}
 		a.Statements = sent.Load()
-		if err := json.NewEncoder(os.Stdout).Encode(a); err != nil {
-			return err
-		}
-	}
-	return nil
+		return a, err
+	})
 }
 
 // teller is the state of [Serve].

@@ -62,14 +62,24 @@ var (
 
 // register adds the shop to the site's App. Every App has the three commands and the view of balances.
 func (s *site) register() {
-	accept(s.app, "account", accountEvents, func(c post) posted { return posted(c) })
+	var options []aggregate.Option
+	if s.smallCache {
+		options = append(options, aggregate.WithCache(smallCacheBytes))
+	}
+	s.accounts = accept(s.app, "account", accountEvents, func(c post) posted { return posted(c) }, options...)
 	accept(s.app, "order", orderEvents, func(c order) placed { return placed(c) })
 	if s.personal {
 		accept(s.app, "customer", privateEvents, func(c signUpPrivately) signedUpPrivately { return signedUpPrivately(c) })
 	} else {
 		accept(s.app, "customer", plainEvents, func(c signUp) signedUp { return signedUp(c) })
 	}
-	s.app.Project(count("balances", accountEvents, func(e projection.Event[posted]) string { return e.Stream.ID }))
+	s.project(count("balances", accountEvents, func(e projection.Event[posted]) string { return e.Stream.ID }))
+	for n := range s.busyViews {
+		s.project(count(busyView(n), accountEvents, func(e projection.Event[posted]) string { return e.Stream.ID }))
+	}
+	for n := range s.idleViews {
+		s.project(count("idle_"+strconv.Itoa(n), orderEvents, func(e projection.Event[placed]) string { return e.Stream.ID }))
+	}
 	if s.workflows {
 		s.registerViews()
 		s.registerSagas()
@@ -79,10 +89,21 @@ func (s *site) register() {
 	}
 }
 
+func busyView(n int) string { return "busy_" + strconv.Itoa(n) }
+
+func (s *site) project(views ...projection.View[string, int64]) {
+	for _, view := range views {
+		s.views[view.Name] = view
+		s.app.Project(view)
+	}
+}
+
 // accept registers an aggregate whose only command always results in one event.
-func accept[C, E any](app *daybook.App, category string, events *eventstore.Catalog, decide func(C) E) {
-	repository := daybook.Aggregate(app, aggregate.Define(category, func(n int, _ E) int { return n + 1 }, events))
+func accept[C, E any](app *daybook.App, category string, events *eventstore.Catalog, decide func(C) E,
+	options ...aggregate.Option) *aggregate.Repository[int, E] {
+	repository := daybook.Aggregate(app, aggregate.Define(category, func(n int, _ E) int { return n + 1 }, events), options...)
 	daybook.Command(app, category+".command", repository, func(c C, _ int) ([]E, error) { return []E{decide(c)}, nil })
+	return repository
 }
 
 // count returns a view that counts events by key.
@@ -99,7 +120,7 @@ func (s *site) registerViews() {
 		joining = projection.Event[signedUpPrivately]
 		placing = projection.Event[placed]
 	)
-	s.app.Project(
+	s.project(
 		count("postings_by_category", accountEvents, func(e posting) string { return strconv.Itoa(e.Payload.Category) }),
 		count("postings_by_amount", accountEvents, func(e posting) string { return strconv.FormatInt(e.Payload.Amount/100, 10) }),
 		count("postings_by_reference", accountEvents, func(e posting) string { return e.Payload.Reference }),
@@ -148,13 +169,22 @@ func countCall[S any](calls *atomic.Int64) saga.Command[S] {
 }
 
 // eventCounter is a broker that counts events.
-type eventCounter struct{ atomic.Int64 }
+type eventCounter struct {
+	atomic.Int64
+	delays recorder[time.Duration] // since each event was recorded
+}
 
 func (c *eventCounter) Publish(_ string, messages ...*message.Message) error {
 	for _, m := range messages {
-		if cmp.Or(m.Metadata[outbox.HeaderKind], "event") == "event" {
-			c.Add(1)
+		if cmp.Or(m.Metadata[outbox.HeaderKind], "event") != "event" {
+			continue
 		}
+		recorded, err := time.Parse(time.RFC3339, m.Metadata[outbox.HeaderTime])
+		if err != nil {
+			return err
+		}
+		c.delays.add(time.Since(recorded))
+		c.Add(1)
 	}
 	return nil
 }

@@ -15,36 +15,43 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/bench/callers"
 	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/projection"
 )
 
-const (
-	tenants = 20
-	// accounts is a multiple of tenants, so that each account stays with one tenant.
-	accounts = 4000
-)
+// smallCacheBytes holds about 200 accounts.
+const smallCacheBytes = 200 * 700
 
 // features are the differences from a default App.
 type features struct {
-	tenants, keys, personal, relay bool
+	tenants                           int
+	keys, personal, relay, smallCache bool
 	// workflows adds nine views and three sagas. It needs personal.
 	workflows bool
+	// busyViews adds views of the postings, and idleViews adds views of the orders.
+	busyViews, idleViews int
 }
 
 // site is a running App in its own database.
 type site struct {
 	features
+	requests
 	pool       *pgxpool.Pool
 	app        *daybook.App
+	accounts   *aggregate.Repository[int, posted]
+	views      map[string]projection.View[string, int64]
 	closers    []func() error
 	statements statements.Counter
 	broker     eventCounter
 	calls      atomic.Int64 // of function steps
+}
 
-	postings, signUps, orders atomic.Int64
+func newSite(f features) *site {
+	return &site{features: f, views: map[string]projection.View[string, int64]{}}
 }
 
 // open creates the database on the server of admin, and starts the App. The caller closes s, also after an error.
@@ -65,21 +72,25 @@ func (s *site) open(ctx context.Context, admin *pgxpool.Pool, database string) (
 	}
 	s.atEnd(func() error { s.pool.Close(); return nil })
 
-	cfg := daybook.Config{Tenants: s.tenants, Logger: slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{Level: slog.LevelError}))}
+	var cfg daybook.Config
 	if s.personal {
 		cfg.Privacy.KMS, err = s.newKeyset()
 		if err != nil {
 			return err
 		}
 	}
+	return s.start(ctx, cfg, true)
+}
+
+// start runs the App on s.pool. The first App of a database also migrates it and adds the tenants.
+func (s *site) start(ctx context.Context, cfg daybook.Config, first bool) error {
+	cfg.Tenants = s.tenants > 0
+	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	s.app = daybook.New(s.pool, cfg)
 	s.atEnd(func() error { s.app.Close(); return nil })
 	s.register()
-	if err := s.app.Migrate(ctx); err != nil {
-		return err
-	}
-	for n := 0; s.tenants && n < tenants; n++ {
-		if err := s.app.Tenants().Add(ctx, tenant(n)); err != nil {
+	if first {
+		if err := s.install(ctx); err != nil {
 			return err
 		}
 	}
@@ -88,6 +99,14 @@ func (s *site) open(ctx context.Context, admin *pgxpool.Pool, database string) (
 	go func() { ended <- s.app.Run(running) }()
 	s.atEnd(func() error { stop(); return <-ended })
 	return s.app.WaitIdle(ctx)
+}
+
+func (s *site) install(ctx context.Context) error {
+	err := s.app.Migrate(ctx)
+	for n := 0; n < s.tenants && err == nil; n++ {
+		err = s.app.Tenants().Add(ctx, s.tenant(n))
+	}
+	return err
 }
 
 func (s *site) newKeyset() (privacy.KMS, error) {
@@ -109,50 +128,30 @@ func (s *site) close() (err error) {
 	return err
 }
 
-func tenant(n int) string { return "t" + strconv.Itoa(n%tenants) }
+func (f features) tenant(owner int) string { return "t" + strconv.Itoa(owner%f.tenants) }
 
-// mix sends the nth command of a load with eight postings, one sign-up and one order in ten.
-func (s *site) mix(ctx context.Context, n int) error {
-	switch n % 10 {
-	case 3:
-		return s.signUp(ctx, n)
-	case 7:
-		i := int(s.orders.Add(1))
-		id := "o" + strconv.Itoa(i)
-		return s.send(ctx, i, id, id, order{ID: id, Customer: "c" + strconv.Itoa(i%1000), Product: i % 97, Total: 4990})
+// as returns the context of an owner's tenant.
+func (s *site) as(ctx context.Context, owner int) context.Context {
+	if s.tenants == 0 {
+		return ctx
 	}
-	i := int(s.postings.Add(1))
-	reference := "p" + strconv.Itoa(i)
-	return s.send(ctx, i, "a"+strconv.Itoa(i%accounts), reference, post{Amount: int64(i % 997), Category: i % 13, Reference: reference})
+	return daybook.WithTenant(ctx, s.tenant(owner))
 }
 
-func (s *site) signUp(ctx context.Context, _ int) error {
-	i := int(s.signUps.Add(1))
-	id := "c" + strconv.Itoa(i)
-	command := signUp{Customer: id, Email: id + "@example.com", Plan: "standard"}
-	if s.personal {
-		return s.send(ctx, i, id, id, signUpPrivately(command))
-	}
-	return s.send(ctx, i, id, id, command)
-}
-
-// send sends the nth command of its kind. Consecutive ones belong to different tenants.
-func (s *site) send(ctx context.Context, n int, id, key string, command any) (err error) {
-	if s.tenants {
-		ctx = daybook.WithTenant(ctx, tenant(n))
+func (s *site) send(ctx context.Context, r request) (bus.Reply, error) {
+	if c, ok := r.command.(signUp); ok && s.personal {
+		r.command = signUpPrivately(c)
 	}
 	if s.keys {
-		_, err = s.app.Send(ctx, id, command, bus.WithKey(key))
-	} else {
-		_, err = s.app.Send(ctx, id, command)
+		return s.app.Send(s.as(ctx, r.owner), r.id, r.command, bus.WithKey(r.key))
 	}
-	return err
+	return s.app.Send(s.as(ctx, r.owner), r.id, r.command)
 }
 
 // load is the work of one round.
 type load struct {
 	callers, commands int
-	send              func(s *site, ctx context.Context, n int) error
+	next              func(r *requests, n int) request
 }
 
 // rate returns the commands per second, timed until the workers have caught up.
@@ -161,7 +160,7 @@ func (s *site) rate(ctx context.Context, l load) (float64, error) {
 	start := time.Now()
 	_, err := callers.PerSecond(ctx, l.callers, 0, func(ctx context.Context, _, _ int) (err error) {
 		for n := int(started.Add(1)); n <= l.commands && err == nil; n = int(started.Add(1)) {
-			err = l.send(s, ctx, n)
+			_, err = s.send(ctx, l.next(&s.requests, n))
 		}
 		return err
 	})
@@ -171,41 +170,47 @@ func (s *site) rate(ctx context.Context, l load) (float64, error) {
 	return float64(l.commands) / time.Since(start).Seconds(), err
 }
 
-func (s *site) sent() int64 { return s.postings.Load() + s.signUps.Load() + s.orders.Load() }
+func (s *site) totals() Totals {
+	t := s.made()
+	t.Published = s.broker.Load()
+	t.Calls = s.calls.Load()
+	return t
+}
 
-// verify checks that every command had each of its effects once.
-func (s *site) verify(ctx context.Context) error {
-	postings := s.postings.Load()
-	signUps := s.signUps.Load()
-	orders := s.orders.Load()
-	events := s.sent()
+// verify checks that every command had each of its effects once. t covers all processes of the database.
+func (s *site) verify(ctx context.Context, t Totals) error {
+	events := t.commands()
 	want := map[string]int64{}
-	views := map[string]int64{"balances": postings}
+	views := map[string]int64{"balances": t.Postings}
 	if s.workflows {
-		events += 2 * orders
-		want["count(*) FROM daybook.sagas WHERE state = 'completed'"] = 2*orders + signUps
-		views = map[string]int64{
-			"balances": postings, "postings_by_category": postings, "postings_by_amount": postings, "postings_by_reference": postings,
-			"customers": signUps, "customers_by_plan": signUps, "customers_by_initial": signUps,
-			"orders": orders, "orders_by_customer": orders, "orders_by_product": orders,
-		}
-		if calls := s.calls.Load(); calls != orders+signUps {
-			return fmt.Errorf("function steps ran %d times, want %d", calls, orders+signUps)
+		events += 2 * t.Orders
+		want["count(*) FROM daybook.sagas WHERE state = 'completed'"] = 2*t.Orders + t.SignUps
+		views = t.byView()
+		if t.Calls != t.Orders+t.SignUps {
+			return fmt.Errorf("function steps ran %d times, want %d", t.Calls, t.Orders+t.SignUps)
 		}
 	}
-	if published := s.broker.Load(); s.relay && published != events {
-		return fmt.Errorf("%d events were published, want %d", published, events)
+	for n := range s.busyViews {
+		views[busyView(n)] = t.Postings
+	}
+	if s.relay && t.Published != events {
+		return fmt.Errorf("%d events were published, want %d", t.Published, events)
 	}
 	if s.personal {
-		want["count(*) FROM daybook.subject_keys"] = signUps
+		want["count(*) FROM daybook.subject_keys"] = t.SignUps
 	}
 	want["count(*) FROM daybook.events"] = events
 	for view, n := range views {
 		want["coalesce(sum(value), 0)::bigint FROM readmodels."+view] = n
 	}
+	return checkCounts(ctx, s.pool, want)
+}
+
+// checkCounts runs each query, which lacks its SELECT, and compares the result.
+func checkCounts(ctx context.Context, pool *pgxpool.Pool, want map[string]int64) error {
 	for query, n := range want {
 		var got int64
-		if err := s.pool.QueryRow(ctx, "SELECT "+query).Scan(&got); err != nil {
+		if err := pool.QueryRow(ctx, "SELECT "+query).Scan(&got); err != nil {
 			return err
 		}
 		if got != n {
