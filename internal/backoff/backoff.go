@@ -64,5 +64,9 @@ var processStart = time.Now()
 // NextTick returns the first multiple of period after t, counted from the start of the process. Goroutines that sleep
 // until it wake together and can share one statement, while different processes stay apart.
 func NextTick(t time.Time, period time.Duration) time.Time {
-	return t.Add(period - t.Sub(processStart)%period)
+	past := t.Sub(processStart) % period
+	if past < 0 { // t precedes the start
+		past += period
+	}
+	return t.Add(period - past)
 }
