@@ -64,6 +64,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	}
 	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
 	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
+	cfg.Store.ViewInterval = cmp.Or(cfg.Store.ViewInterval, quickPoll)
 	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quickPoll)
 	cfg.Commands.Timeout = cmp.Or(cfg.Commands.Timeout, commandTimeout)
 	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quickPoll)

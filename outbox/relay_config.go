@@ -25,8 +25,7 @@ const (
 	// busy segment, until it has published a page's worth of messages.
 	idleCommitFactor = 5
 
-	// defaultCommitEvery is the interval between checkpoints while the relay is caught up. It limits how many messages
-	// are published again after a crash.
+	// defaultCommitEvery is the interval between checkpoints while the relay is caught up and somebody waits for them.
 	defaultCommitEvery = 10 * time.Millisecond
 
 	// defaultSlowCall is how long a call of Publish may take before Health reports it.

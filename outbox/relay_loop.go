@@ -85,12 +85,12 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 	l.queues.notes = &crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
 	s.watchQueues(l.queues)
 	l.ctx, l.stop = context.WithCancel(ctx)
-	l.shared.enter()
+	l.shared.enter(s.number, first, last)
 	return l, nil
 }
 
 func (l *publishLoop) close() {
-	l.shared.leave()
+	l.shared.leave(l.number)
 	l.stop()
 	l.readers.Wait()
 }
@@ -112,6 +112,10 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	}
 	topics = slices.DeleteFunc(topics, l.cfg.isLocal)
 	l.pace.subscribed = len(topics) > 0
+	if l.pace.subscribed { // subscriptions read the checkpoint, to advance over partitions without messages
+		l.term.Pace.Attend(3 * refreshEvery)
+		l.shared.pace.Attend(3 * refreshEvery)
+	}
 	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.setTopics(time.Now(), slices.Compact(topics))
@@ -161,7 +165,7 @@ func (l *publishLoop) step(ctx context.Context) error {
 		l.cfg.probe(probePublished)
 	}
 	l.uncommitted += len(page.Messages)
-	if l.atEnd && time.Since(l.committedAt) < l.commitInterval() && l.changes == nil {
+	if l.atEnd && time.Until(l.commitDue()) > 0 && l.changes == nil {
 		return nil
 	}
 	return l.commit()

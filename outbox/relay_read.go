@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 type pageResult struct {
@@ -148,12 +148,17 @@ func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 		l.readAt = time.Now()
 		return false, nil
 	}
+	if board := l.shared.pace.Board(); board != nil {
+		l.term.Pace.Join(board)
+	}
+	demanded := l.term.Pace.Changed()
 	until := l.nextDeadline()
 	waiting := ctx
 	if !until.IsZero() {
 		var cancel context.CancelFunc
 		waiting, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
+		defer context.AfterFunc(demanded, cancel)()
 	}
 	if pause := l.pace.pause(time.Now()); pause > 0 && !backoff.Sleep(waiting, pause) {
 		err = waiting.Err()
@@ -174,157 +179,24 @@ func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 // nextDeadline returns when the next commit, head or retry is due, or zero if none is pending.
 func (l *publishLoop) nextDeadline() (at time.Time) {
 	if l.term.Applied().Floor().Before(l.through) {
-		at = l.committedAt.Add(l.commitInterval())
+		at = l.commitDue()
 	}
 	return backoff.Earliest(at, backoff.Earliest(l.heads.dueAt(l.through), l.nextRetry()))
 }
 
-// commitInterval returns the minimum interval between checkpoints while the segment is caught up.
-func (l *publishLoop) commitInterval() time.Duration {
-	if l.uncommitted >= l.cfg.BatchSize || l.uncommitted > 0 && !l.pace.busy {
-		return l.cfg.commitEvery
+// commitDue returns the time of the next checkpoint while the segment is caught up. Unless somebody waits for it, it
+// rests until a page's worth of messages is published.
+func (l *publishLoop) commitDue() time.Time {
+	demands := l.term.Pace
+	soonest := l.committedAt.Add(l.cfg.commitEvery)
+	switch {
+	case l.uncommitted >= l.cfg.BatchSize || demands.Wanted() || l.committedAt.IsZero():
+		return soonest
+	case demands.Tick() > demand.QuickTick:
+		// The read of the same tick comes first.
+		return demands.CheckpointDue(soonest).Add(demand.QuickTick)
+	case l.uncommitted > 0 && !l.pace.busy:
+		return soonest
 	}
-	return idleCommitFactor * l.cfg.commitEvery
-}
-
-// sharedReader lets the caught-up segments of one relay share their reads of the outbox. Segments at the same position
-// wait together and receive the same page, so an append costs one query instead of one per segment. A segment with a
-// backlog reads its own partitions instead.
-type sharedReader struct {
-	rows  Rows
-	limit int
-	ctx   context.Context // of Run
-	stop  context.CancelFunc
-	busy  sync.WaitGroup
-
-	mu       sync.Mutex
-	segments int // number of segments that are publishing
-	waits    map[eventstore.Position]*sharedWait
-	reads    map[eventstore.Position]*sharedRead
-}
-
-// sharedWait is one call of Rows.Wait.
-type sharedWait struct {
-	users int
-	stop  context.CancelFunc
-	done  chan struct{}
-	err   error
-}
-
-// sharedRead is a page of all partitions. It is cached until every segment has received it or another read finishes.
-type sharedRead struct {
-	users    int
-	finished bool
-	done     chan struct{}
-	pageResult
-}
-
-func newSharedReader(ctx context.Context, rows Rows, limit int) *sharedReader {
-	t := &sharedReader{rows: rows, limit: limit, waits: map[eventstore.Position]*sharedWait{}, reads: map[eventstore.Position]*sharedRead{}}
-	t.ctx, t.stop = context.WithCancel(ctx)
-	return t
-}
-
-// close cancels the running calls of Rows.ReadPage and Rows.Wait, and blocks until they return.
-func (t *sharedReader) close() {
-	t.stop()
-	t.busy.Wait()
-}
-
-// enter and leave count the segments that are publishing.
-func (t *sharedReader) enter() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.segments++
-	clear(t.reads) // a failover since the last lease term may have invalidated the cached pages
-}
-
-func (t *sharedReader) leave() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.segments--
-	for after, r := range t.reads {
-		t.evict(after, r)
-	}
-}
-
-// wait calls Rows.Wait, sharing one call among the segments that wait at the same position.
-func (t *sharedReader) wait(ctx context.Context, after eventstore.Position) error {
-	t.mu.Lock()
-	w := t.waits[after]
-	if w == nil {
-		w = &sharedWait{done: make(chan struct{})}
-		var waiting context.Context
-		waiting, w.stop = context.WithCancel(t.ctx)
-		t.waits[after] = w
-		t.busy.Go(func() {
-			defer w.stop()
-			err := t.rows.Wait(waiting, after)
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			w.err = err
-			if t.waits[after] == w {
-				delete(t.waits, after)
-			}
-			close(w.done)
-		})
-	}
-	w.users++
-	t.mu.Unlock()
-	select {
-	case <-w.done:
-		return w.err
-	case <-ctx.Done():
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if w.users--; w.users == 0 {
-		w.stop()
-		if t.waits[after] == w { // a later caller must not join a canceled wait
-			delete(t.waits, after)
-		}
-	}
-	return ctx.Err()
-}
-
-// read returns the page of all partitions after a position.
-func (t *sharedReader) read(ctx context.Context, after eventstore.Position) pageResult {
-	t.mu.Lock()
-	r := t.reads[after]
-	if r == nil {
-		r = &sharedRead{done: make(chan struct{})}
-		t.reads[after] = r
-		t.busy.Go(func() {
-			page := readPage(t.ctx, t.rows, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: t.limit})
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			r.pageResult, r.finished = page, true
-			for at, other := range t.reads {
-				if other != r && other.finished {
-					delete(t.reads, at)
-				}
-			}
-			t.evict(after, r)
-			close(r.done)
-		})
-	}
-	r.users++
-	t.mu.Unlock()
-	select {
-	case <-r.done:
-	case <-ctx.Done():
-		return pageResult{err: ctx.Err()}
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.evict(after, r)
-	return r.pageResult
-}
-
-// evict removes a page that every segment has received. It also removes a failed or empty read, so that the next read
-// sees new messages. The caller must hold t.mu.
-func (t *sharedReader) evict(after eventstore.Position, r *sharedRead) {
-	if r.finished && t.reads[after] == r && (r.users >= t.segments || r.err != nil || !r.page.Through.After(after)) {
-		delete(t.reads, after)
-	}
+	return l.committedAt.Add(idleCommitFactor * l.cfg.commitEvery)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/standby"
@@ -93,10 +94,11 @@ func (w *Waiter) observedWait(ctx context.Context, q *tokenWait, projections []N
 
 // Polling intervals of a wait.
 const (
-	firstPoll = 200 * time.Microsecond // shorter than the time an idle projection needs to apply a write
-	localPoll = 20 * time.Millisecond  // the shortest interval if a worker in this process signals its progress
-	maxPoll   = 50 * time.Millisecond  // the longest interval
-	longWait  = 10 * time.Millisecond  // after this time and two polls, a wait checks that the token's position exists
+	firstPoll   = 200 * time.Microsecond // shorter than the time an idle projection needs to apply a write
+	localPoll   = 20 * time.Millisecond  // the shortest interval if a worker in this process signals its progress
+	maxPoll     = 50 * time.Millisecond  // the longest interval
+	afterDemand = 2 * time.Millisecond   // about the time in which another process answers a demand
+	longWait    = 10 * time.Millisecond  // after this time and two polls, a wait checks that the token's position exists
 )
 
 func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named) error {
@@ -117,6 +119,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 	// next is the time of the next query. Progress of a worker in this process does not postpone the query, because
 	// that worker may never reach the token.
 	var next time.Time
+	asker := demand.Asker{DB: w.db, Schema: q.store, Epoch: q.token.Epoch()}
 	for delay := firstPoll; ; {
 		moves, progress, seen := q.checkLocal(ctx, w.db)
 		if progress == progressReached {
@@ -147,6 +150,9 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			}
 			if behind = now; behind == nil {
 				return nil
+			}
+			if names := q.elsewhere(); len(names) > 0 && asker.Reach(ctx, q.want, names...) {
+				interval = max(interval, afterDemand)
 			}
 			if polls++; polls >= 2 && !checkedHead && !q.server.standby && time.Since(began) >= longWait {
 				err := q.checkHead(ctx, w.db)
@@ -229,7 +235,7 @@ const (
 )
 
 // checkLocal checks the progress of the workers in this process. No query is needed if a worker is still behind the
-// token, or reaches it during the wait. It hurries all workers that are behind. seen is the progress of the first one,
+// token, or reaches it during the wait. It asks all workers that are behind. seen is the progress of the first one,
 // and moves is closed when that one advances.
 func (q *tokenWait) checkLocal(ctx context.Context, db Querier) (moves <-chan struct{}, progress localProgress, seen *laggard) {
 	progress = progressReached
@@ -240,7 +246,8 @@ func (q *tokenWait) checkLocal(ctx context.Context, db Querier) (moves <-chan st
 			progress = progressUnknown
 		case !q.reached(reached.Applied):
 			q.seenBehind[i] = true
-			if reached.Hurry(); seen == nil {
+			reached.Pace.Reach(q.want)
+			if seen == nil {
 				moves, seen = moved, &laggard{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
 			}
 		case !q.seenBehind[i]: // it reached the token before this wait, and a crash or failover may have undone that commit
@@ -257,6 +264,16 @@ func (q *tokenWait) checkLocal(ctx context.Context, db Querier) (moves <-chan st
 		progress = progressBehind
 	}
 	return moves, progress, seen
+}
+
+// elsewhere returns the projections whose workers checkLocal cannot ask.
+func (q *tokenWait) elsewhere() (names []string) {
+	for _, ref := range q.refs {
+		if _, moved := consumer.ReachedBy(ref, q.token.Epoch()); moved == nil {
+			names = append(names, ref.Name)
+		}
+	}
+	return names
 }
 
 // hasBacklog reports whether the tenant of ctx is among those that are behind. A wait without a tenant waits for all.

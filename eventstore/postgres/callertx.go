@@ -35,7 +35,7 @@ func (s *Store) canRereadStale(ctx context.Context, err error) bool {
 // wakeAll is Wake that also reaches other processes if Run is not active.
 func (s *Store) wakeAll(ctx context.Context) {
 	if s.Wake(); !s.running.Load() {
-		_, _ = s.pool.Exec(ctx, s.sql.notify, s.id) // readers also poll
+		_ = s.notifyNow(ctx) // readers also poll
 	}
 }
 

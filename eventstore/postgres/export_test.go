@@ -49,7 +49,7 @@ func Latest() int { return latestVersion() }
 func (s *Store) Pool() *pgxpool.Pool { return s.pool.Pool }
 
 // Listening reports whether the store is listening for notifications.
-func (s *Store) Listening() bool { return s.listening.Load() }
+func (s *Store) Listening() bool { return s.tail.Demands.Listening() }
 
 // HeadSteps reads the safe head and then a page in tx. It calls between after the first read, to simulate commits
 // between two statements of a pipeline.

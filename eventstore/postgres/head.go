@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
 // head tracks the safe head, the position at or below which no more events can appear.
@@ -46,10 +47,19 @@ func raise(v *atomic.Int64, to int64) {
 	}
 }
 
+// headIsStale reports whether a commit was announced after the latest reading began.
+func (s *Store) headIsStale() bool { return int64(s.wake.Generation()) > s.head.wakeUps.Load() }
+
+// wantsNewHead reports whether a follower that reads after a position would come back at once for a newer safe head.
+func (s *Store) wantsNewHead(after int64) bool {
+	return s.head.safe.Load()-after <= sparsePage && s.headIsStale()
+}
+
 // queueHead adds the query for the safe head to p. Events must be read by a later statement, because they need a newer
 // snapshot. That statement gets the safe head from a transaction-local setting. The query searches only from the known
 // position on, so that it locks only the newest table partitions.
 func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
+	got.hints = s.tail.BeginReading()
 	got.wakeUps = int64(s.wake.Generation())
 	p.add(s.bound(p, s.sql.safeHead, known), func(rows pgx.Rows) error {
 		if !rows.Next() {
@@ -65,6 +75,7 @@ type headReading struct {
 	highest, safe *int64
 	timelineStart int64
 	wakeUps       int64
+	hints         logtail.Reading
 	repair        bool // the sequence must be advanced
 	knownLost     bool // the highest position known was lost in a failover
 }
@@ -81,10 +92,13 @@ func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 		s.ensureRangesSoon()
 	}
 	if got.highest == nil {
+		s.tail.EndReading(got.hints, 0)
 		return 0, known == 0
 	}
+	defer s.tail.EndReading(got.hints, *got.highest)
 	if (got.knownLost || *got.highest < known) && known > 0 && s.head.highest.CompareAndSwap(known, *got.highest) {
 		s.head.safe.Store(max(*got.safe, 0))
+		s.tail.Reset()
 		s.cfg.Logger.Error("daybook: commits were lost in a failover or recovery; reconcile external systems that received them",
 			"lost_position", known)
 	}

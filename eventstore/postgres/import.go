@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -174,7 +175,7 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	if err := tx.Commit(ctx); err != nil {
 		return nil, appendError(err)
 	}
-	s.announceAppend(written[len(written)-1].Position.Ordinal())
+	s.announceAppend(logtail.Hint{Unknown: true, Last: written[len(written)-1].Position.Ordinal()})
 	return written, nil
 }
 

@@ -71,8 +71,19 @@ func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventst
 // Wait blocks until there may be new events after a position, or until it is time to poll. The poll interval starts at
 // 50 ms and backs off to 1 s while the log is idle. If ctx ends first, Wait returns its error.
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
+	since, due := l.nextPoll(after)
+	return l.store.tail.Wait(ctx, after.Ordinal(), func(quiet time.Duration) error {
+		// A commit sends a notification, but the rollback of a transaction that holds back the head does not.
+		if head := &l.store.head; head.highest.Load() <= head.safe.Load() && due.Sub(since) < quiet {
+			due = since.Add(quiet)
+		}
+		return l.waitForCommit(ctx, after, due)
+	})
+}
+
+// waitForCommit returns after any commit, or when the poll is due.
+func (l *Log) waitForCommit(ctx context.Context, after eventstore.Position, due time.Time) error {
 	s := l.store
-	s.tail.Throttle(ctx, after.Ordinal())
 	// Read both before the safe head, because recordHead writes them after it.
 	risen, wakeUps := s.head.risen.After(s.head.risen.Generation()), s.head.wakeUps.Load()
 	switch safe := s.head.safe.Load(); {
@@ -81,7 +92,7 @@ func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	case safe < after.Ordinal(): // The position did not come from this Store.
 		wakeUps = int64(s.wake.Generation())
 	}
-	timer := time.NewTimer(l.untilDue(after))
+	timer := time.NewTimer(time.Until(due))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
@@ -96,8 +107,8 @@ func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	return nil
 }
 
-// untilDue returns the time until the next poll. The interval doubles after each poll at the same position.
-func (l *Log) untilDue(after eventstore.Position) time.Duration {
+// nextPoll returns the start and the end of the poll interval, which doubles after each poll at the same position.
+func (l *Log) nextPoll(after eventstore.Position) (since, due time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch now := time.Now(); {
@@ -107,7 +118,7 @@ func (l *Log) untilDue(after eventstore.Position) time.Duration {
 		l.poll = min(2*l.poll, pollMax)
 		l.due, l.expired = now.Add(l.poll), false
 	}
-	return time.Until(l.due)
+	return l.due.Add(-l.poll), l.due
 }
 
 // ReadAll reads the log up to the safe head at the time of the call; see [eventstore.AllReader]. It fetches pages of
@@ -165,7 +176,7 @@ func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filte
 		}
 	}
 	// Below the known safe head, there is no need to query the head again.
-	if safe := s.head.safe.Load(); after < safe {
+	if safe := s.head.safe.Load(); after < safe && !(logtail.Follows(ctx) && s.wantsNewHead(after)) {
 		return s.pageUpTo(ctx, after, min(after+window, safe), f, limit, more)
 	}
 	known := s.head.highest.Load()

@@ -34,7 +34,10 @@ func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log(), open: new(openRo
 //
 // If the store has tenants and ctx names one, the page has only that tenant's messages.
 func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
-	page, err := o.readPage(ctx, q)
+	if err := q.Validate(); err != nil {
+		return eventstore.OutboxPage{}, err
+	}
+	page, err := o.log.store.tail.ReadOutbox(ctx, q, func(relay bool) (eventstore.OutboxPage, error) { return o.readPage(ctx, q, relay) })
 	if err != nil {
 		return page, err
 	}
@@ -42,10 +45,7 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	return page, err
 }
 
-func (o *Outbox) readPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
-	if err := q.Validate(); err != nil {
-		return eventstore.OutboxPage{}, err
-	}
+func (o *Outbox) readPage(ctx context.Context, q eventstore.OutboxQuery, relay bool) (eventstore.OutboxPage, error) {
 	s, r := o.log.store, outboxRead{query: q, after: q.After.Ordinal(), upTo: q.UpTo.Ordinal()}
 	r.end = r.after + window
 	if r.upTo > 0 {
@@ -60,7 +60,7 @@ func (o *Outbox) readPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	}
 	// Below the known safe head, there is no need to query the head again.
 	safe := s.head.safe.Load()
-	belowHead := r.after < safe && (r.upTo == 0 || r.end <= safe)
+	belowHead := r.after < safe && (r.upTo == 0 || r.end <= safe) && !(relay && s.wantsNewHead(r.after))
 	if belowHead {
 		r.end = min(r.end, safe)
 	}
@@ -87,10 +87,11 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	p := s.newReadPipeline()
 	known := s.head.highest.Load()
 	var got headReading
-	p.add(s.sql.outboxSettings, nil, fmt.Sprint(r.end))
+	settings := s.sql.outboxSettings
 	if s.sql.bounds.Near(min(r.lowest(), known)) && !s.cfg.TransactionPooler {
-		p.add(outboxPlansSQL, nil)
+		settings = outboxPlansSQL
 	}
+	p.add(settings, nil, fmt.Sprint(r.end))
 	if withHead {
 		s.queueHead(p, known, &got)
 	}
@@ -140,15 +141,16 @@ func (r *outboxRead) queue(p *pipeline, s *Store) {
 	case topic != "":
 		sql, args = s.sql.outboxTopic, append(args, topic)
 	}
-	p.addRead(s.sql.requireMessages, r.after, r.end, s.bound(p, sql, r.lowest()), r.collect, args...)
-	cleaned := func(rows pgx.Rows) (err error) {
-		r.cleaned, err = pgx.CollectOneRow(rows, pgx.RowTo[int64])
+	p.add(s.sql.requireMessages, nil, r.after, r.end)
+	p.add(s.bound(p, sql, r.lowest()), r.collect, args...)
+	cleaned := func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&r.cleaned, nil, nil}, func() error { return nil })
 		return err
 	}
 	if r.query.Topic != "" {
-		p.add(s.sql.outboxCleanedTopic, cleaned, r.query.Topic)
+		p.add(s.sql.outboxCleanedTopic, cleaned, r.after, r.end, r.query.Topic)
 	} else {
-		p.add(s.sql.outboxCleaned, cleaned)
+		p.add(s.sql.outboxCleaned, cleaned, r.after, r.end)
 	}
 }
 
@@ -221,7 +223,10 @@ const (
 	// trigger JIT compilation on every call.
 	outboxCleanedSQL = `SELECT s.outbox_cleaned FROM {schema}.store s WHERE s.singleton`
 
-	outboxCleanedTopicSQL = `SELECT coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0)`
+	// These are the second check of [pipeline.addRead], with the cleaned position of the outbox or of the topic $3.
+	afterOutboxSQL = `SELECT (` + outboxCleanedSQL + `), c.* FROM (` + eventlog.RequireMessagesSQL + `) c`
+	afterTopicSQL  = `
+SELECT coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $3), 0), c.* FROM (` + eventlog.RequireMessagesSQL + `) c`
 
 	// Bitmap scans are disabled for the transaction. In a table partition without statistics, the planner would
 	// otherwise fetch and sort everything between the bounds to return a few rows.
@@ -230,7 +235,7 @@ SELECT set_config('daybook.safe', $1, true), ` + pgsql.NoBitmapScanSQL + `, ` + 
 
 	// Planning a page takes several times as long as reading a short one, so force a generic plan. That plan may be
 	// made on an empty table, where all indexes cost the same. Disabling sorts makes it use the index on position.
-	outboxPlansSQL = `SELECT ` + pgsql.GenericPlansSQL + `, ` + pgsql.NoSortSQL
+	outboxPlansSQL = outboxSettingsSQL + `, ` + pgsql.GenericPlansSQL + `, ` + pgsql.NoSortSQL
 
 	epochsSQL = `
 SELECT x.epoch FROM (SELECT e.epoch, e.ended_at FROM {schema}.epochs e

@@ -27,7 +27,7 @@ func (s *Store) readWithRows(ctx context.Context, after int64, f eventstore.Filt
 		err  error
 	)
 	queue := func(p *pipeline, upTo int64) { s.queueRows(p, after, upTo, q, &rows) }
-	if after < s.head.safe.Load() || int64(s.wake.Generation()) > s.head.wakeUps.Load() {
+	if after < s.head.safe.Load() || s.headIsStale() {
 		page, err = s.readPageAnd(ctx, after, f, limit, queue)
 	} else if page, err = s.readPage(ctx, after, f, limit); err != nil || page.Through.Ordinal() == after {
 		return page, rows, err
@@ -106,7 +106,7 @@ SELECT ` + newsColumns + `
    AND o.first_position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint /*bound o.first_position*/
  ORDER BY o.first_position LIMIT $5`
 
-	// beforeNewsSQL has the settings of outboxSettingsSQL and outboxPlansSQL, for the same reasons.
+	// beforeNewsSQL has the settings of outboxPlansSQL, for the same reasons.
 	beforeNewsSQL = `
 SELECT set_config('plan_cache_mode', $3::text, true), ` + pgsql.IndexOrderSQL + requireNews
 

@@ -15,10 +15,10 @@ import (
 func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 	s := o.log.store
 	return func(b *pgx.Batch, ids []uuid.UUID) func() bool {
-		if len(ids) > maxPassedOn {
+		if len(ids) == 0 || len(ids) > maxPassedOn {
 			return nil
 		}
-		m, ok := s.tail.Mark(topic)
+		m, ok := s.tail.MarkEnd(topic)
 		if !ok || !s.sql.bounds.Near(m.Through+1) {
 			return nil
 		}
@@ -33,9 +33,20 @@ func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 		})
 		return func() bool {
 			own := slices.EqualFunc(found, ids, func(row logtail.Row, id uuid.UUID) bool { return row.Whole && row.ID == id })
-			return own && s.passOn(m, nil, found)
+			return own && s.passOnMessages(m, found)
 		}
 	}
+}
+
+// passOnMessages is [Store.passOn] for messages at the positions that directly follow m.
+func (s *Store) passOnMessages(m logtail.Mark, rows []logtail.Row) bool {
+	c := logtail.Commit{After: m.Through, Last: m.Through + int64(len(rows))}
+	h := logtail.Hint{Last: c.Last, Count: int64(len(rows))}
+	for _, row := range rows {
+		c.Messages = append(c.Messages, row.OutboxMessage)
+		h.AddMessage(row.Topic, s.partitionSet(row.Partition))
+	}
+	return s.passOn(m, c, h)
 }
 
 // readBackSQL looks up each row by its primary key, so that no plan scans an index. The subquery hides the length of

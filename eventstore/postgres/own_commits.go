@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -11,33 +12,38 @@ import (
 // the cost of a read among enough of them.
 const maxPassedOn = 8
 
-// passOn gives the consumers of this process the rows of a commit that directly follow a mark, and wakes all readers.
-// The consumers then need no query. It reports false if it did neither.
-func (s *Store) passOn(m logtail.Mark, events []eventstore.RecordedEvent, messages []logtail.Row) bool {
-	last := m.Through + int64(len(events)+len(messages))
-	if s.breaks.has(m.Through) { // before a consumer can get the events
-		s.breaks.record(last, true)
-	}
-	if !s.tail.Extend(m, events, messages) {
+// passOn gives the rows of a commit to the consumers and the relay of this process, and wakes all readers. It reports
+// false if it did neither.
+func (s *Store) passOn(m logtail.Mark, c logtail.Commit, h logtail.Hint) bool {
+	if !s.tail.PassOn(m, c, h) {
 		return false
 	}
-	raise(&s.head.highest, last)
-	raise(&s.head.safe, last)
-	s.head.risen.Broadcast()
-	// The transaction may have held back later commits. recordHead writes wakeUps after highest.
-	if int64(s.wake.Generation()) > s.head.wakeUps.Load() || s.head.highest.Load() > last {
-		s.Wake()
-	} else {
-		s.notifySoon()
+	// Readers must query if the commit follows a gap, or may have held back later ones. recordHead writes wakeUps after
+	// highest.
+	if s.headIsStale() || s.head.safe.Load() < c.Last || s.head.highest.Load() > c.Last {
+		s.wake.Broadcast()
 	}
-	if s.ranges.low(last) {
+	s.notifySoon(h)
+	if s.ranges.low(c.Last) {
 		s.ensureRangesSoon()
 	}
 	return true
 }
 
-// markTail returns the end of the consumers' buffer if the events of plans can be passed on after their commit. Otherwise
-// it returns the zero Mark.
+// raiseHead moves the safe head over a transaction that has filled the positions in (after, last]. The log must be final
+// up to after.
+func (s *Store) raiseHead(after, last int64) {
+	if s.breaks.has(after) && !s.breaks.has(last) {
+		s.breaks.record(last, true)
+	}
+	if last > s.head.safe.Load() {
+		raise(&s.head.highest, last)
+		raise(&s.head.safe, last)
+		s.head.risen.Broadcast()
+	}
+}
+
+// markTail returns the zero Mark unless the events of plans can be passed on after their commit.
 func (s *Store) markTail(plans ...*plan) (m logtail.Mark) {
 	events := 0
 	for _, p := range plans {
@@ -45,35 +51,86 @@ func (s *Store) markTail(plans ...*plan) (m logtail.Mark) {
 			return m
 		}
 	}
-	m, _ = s.tail.Mark("")
+	m, _ = s.tail.Mark()
 	return m
 }
 
 // announceCommit wakes the readers after the commit of plans, and starts any maintenance that is due. The events are
-// passed on if they directly follow m.
+// passed on if m is set and their positions are consecutive.
 func (s *Store) announceCommit(m logtail.Mark, plans ...*plan) {
-	var last, count int64
-	for _, p := range plans {
-		last = max(last, p.last)
-		count += int64(p.events)
-	}
-	follows := m != logtail.Mark{} && last == m.Through+count
-	if count > 0 && !(follows && s.passOnEvents(m, plans)) {
-		s.announceAppend(last, plans...)
+	if h := s.hintOf(plans); h.Count > 0 {
+		whole := m != logtail.Mark{} && allAfter(plans, h.Last-h.Count)
+		if !whole || !s.passOn(m, commitOf(plans, h), h) {
+			s.announceAppend(h)
+		}
 	}
 	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
 		s.rotateSoon()
 	}
 }
 
-// passOnEvents is [Store.passOn] for committed appends.
-func (s *Store) passOnEvents(m logtail.Mark, plans []*plan) bool {
-	if s.tail.FollowsAny(s.cfg.Routes) {
-		return false
+// announceAppend wakes readers after a commit, and adds table partitions if the last position written is near their end.
+func (s *Store) announceAppend(h logtail.Hint) {
+	s.wakeReaders(h)
+	s.notifySoon(h)
+	if s.ranges.low(h.Last) {
+		s.ensureRangesSoon()
 	}
-	var events []eventstore.RecordedEvent
+}
+
+// hintOf describes committed appends.
+func (s *Store) hintOf(plans []*plan) (h logtail.Hint) {
 	for _, p := range plans {
-		events = append(events, p.storedEvents()...)
+		h.Last = max(h.Last, p.last)
+		h.Count += int64(p.events)
+		// Hooks may add messages to any topic, and the positions of mapped messages are not returned.
+		h.Unknown = h.Unknown || s.needsCaller(p) || p.positions() != p.events
+		var partitions logtail.Partitions
+		for _, o := range p.states {
+			partitions |= s.partitionSet(int(o.partition))
+		}
+		for _, topic := range p.rows.Topics() {
+			h.AddMessage(topic, partitions)
+		}
+		for _, w := range p.writes {
+			for i := range w.Events {
+				h.AddEvent(w.Stream.Category, &w.Events[i])
+			}
+		}
 	}
-	return s.passOn(m, events, nil)
+	return h
+}
+
+func (s *Store) partitionSet(partition int) logtail.Partitions {
+	return logtail.PartitionRange(partition, partition, s.partitions)
+}
+
+// allAfter reports whether all events of plans are known to follow a position.
+func allAfter(plans []*plan, position int64) bool {
+	for _, p := range plans {
+		for _, o := range p.states {
+			if len(o.positions) != o.events || o.events > 0 && slices.Min(o.positions) <= position {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// commitOf returns the rows of appends with consecutive positions, as a read would.
+func commitOf(plans []*plan, h logtail.Hint) logtail.Commit {
+	c := logtail.Commit{After: h.Last - h.Count, Last: h.Last}
+	for _, p := range plans {
+		for i, e := range p.storedEvents() {
+			c.Events = append(c.Events, e)
+			for _, topic := range p.rows.TopicsOf(i) {
+				c.Messages = append(c.Messages, eventstore.OutboxMessage{RecordedEvent: e, Topic: topic})
+			}
+		}
+	}
+	slices.SortFunc(c.Events, func(a, b eventstore.RecordedEvent) int { return a.Position.Compare(b.Position) })
+	slices.SortFunc(c.Messages, func(a, b eventstore.OutboxMessage) int {
+		return cmp.Or(a.Position.Compare(b.Position), cmp.Compare(a.Topic, b.Topic))
+	})
+	return c
 }

@@ -41,7 +41,7 @@ type plan struct {
 	rejected chain.Rejection // why a group did not store a linked append
 	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
 	inSavepoint bool
-	// mark is the end of the consumers' buffer before the append's own transaction, or zero.
+	// mark identifies the consumers' buffer before the append's own transaction, or zero.
 	mark    logtail.Mark
 	inline  inlining.Demand
 	grouped bool // a group has committed the append

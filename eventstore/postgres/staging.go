@@ -2,11 +2,13 @@ package postgres
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/inlining"
@@ -28,40 +30,66 @@ func (s stagingStore) Accepts(store any) bool {
 	return ability.Of(store).ChainTable() == s.store.chains
 }
 
-func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() staging.Result {
+func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][]eventstore.Write) func() staging.Results {
 	start := time.Now()
-	var plans []*plan
-	for i := range writes {
-		if p := s.plan(ctx, writes[i:i+1]); p != nil {
-			plans = append(plans, p)
+	plans := make([][]*plan, len(rounds))
+	for round, writes := range rounds {
+		for i := range writes {
+			if p := s.plan(ctx, writes[i:i+1]); p != nil {
+				plans[round] = append(plans[round], p)
+			}
 		}
 	}
-	g := groupOf(plans)
-	if len(plans) > 0 {
+	all := slices.Concat(plans...)
+	mark := s.store.markTail(all...)
+	if len(all) > 0 {
 		b.Queue(saveLockTimeoutSQL)
 		b.Queue(s.store.sql.applySettings)
-		s.store.sql.appends.QueueGroup(b, g)
-		b.Queue(restoreLockTimeoutSQL)
+		defer b.Queue(restoreLockTimeoutSQL)
 	}
-	return func() staging.Result {
-		accepted := &plan{}
-		var unfolded staging.Unfolded
-		for i, p := range plans {
-			if g.Results[i].Accepted {
-				p.accept(g.Results[i:])
-				accepted.states, accepted.last, accepted.recorded = append(accepted.states, p.states...), max(accepted.last, p.last), p.recorded
-				if p.inline.Any() {
-					unfolded.Add(p.inline, p.storedEvents())
+	groups := make([]*appendsql.Group, len(rounds))
+	for round := range rounds {
+		groups[round] = groupOf(plans[round])
+		if len(plans[round]) > 0 {
+			s.store.sql.appends.QueueGroup(b, groups[round])
+		}
+	}
+	return func() (r staging.Results) {
+		var stored []*plan
+		for round, g := range groups {
+			result, accepted := s.settle(plans[round], g)
+			r.Rounds = append(r.Rounds, result)
+			stored = append(stored, accepted...)
+		}
+		r.Committed = func() {
+			s.store.announceCommit(mark, stored...)
+			for _, writes := range rounds {
+				if len(writes) > 0 {
+					s.store.observe(start, writes, false, nil)
 				}
 			}
 		}
-		return staging.Result{AppendResult: accepted.result(s.store.epoch), Unfolded: unfolded, Committed: func() {
-			if len(writes) > 0 {
-				s.store.announceAppend(accepted.last)
-				s.store.observe(start, writes, false, nil)
-			}
-		}}
+		return r
 	}
+}
+
+// settle returns the result of one round, and the plans that it has accepted.
+func (s stagingStore) settle(plans []*plan, g *appendsql.Group) (r staging.Result, accepted []*plan) {
+	whole := &plan{}
+	for i, p := range plans {
+		if !g.Results[i].Accepted {
+			continue
+		}
+		p.accept(g.Results[i:])
+		accepted = append(accepted, p)
+		whole.states = append(whole.states, p.states...)
+		whole.recorded = p.recorded
+		if p.inline.Any() {
+			r.Unfolded.Add(p.inline, p.storedEvents())
+		}
+	}
+	r.AppendResult = whole.result(s.store.epoch)
+	return r, accepted
 }
 
 func (s stagingStore) Fold(ctx context.Context, tx pgx.Tx, demand inlining.Demand, appends [][]eventstore.RecordedEvent) (rows int, err error) {

@@ -49,7 +49,7 @@ func newStatements(schema string) statements {
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
 		outbox: x(outboxAllSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
-		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
+		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(afterOutboxSQL), outboxCleanedTopic: x(afterTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
 		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL), readBack: x(readBackSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),

@@ -29,6 +29,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -64,6 +65,14 @@ type Config struct {
 	// on a direct connection. A client cannot detect the pooler's mode, so App assumes transaction mode unless this is
 	// set. Never set it behind a pooler in transaction mode. Default false.
 	SessionPooler bool
+	// ViewInterval is the time between the commits of a busy view that nobody waits for, and so how stale a read without a
+	// token may be. A view commits at once for a token, for a watcher, and after a pause. Checkpoints that only pass
+	// events, and those of the relay, are stored every fourth interval, and at least once a second. With 20 ms or less,
+	// a view commits each append if it can keep up, which costs the database several times as much.
+	//
+	// It applies to the workers of this process. The range is 1 ms to 1 s. Default 250 ms, or 20 ms while the store does not
+	// listen for notifications, because waiters in other processes cannot ask it then.
+	ViewInterval time.Duration
 	// Observer is notified of every append. Default none.
 	Observer eventstore.Observer
 	// Logger receives changes of state. The store never logs single events or payloads. Default slog.Default().
@@ -118,6 +127,8 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 	f.Require(err == nil, "Routes: %w", err)
 	f.Require(c.KeepKeys >= time.Second, "KeepKeys: %s is shorter than a second", c.KeepKeys)
 	f.Require(c.CallerTxTimeout >= 0 && c.CallerTxTimeout <= time.Hour, "CallerTxTimeout: %s is out of range: use up to an hour, or 0 for no limit", c.CallerTxTimeout)
+	f.Require(c.ViewInterval == 0 || c.ViewInterval >= time.Millisecond && c.ViewInterval <= demand.MaxRest,
+		"ViewInterval: %s is out of range: use 1ms to %s, or 0 for the default of %s", c.ViewInterval, demand.MaxRest, demand.DefaultInterval)
 	return c, f.Err()
 }
 
@@ -160,9 +171,7 @@ type Store struct {
 	appends      report.Appends
 	callers      callertx.Store
 	running      atomic.Bool // Run is active
-	listening    atomic.Bool
-	notify       chan struct{}
-	id           string // identifies this Store's own notifications
+	notifier     notifier
 }
 
 var (
@@ -185,7 +194,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
+	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notifier: notifier{id: uuid.NewString(), due: make(chan struct{}, 1)}}
 	s.abilities = s.newAbilities(pool)
 	s.group, s.sharing = s.newGroupQueue(), s.newSharing(pool)
 	s.chains = s.newChains()
@@ -200,6 +209,9 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
+	s.tail.Final = s.raiseHead
+	s.tail.Demands.Interval = cfg.ViewInterval
+	s.tail.Demands.Expect = s.expect
 	s.callers.ApplySettings, s.callers.RestoreSettings = s.sql.applySettings, s.sql.restoreSettings
 	s.callers.DB, s.callers.Ended = s.pool, s.wakeAll
 	s.callers.Limit = callertx.Limit{

@@ -228,26 +228,3 @@ func TestFanoutBatchesKeepTheFence(t *testing.T) {
 	expect("release", registry.Release, no, no, ok, ok, ok, no, ok)
 	expect("renew after release", registry.Renew, no, no, no, no, no, no, no)
 }
-
-func TestFanoutPacesOnlySaturatedViews(t *testing.T) {
-	t.Parallel()
-	const ms = time.Millisecond
-	for name, c := range map[string]struct {
-		appends, others      int64
-		interval, took, want time.Duration
-	}{
-		"single append": {1, 19, ms, 9 * ms, 0},
-		"light load":    {3, 19, 50 * ms, ms, 0},
-		"only view":     {50, 0, 2 * ms, ms, 0},
-		"saturated":     {50, 19, 2 * ms, ms, 19 * ms},
-		"bounded":       {50, 119, time.Second, time.Second, maxPause},
-	} {
-		events := make([]eventstore.RecordedEvent, 3*c.appends)
-		for i := range events {
-			events[i].RecordedAt = time.UnixMicro(int64(i / 3))
-		}
-		if got := pauseAfter(events, c.interval, c.took, c.others); got != c.want {
-			t.Errorf("%s: got pause %v, want %v", name, got, c.want)
-		}
-	}
-}

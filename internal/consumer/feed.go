@@ -140,6 +140,8 @@ type LogFeed struct {
 	read    eventstore.Position
 	atEnd   bool // the last page was not full
 	readAt  time.Time
+	// interrupt, if set, ends a wait that has a deadline early.
+	interrupt context.Context
 
 	ctx     context.Context
 	stop    context.CancelFunc
@@ -231,6 +233,9 @@ func (f *LogFeed) wait(ctx context.Context, until time.Time) (bool, error) {
 		var cancel context.CancelFunc
 		waiting, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
+		if f.interrupt != nil {
+			defer context.AfterFunc(f.interrupt, cancel)()
+		}
 	}
 	err := f.source.Wait(waiting, f.read)
 	switch {

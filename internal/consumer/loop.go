@@ -11,8 +11,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -23,8 +23,7 @@ type batchLoop struct {
 	isolator
 	feed    Feed
 	feedCtx context.Context
-	reached Progress        // the committed progress, plus the unselected events that were read since
-	awaited <-chan struct{} // receives when a waiter in this process asks for the progress
+	reached Progress // the committed progress, plus the unselected events that were read since
 
 	// holdsQueued is set if queued messages are copied to the store, because the source does not retain them.
 	holdsQueued bool
@@ -34,12 +33,10 @@ type batchLoop struct {
 	backlogs backlogs
 	recovery recovery
 
-	// nextAdvance is the earliest time at which the checkpoint moves past unselected events. A single append of such
-	// events moves it at once. Under steady appends it moves once per tick, together with the checkpoints of other idle
-	// consumers.
-	nextAdvance time.Time
+	// storedAt is when the last commit began. After a pause, the checkpoint moves past unselected events at once. Under
+	// steady appends it moves on a tick, together with the checkpoints of other idle consumers.
+	storedAt time.Time
 
-	lastBatch      time.Time // when the last paced batch began
 	throttledUntil time.Time
 	lastFlush      time.Duration // of a Bulk
 	steadyTook     time.Duration // by each recent transaction; it rises in steps, so that one stall does not count
@@ -50,14 +47,16 @@ func (l *batchLoop) run() error {
 		return err
 	}
 	defer l.close()
+	defer l.storeResting()
 	for l.Held.Err() == nil {
 		until, err := l.retryBlocked()
 		if err != nil {
 			return err
 		}
-		if !l.Applied().Covers(l.reached) {
-			until = backoff.Earliest(l.nextAdvance, until)
+		if l.w.spec.Rebuild.replaying() { // its switch, or its first reader, waits for it
+			l.Pace.Attend(demand.Briefly)
 		}
+		until = backoff.Earliest(l.awaitCheckpoint(), until)
 		batch, err := l.next(backoff.Earliest(l.backlogDue(), until))
 		if err != nil {
 			return l.sourceError(err)
@@ -65,10 +64,10 @@ func (l *batchLoop) run() error {
 		if batch.empty() {
 			err = l.advance(batch)
 		} else {
+			l.storedAt = time.Now()
 			l.recovery.exempt = !l.mayHaveKilled(batch)
 			err = l.applyInBulk(batch)
 			l.recovery.exempt = false
-			l.nextAdvance = backoff.NextTick(time.Now(), logtail.IdleTick)
 		}
 		if err == nil {
 			err = l.catchUp(batch.More)
@@ -140,10 +139,10 @@ func (l *batchLoop) advance(batch Batch) error {
 	if !batch.More && l.Applied().Covers(l.reached) {
 		l.SetIdle()
 	}
-	if l.Applied().Covers(l.reached) || !batch.More && time.Now().Before(l.nextAdvance) {
+	if l.Applied().Covers(l.reached) || !batch.More && time.Until(l.Pace.ReadersDue(l.storedAt)) > 0 {
 		return nil
 	}
-	l.nextAdvance = backoff.NextTick(time.Now(), logtail.IdleTick)
+	l.storedAt = time.Now()
 	if _, log := l.feed.(*LogFeed); log && l.TryAdvance(l.reached) {
 		return nil
 	}

@@ -1,20 +1,13 @@
 package consumer
 
 import (
-	"sync/atomic"
+	"context"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
-
-const (
-	pausePerView = 5 * time.Millisecond
-	maxPause     = 100 * time.Millisecond
-)
-
-type busyViewsKey struct{}
 
 // Pauser is an [Applier] that may delay events in order to get larger batches.
 type Pauser interface {
@@ -22,46 +15,48 @@ type Pauser interface {
 	Pause() time.Duration
 }
 
-// applyPaced applies a batch. When several views are saturated, each then pauses, so that they run fewer and larger
-// transactions and leave time for appends. A waiter in this process ends the pause.
+// applyPaced applies a batch. At the end of its source, a view then collects events, so that it runs fewer and larger
+// transactions. Other consumers do not, because they may start further work.
 func (l *batchLoop) applyPaced(batch Batch) error {
-	if p, ok := l.w.spec.Applier.(Pauser); ok && !batch.More {
-		err := l.apply(batch)
-		if d := p.Pause(); err == nil && d > 0 {
-			backoff.SleepOrWake(l.Held, d, l.awaited)
+	began := time.Now()
+	if err := l.apply(batch); err != nil || batch.More {
+		return err
+	}
+	if p, ok := l.w.spec.Applier.(Pauser); ok {
+		l.Pace.Sleep(l.Held, time.Now().Add(p.Pause()))
+	} else if l.w.spec.Applier.Relaxed() && !l.w.spec.Rebuild.Inactive { // a switch needs a build that is not behind
+		l.Pace.Collect(demand.Batch{Began: began, Ended: time.Now(), Several: severalAppends(batch.Events)})
+		if _, log := l.feed.(*LogFeed); !log || l.Pace.Board() == nil { // a store's log pauses in its Wait
+			l.Pace.Sleep(l.Held, l.Pace.CollectsUntil())
 		}
-		return err
-	}
-	if batch.More || !l.w.spec.Applier.Relaxed() {
-		return l.apply(batch)
-	}
-	busy := lease.Shared[atomic.Int64](l.Pool, busyViewsKey{})
-	others, previous := busy.Add(1)-1, l.lastBatch
-	defer busy.Add(-1)
-	l.lastBatch = time.Now()
-	if err := l.apply(batch); err != nil {
-		return err
-	}
-	if d := pauseAfter(batch.Events, l.lastBatch.Sub(previous), time.Since(l.lastBatch), others); d > 0 {
-		backoff.SleepOrWake(l.Held, d, l.awaited)
 	}
 	return nil
 }
 
-// pauseAfter returns the pause after a batch that took the given time, and whose events arrived within interval. others
-// is the number of other busy views. There is no pause unless the view is saturated, which means that appends arrive
-// faster than it could commit them one by one.
-func pauseAfter(events []eventstore.RecordedEvent, interval, took time.Duration, others int64) time.Duration {
-	var gaps time.Duration // number of gaps between appends; the events of one append share a timestamp
-	for i := 1; i < len(events); i++ {
-		if !events[i].RecordedAt.Equal(events[i-1].RecordedAt) {
-			gaps++
-		}
+// severalAppends relies on the events of one append sharing a timestamp.
+func severalAppends(events []eventstore.RecordedEvent) bool {
+	return len(events) > 1 && !events[0].RecordedAt.Equal(events[len(events)-1].RecordedAt)
+}
+
+// awaitCheckpoint returns when the progress past unselected events must be stored, or zero if there is none. A demand
+// for it ends the feed's next wait.
+func (l *batchLoop) awaitCheckpoint() (due time.Time) {
+	var demanded context.Context
+	if !l.Applied().Covers(l.reached) {
+		demanded = l.Pace.Changed()
+		due = l.Pace.ReadersDue(l.storedAt)
 	}
-	if gaps*took <= interval {
-		return 0
+	if log, ok := l.feed.(*LogFeed); ok {
+		log.interrupt = demanded
 	}
-	return min(time.Duration(others)*min(took, pausePerView), maxPause)
+	return due
+}
+
+// storeResting stores the progress past unselected events at the end of a term. The next owner repairs a failure.
+func (l *batchLoop) storeResting() {
+	if _, log := l.feed.(*LogFeed); log && l.Held.Err() != nil && l.Work.Err() == nil && !l.Applied().Covers(l.reached) {
+		l.TryAdvance(l.reached)
+	}
 }
 
 // rate returns this segment's share of Rebuild.Throttle in events per second, or 0 if there is no limit.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 // signals passes the commits of workers to waiters in the same process, so that those need not poll the database. The
@@ -30,7 +30,6 @@ type signal struct {
 	workers int
 	reached Reached
 	moved   chan struct{}
-	awaited chan struct{} // holds a value once a waiter has asked
 }
 
 // Reached is the progress of a worker in this process.
@@ -47,8 +46,8 @@ type Reached struct {
 	Behind map[string]struct{}
 	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
 	TimelineStart int64
-	// Hurry ends the worker's pause between reads. A waiter calls it when the worker is behind.
-	Hurry func()
+	// Pace takes the demands of a waiter while the worker is behind.
+	Pace *demand.Pace
 }
 
 // ReachedBy returns the progress of a consumer with one segment, and a channel that is closed at its next commit or at
@@ -58,23 +57,21 @@ func ReachedBy(ref Ref, epoch uuid.UUID) (Reached, <-chan struct{}) {
 	signals.mu.Lock()
 	defer signals.mu.Unlock()
 	if s := signals.byKey[signalKey{ref, 0, epoch}]; s != nil {
-		backoff.Wake(s.awaited)
 		return s.reached, s.moved
 	}
 	return Reached{}, nil
 }
 
-func (b *signalBoard) enter(key signalKey, reached Reached) (awaited <-chan struct{}) {
+func (b *signalBoard) enter(key signalKey, reached Reached) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.byKey[key]
 	if s == nil {
-		s = &signal{moved: make(chan struct{}), awaited: make(chan struct{}, 1)}
+		s = &signal{moved: make(chan struct{})}
 		b.byKey[key] = s
 	}
 	s.workers++ // briefly two, when one takes over from another
 	s.reached = reached
-	return s.awaited
 }
 
 // leave wakes all waiters, which must poll from now on.

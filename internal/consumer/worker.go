@@ -83,7 +83,6 @@ type term struct {
 	w       *Worker
 	work    context.Context // Term.Work, marked for Inside
 	filter  eventstore.Filter
-	pace    *logtail.Pace
 	ceiling registry.Cut // the last result of Rebuild.Ceiling
 	leftOut parking.Discards
 	// readsCarried is set once the role is known to have [schema.ReadCarried].
@@ -94,9 +93,6 @@ type term struct {
 
 func (w *Worker) newTerm(lt *lease.Term) *term {
 	t := &term{Term: lt, w: w, work: markInside(lt.Work, w.spec.Ref, 1), filter: w.spec.Filter}
-	// Only views wait for larger batches, because other consumers may start further work. Waiters cannot hurry a partial
-	// worker.
-	t.pace = logtail.NewPace(w.spec.Applier.Relaxed() && !w.spec.partial())
 	if w.spec.Select != nil {
 		t.filter = w.spec.Select()
 	}
@@ -114,18 +110,18 @@ func (w *Worker) runTerm(lt *lease.Term) error {
 	}
 	reached := func() Reached {
 		return Reached{
-			Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart, Hurry: t.pace.Hurry,
+			Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart, Pace: t.Pace,
 			BlockedTenant: w.spec.ByTenant && len(t.Blocked.Partitions()) > 0, Behind: t.Blocked.Behind(),
 		}
 	}
-	awaited := signals.enter(key, reached())
+	signals.enter(key, reached())
 	defer signals.leave(key)
 	t.OnCommit = func() { signals.move(key, reached()) }
 	if err := t.begin(); err != nil {
 		return err
 	}
 	l := &batchLoop{
-		term: t, awaited: awaited, holdsQueued: sourceName(w.source) != "",
+		term: t, holdsQueued: sourceName(w.source) != "",
 		isolator: newIsolator(w.cfg.OnFailure, w.kindOf),
 		backlogs: backlogs{
 			byKey: map[parking.Key]*backlog{}, isolator: newIsolator(w.cfg.OnFailure, w.kindOf),
@@ -198,6 +194,6 @@ func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Fe
 		feed, err := stream.Follow(ctx, t.follower(from))
 		return ctx, feed, err
 	}
-	ctx = logtail.FollowAt(ctx, t.pace)
+	ctx = logtail.FollowAt(ctx, t.Pace)
 	return ctx, FollowLog(ctx, t.w.source, t.follower(from)), nil
 }

@@ -40,7 +40,7 @@ type leader struct {
 	tookOver   time.Time       // no earlier leader saw a command that was committed later
 
 	// Used by the loop only.
-	lastCommit, nextSkip time.Time
+	lastCommit, storedAt time.Time
 	nextReport, nextPoll time.Time
 	servesRequests       bool // the role may read the requests of operators
 
@@ -175,6 +175,7 @@ func (l *leader) loop() error {
 	var delay backoff.Exponential
 	for l.work.Err() == nil {
 		last := l.resume()
+		demanded := l.term.Pace.Changed()
 		pause, err := l.step()
 		l.mu.Lock()
 		if l.readErr != nil && l.held.Err() == nil {
@@ -200,7 +201,9 @@ func (l *leader) loop() error {
 			if running > 0 {
 				pause = min(pause, reviewEvery)
 			}
+			stop := context.AfterFunc(demanded, func() { backoff.Wake(l.wake) })
 			backoff.SleepOrWake(l.work, max(pause, time.Microsecond), l.wake)
+			stop()
 		}
 	}
 	return context.Cause(l.work)

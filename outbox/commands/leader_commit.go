@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/worker/lease"
-	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
@@ -91,18 +90,18 @@ func (l *leader) commit() (pause time.Duration, err error) {
 			l.table.Recall(b, c.probes, arrivals)
 		}
 	}
-	switch {
+	switch rest := time.Until(l.term.Pace.CheckpointDue(l.storedAt)); {
 	case len(c.finished) > 0 || plan.changeTable != nil:
 		err = l.reader.Commit(plan, c.to)
 		l.lastCommit = time.Now()
 	case l.term.Applied().Covers(c.to):
 		return time.Hour, nil
-	case began.Before(l.nextSkip) && l.held.Err() == nil:
-		return time.Until(l.nextSkip), nil
+	case rest > 0 && l.held.Err() == nil:
+		return rest, nil
 	default:
 		err = l.reader.Skip(c.to)
 	}
-	l.nextSkip = backoff.NextTick(time.Now(), logtail.IdleTick)
+	l.storedAt = began
 	l.observe(len(c.finished)+c.handedOver, c.to.Floor(), plan.earliestStart(began), err)
 	if err != nil {
 		return 0, err

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/internal/worker/logtail"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 // logReadTracer is a pgx tracer that counts the pages read from the log.
@@ -71,7 +71,7 @@ func testReadsInBatches(t *testing.T, publish bool) {
 		})
 	}
 	livetest.Check(t, g.Wait())
-	reads, ticks := c.reads.Load()-before, int64(time.Since(began)/logtail.IdleTick)
+	reads, ticks := c.reads.Load()-before, int64(time.Since(began)/demand.QuickTick)
 	t.Logf("%d commands, %d ticks, %d reads of the log", callers*commands, ticks, reads)
 	if limit := 3*ticks + 50; reads == 0 || reads > limit {
 		t.Errorf("got %d reads of the log, want 1 to %d", reads, limit)

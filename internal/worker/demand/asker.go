@@ -1,7 +1,9 @@
 package demand
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -79,4 +81,6 @@ func inTransaction(db Querier) bool {
 }
 
 // Channel returns the channel that carries the demands on the store in schema.
-func Channel(schema string) string { return pgsql.Expand("daybook_{tag}_demand", schema) }
+func Channel(schema string) string {
+	return fmt.Sprintf("daybook_demand_%016x", uint64(pgsql.LockKey(cmp.Or(schema, pgsql.DefaultSchema))))
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -44,6 +45,11 @@ func Shared[T any](pool *service.Pool, key any) *T {
 // runBatched runs op on the connections that are reserved for leases, together with the requests of other workers. It
 // never waits for a row lock.
 func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest) (registry.LeaseResult, error) {
+	return runGathered(ctx, pool, op, r, gatherFor)
+}
+
+// runGathered is runBatched with a given wait for the other workers.
+func runGathered(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r registry.LeaseRequest, gather time.Duration) (registry.LeaseResult, error) {
 	q := Shared[batcher](pool, batcherKey{op, r.Store, r.Duration})
 	q.mu.Lock()
 	if q.open == nil {
@@ -53,8 +59,8 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 	b.requests = append(b.requests, r)
 	q.mu.Unlock()
 	if i == 0 {
-		if op != registry.Advance { // a reader may be waiting for an advance
-			backoff.Sleep(ctx, gatherFor)
+		if gather > 0 {
+			backoff.Sleep(ctx, gather)
 		}
 		seal := sync.OnceFunc(func() {
 			q.mu.Lock()
@@ -101,6 +107,10 @@ func (t *Term) update(ctx context.Context, op registry.LeaseOp, timeout time.Dur
 
 // tryBatched reports whether op succeeded in a batch. If not, the caller finds out why with its own statement.
 func (t *Term) tryBatched(op registry.LeaseOp, to Progress) bool {
-	result, err := runBatched(t.Work, t.Pool, op, registry.LeaseRequest{Lease: t.currentLease(), From: t.applied.floor, To: to.floor})
+	gather := gatherFor
+	if op == registry.Advance && (t.Pace.Wanted() || t.Pace.Tick() <= demand.QuickTick) { // a reader may be waiting
+		gather = 0
+	}
+	result, err := runGathered(t.Work, t.Pool, op, registry.LeaseRequest{Lease: t.currentLease(), From: t.applied.floor, To: to.floor}, gather)
 	return err == nil && result == registry.OK
 }

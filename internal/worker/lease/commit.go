@@ -93,6 +93,7 @@ func (t *Term) ChangesCommitted(c *parking.Changes) {
 // SetApplied records the progress of a commit.
 func (t *Term) SetApplied(to Progress) {
 	t.applied = to
+	t.Pace.SetStored(to.floor)
 	t.w.setApplied(to)
 	t.w.failures.Succeed()
 	t.resetBackoff()

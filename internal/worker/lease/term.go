@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -38,6 +39,9 @@ type Term struct {
 	// shutdown, and by the lease duration when the segment is reassigned.
 	Work context.Context
 
+	// Pace says when progress is due. Any goroutine may use it.
+	Pace *demand.Pace
+
 	Blocked *parking.Set
 	Retrier *parking.Retrier
 	// OnCommit, if set, is called by SetApplied.
@@ -57,6 +61,9 @@ func (t *Term) run(ctx context.Context) error {
 	held, endHeld := context.WithCancelCause(ctx)
 	work, endWork := context.WithCancelCause(context.WithoutCancel(ctx))
 	t.Held, t.Work = held, work
+	t.Pace = demand.NewPace(t.lease.Name)
+	defer t.Pace.Leave()
+	t.Pace.SetStored(t.applied.floor)
 	var background sync.WaitGroup
 	defer background.Wait()
 	defer endWork(errShutdown)

@@ -57,7 +57,7 @@ func (t *Tail) ReadTopic(ctx context.Context, q eventstore.OutboxQuery) (page ev
 	defer t.mu.Unlock()
 	b, _ := t.cover(ctx, r, after, noEvents, q.Topic, 1)
 	if b == nil || after < b.rows.from {
-		r.skips = 0
+		r.stayAwake()
 		return page, false
 	}
 	page.Through = eventstore.PositionAt(b.through)
@@ -67,7 +67,7 @@ func (t *Tail) ReadTopic(ctx context.Context, q eventstore.OutboxQuery) (page ev
 			continue
 		}
 		if !row.Whole {
-			r.skips = 0
+			r.stayAwake()
 			return eventstore.OutboxPage{}, false
 		}
 		unshare(&row.RecordedEvent)
@@ -77,7 +77,7 @@ func (t *Tail) ReadTopic(ctx context.Context, q eventstore.OutboxQuery) (page ev
 			break
 		}
 	}
-	r.countSkips(len(page.Messages), page.Through.Ordinal() > after)
+	r.notePage(after, page.Through)
 	return page, true
 }
 
@@ -103,6 +103,17 @@ func (b *rowBuffer) add(rows Rows, through int64) {
 		clear(b.list[:1])
 		b.list = b.list[1:]
 	}
+}
+
+// addMessages appends those messages of a [Commit] whose topics have followers.
+func (b *rowBuffer) addMessages(messages []eventstore.OutboxMessage, through int64) {
+	rows := Rows{Complete: true}
+	for _, m := range messages {
+		if slices.Contains(b.topics, m.Topic) {
+			rows.List = append(rows.List, Row{OutboxMessage: m, Last: m.Position.Ordinal(), Whole: true})
+		}
+	}
+	b.add(rows, through)
 }
 
 func (b *rowBuffer) after(position int64) []Row {

@@ -60,12 +60,10 @@ func TestThrottledFollowerWakesOnlyForItsTopic(t *testing.T) {
 			synctest.Wait()
 		}
 		rare, began := all[1], time.Now()
-		for range throttleAfter {
-			publish("busy")
-			rare.next()
-		}
+		publish("busy")
+		rare.next()
 		woken := make(chan bool, 1)
-		go func() { l.Throttle(rare.ctx, rare.q.After.Ordinal()); woken <- true }()
+		go func() { l.rest(rare.ctx, rare.q.After.Ordinal()); woken <- true }()
 		if publish("busy"); len(woken) > 0 {
 			t.Error("the follower woke for a message of another topic")
 		}
@@ -73,18 +71,6 @@ func TestThrottledFollowerWakesOnlyForItsTopic(t *testing.T) {
 			t.Error("the follower did not wake at once for a message of its topic")
 		}
 	})
-}
-
-func TestFollowsAny(t *testing.T) {
-	l := newOutbox()
-	routes := []eventstore.Route{{Topic: "external"}, {Topic: "followed"}}
-	if l.FollowsAny(routes) {
-		t.Error("got true before the first follower")
-	}
-	l.subscribe(t, "followed")
-	if !l.FollowsAny(routes) || l.FollowsAny(routes[:1]) {
-		t.Error("want true only for routes that include the followed topic")
-	}
 }
 
 func TestFollowersOfATopicGetTheirOwnCopies(t *testing.T) {

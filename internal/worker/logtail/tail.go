@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 const (
@@ -35,12 +36,16 @@ type Tail struct {
 	ReadWithRows func(ctx context.Context, after int64, f eventstore.Filter, limit int, q RowQuery) (eventstore.Page, Rows, error)
 	// Head returns the latest known safe head without a query.
 	Head func() int64
+	// Final raises the safe head over a [Commit]. It must not call the Tail.
+	Final func(after, last int64)
+	// Demands is the board that followers join.
+	Demands demand.Board
 
-	mu        sync.Mutex // also guards buffers and followers
-	buffer    *buffer    // nil before the first follower
-	throttled map[*follower]chan struct{}
-	scout     sync.Mutex // see Throttle
-	announcements
+	mu       sync.Mutex // also guards buffers, followers and sleepers
+	buffer   *buffer    // nil before the first follower
+	sleepers map[*sleeper]struct{}
+	scout    *sleeper // see Wait
+	news
 }
 
 // buffer holds all events in (from, through] that filter selects.
@@ -50,7 +55,10 @@ type buffer struct {
 	events        []eventstore.RecordedEvent
 	bytes         int
 	rows          rowBuffer
+	own           ownCommits
 	fetches       int
+	fetchedAt     time.Time     // when the last fetch began
+	cut           bool          // that fetch ended before the head
 	fetching      chan struct{} // closed when the running fetch ends; nil without one
 }
 
@@ -72,6 +80,9 @@ func (t *Tail) reset(f eventstore.Filter, topics ...string) {
 	f = eventstore.Filter{Types: union(old.Types, f.Types), Categories: union(old.Categories, f.Categories), PageBytes: pagesize.Bytes}
 	topics = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(topics))), func(topic string) bool { return topic == "" })
 	t.buffer = &buffer{filter: f, from: head, through: head, rows: rowBuffer{topics: topics, from: head}}
+	t.buffer.fetchedAt = time.Now().Add(-demand.MaxRest)
+	t.forgetThrough(head)
+	t.wakeAll()
 }
 
 // union joins two lists of a filter, where an empty list selects everything.
@@ -104,7 +115,7 @@ func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	}
 	_, ok, _ := t.readShared(ctx, r, position, noEvents, 1)
 	t.mu.Lock()
-	r.skips = 0 // never throttle this follower, because no fetch would wake it
+	r.stayAwake()
 	t.mu.Unlock()
 	return ok && t.Head() == position
 }
@@ -123,9 +134,10 @@ func (t *Tail) cover(ctx context.Context, r *follower, after int64, f eventstore
 	if r.setFilter(f, topic) || after > t.buffer.through+maxEvents {
 		t.reset(f, topic)
 	}
+	defer t.wakeSearchers()
 	b := t.buffer
 	// At the end of the buffer, fetch only if no follower has fetched since this one last read.
-	if after > b.through || after == b.through && (b.fetches == 0 || b.fetches == r.fetches) {
+	if after > b.through || after == b.through && (b.fetches == 0 || b.fetches == r.fetches) || t.outdatedFor(r, after) {
 		if err := t.fetch(ctx, b, max(limit, fetchEvents)); err != nil {
 			return nil, err
 		}
@@ -134,8 +146,21 @@ func (t *Tail) cover(ctx context.Context, r *follower, after int64, f eventstore
 		return nil, nil
 	}
 	r.fetches = b.fetches
-	r.countCommits(t.commits)
+	r.sawEnd = b.through
+	if b.cut {
+		r.sawEnd = t.Head()
+	}
 	return b, nil
+}
+
+// outdatedFor reports whether a follower must not take the end of the buffer for that of the log: it would sleep through
+// a long tick after this page, or commit twice for a waiter. The followers of one tick share a fetch.
+func (t *Tail) outdatedFor(r *follower, after int64) bool {
+	b, tick := t.buffer, r.pace.Tick()
+	if tick <= demand.QuickTick || !t.anyAfter(b.through) || after < b.from || b.through-after >= stride {
+		return false
+	}
+	return r.pace.Wanted() || !time.Now().Before(backoff.NextTick(b.fetchedAt, tick))
 }
 
 // readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
@@ -144,6 +169,7 @@ func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f event
 	defer t.mu.Unlock()
 	b, err := t.cover(ctx, r, after, f, "", limit)
 	if b == nil || after < b.from {
+		r.stayAwake()
 		return eventstore.Page{}, false, err
 	}
 	page, size := eventstore.Page{Through: eventstore.PositionAt(b.through)}, 0
@@ -157,7 +183,7 @@ func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f event
 			break
 		}
 	}
-	r.countSkips(len(page.Events), page.Through.Ordinal() > after)
+	r.notePage(after, page.Through)
 	return page, true, nil
 }
 
@@ -174,7 +200,8 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 		return ctx.Err()
 	}
 	b.fetching = make(chan struct{})
-	after := b.through
+	b.fetchedAt = time.Now()
+	after, head := b.through, t.Head()
 	t.mu.Unlock()
 	page, rows, err := t.readAfter(ctx, b, limit)
 	t.mu.Lock()
@@ -188,8 +215,21 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 	if b.through > after {
 		b.rows.add(rows, b.through)
 	}
-	t.wakeAfterFetch(b, after)
+	b.cut = b.through < head || pagesize.Full(page.Events, limit)
+	if b == t.buffer {
+		t.takeOwn(b)
+		t.wakeForRows(b, after)
+		b.own.trim()
+	}
 	return nil
+}
+
+// wakeForRows wakes the idle followers for which the buffer has got something after a position.
+func (t *Tail) wakeForRows(b *buffer, after int64) {
+	if b.through > after {
+		t.wakeIdle(func(r *follower) bool { return r.hasNews(b, after) })
+	}
+	t.forgetThrough(b.through)
 }
 
 // readAfter reads what follows b. Only the running fetch changes b, so it needs no lock.

@@ -21,6 +21,7 @@ type fakeLog struct {
 	types       []string
 	payload     string
 	head        int64
+	heldBack    int64 // the number of committed events beyond the safe head
 	reads, rows int
 	before      func(context.Context) error // replaces the next read, once
 }
@@ -32,7 +33,17 @@ func newLog() *fakeLog {
 		defer l.lock.Unlock()
 		return l.head
 	}
+	l.Final = func(_, last int64) {
+		l.lock.Lock()
+		defer l.lock.Unlock()
+		l.head = max(l.head, last)
+	}
 	return l
+}
+
+// rest waits for as long as the follower of ctx sleeps.
+func (l *fakeLog) rest(ctx context.Context, after int64) {
+	_ = l.Wait(ctx, after, func(time.Duration) error { return nil }) // only next could fail
 }
 
 func (l *fakeLog) append(typ string, n int) {
@@ -46,9 +57,10 @@ func (l *fakeLog) read(ctx context.Context, after int64, f eventstore.Filter, li
 		l.before = nil
 		return page, before(ctx)
 	}
+	defer l.EndReading(l.BeginReading(), l.highest())
 	l.lock.Lock()
 	defer l.lock.Unlock()
-	if l.head = int64(len(l.types)); after > l.head {
+	if l.head = int64(len(l.types)) - l.heldBack; after > l.head {
 		return page, eventstore.ErrHistory
 	}
 	for ; after < l.head && len(page.Events) < limit; after++ {
@@ -206,13 +218,10 @@ func TestThrottledFollowerWakesOnlyForItsEvents(t *testing.T) {
 			synctest.Wait()
 		}
 		rare, began := all[1], time.Now()
-		for range throttleAfter {
-			l.Throttle(rare.ctx, rare.at)
-			publish("busy")
-			rare.next(1)
-		}
+		publish("busy")
+		rare.next(1)
 		woken := make(chan bool, 1)
-		go func() { l.Throttle(rare.ctx, rare.at); woken <- true }()
+		go func() { l.rest(rare.ctx, rare.at); woken <- true }()
 		if publish("busy"); len(woken) > 0 {
 			t.Error("the follower woke for an event that it does not select")
 		}

@@ -50,9 +50,9 @@ type Store interface {
 	// Accepts reports whether a repository's store is this store. An undeclared wrapper is not, because it may change
 	// an append.
 	Accepts(store any) bool
-	// Queue adds an append to b, and returns a function that gives its result after b was sent. Each write has events
-	// and its own stream, and is accepted or rejected alone. The append does not wait for a locked stream.
-	Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() Result
+	// Queue adds one append per round to b, and returns a function that gives their results after b was sent. Each write
+	// has events and its own stream in its round, and is accepted or rejected alone. No append waits for a locked stream.
+	Queue(ctx context.Context, b *pgx.Batch, rounds [][]eventstore.Write) func() Results
 	// Fold applies the events of [Result.Unfolded] to the inline views, and must precede their commit. Its arguments and
 	// results are those of [inlining.Fold].
 	Fold(ctx context.Context, tx pgx.Tx, demand inlining.Demand, appends [][]eventstore.RecordedEvent) (rows int, err error)
@@ -70,11 +70,17 @@ func (u *Unfolded) Add(demand inlining.Demand, events []eventstore.RecordedEvent
 	u.Events = append(u.Events, events...)
 }
 
-// Result is the result of [Store.Queue].
+// Results is the result of [Store.Queue].
+type Results struct {
+	Rounds []Result
+	// Committed must be called after the commit, and only if that has kept the appends. It passes their events to the
+	// readers of the log.
+	Committed func()
+}
+
+// Result is the result of one round.
 type Result struct {
 	// AppendResult covers the accepted writes. A stream that is missing from Versions was rejected.
 	eventstore.AppendResult
 	Unfolded Unfolded
-	// Committed must be called after the commit. It wakes the readers of the log.
-	Committed func()
 }

@@ -15,7 +15,7 @@ import (
 // error from a dispatcher.
 func (a *stepAppend) foldInline(ctx context.Context, tx pgx.Tx) error {
 	var all staging.Unfolded
-	for _, result := range a.results {
+	for _, result := range a.results.Rounds {
 		all.Add(result.Unfolded.Demand, result.Unfolded.Events)
 	}
 	if !all.Demand.Any() {

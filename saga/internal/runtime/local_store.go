@@ -64,8 +64,8 @@ type stepAppend struct {
 	t       *txn
 	steps   []*localStep
 	invalid map[*localStep]bool
-	results []staging.Result // by round
-	applied *txn             // holds the instances after their reactions to the stored events
+	results staging.Results
+	applied *txn // holds the instances after their reactions to the stored events
 
 	summarized bool // the attempt has extended the summary of the backlog
 }
@@ -90,10 +90,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 		}
 		b = &pgx.Batch{}
 	}
-	var results []func() staging.Result
-	for _, writes := range writesByRound(a.steps) {
-		results = append(results, local.Queue(ctx, b, writes))
-	}
+	results := local.Queue(ctx, b, writesByRound(a.steps))
 	summary := local.summary.Load()
 	query := a.backlogQuery(summary, after)
 	var backlog store.Backlog
@@ -111,9 +108,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	case max(len(backlog.Events)-query.Appended, backlog.Messages) >= longBacklog:
 		local.behind.Store(true)
 	}
-	for _, result := range results {
-		a.results = append(a.results, result())
-	}
+	a.results = results()
 	stored, recent, err := a.sortEvents(backlog.Events)
 	if err != nil {
 		return err
@@ -121,7 +116,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	overtaken := a.overtaken(summary, recent, max(after, backlog.Checkpoints.Events))
 	busy := distinct(backlog.Targets)
 	for _, s := range a.steps {
-		_, accepted := a.results[s.round].Versions[s.write.Stream]
+		_, accepted := a.results.Rounds[s.round].Versions[s.write.Stream]
 		_, queued := slices.BinarySearch(busy, s.PartitionKey)
 		if !accepted && len(s.write.Events) > 0 || overtaken[s.From] || queued || slices.Contains(backlog.Paused, s.Type) {
 			a.invalid[s] = true
@@ -353,10 +348,8 @@ func (a *stepAppend) committed() {
 	}
 	for _, s := range a.steps {
 		if s.result = new(eventstore.AppendResult); len(s.write.Events) > 0 {
-			s.result = &a.results[s.round].AppendResult
+			s.result = &a.results.Rounds[s.round].AppendResult
 		}
 	}
-	for _, result := range a.results {
-		result.Committed()
-	}
+	a.results.Committed()
 }

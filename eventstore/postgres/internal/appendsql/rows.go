@@ -101,6 +101,20 @@ type runs struct {
 	first, last     []int32 // offsets within the write, from 1
 }
 
+// Topics returns the topics that receive events unchanged, with repeats. The caller must not modify the result.
+func (r *Rows) Topics() []string { return r.runs.topics }
+
+// TopicsOf returns the topics that receive the i-th event unchanged.
+func (r *Rows) TopicsOf(i int) (topics []string) {
+	stream, offset := r.events.streams[i], r.events.offsets[i]
+	for run, topic := range r.runs.topics {
+		if r.runs.streams[run] == stream && r.runs.first[run] <= offset && offset <= r.runs.last[run] {
+			topics = append(topics, topic)
+		}
+	}
+	return topics
+}
+
 // maxMappedBytes limits the bytes of one append's mapped messages. A PostgreSQL protocol message must be under 1 GB, and the
 // events may take half of that.
 const maxMappedBytes = 256 << 20
