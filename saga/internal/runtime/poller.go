@@ -86,7 +86,7 @@ func (p *poller) recordResult(err error) {
 // poll does a limited amount of work and reports whether there may be more.
 func (p *poller) poll(ctx context.Context) (more bool, err error) {
 	limit := MaxInputs + len(p.failures) // failing instances must not hide the others
-	status, err := p.Store.Poll(ctx, p.pool.Load().Background, slices.Collect(maps.Keys(p.machines)), limit, overdueAfter, p.cfg.Poll)
+	status, err := p.Store.Poll(ctx, p.pool.Load().Background, slices.Collect(maps.Keys(p.machines)), limit, overdueAfter)
 	if err != nil {
 		return false, err
 	}

@@ -66,8 +66,26 @@ func unblockedTimersSQL(queue, consumer, now string) string {
  ORDER BY t.visible_at, t.id + 0`
 }
 
+// unblockedTimers returns up to limit held timers that need not wait any longer. Its statement is planned each time,
+// because the best index of the blocked keys depends on their number.
+func (s Store) unblockedTimers(ctx context.Context, db pgsql.DB, limit int) (names []string, err error) {
+	var hasBacklog bool
+	b := &pgx.Batch{} // one implicit transaction
+	b.Queue(OrderedPlans)
+	b.Queue(s.sql(unblockedSQL), TimerQueue(s.Saga), EventsConsumer(s.Saga), s.Now(), limit).QueryRow(scan(&names, &hasBacklog))
+	if err := db.SendBatch(ctx, b).Close(); err != nil || !hasBacklog || len(names) == limit {
+		return names, err
+	}
+	passed, err := s.passedTimers(ctx, db, limit-len(names))
+	return append(names, passed...), err
+}
+
+var unblockedSQL = `
+SELECT ARRAY(` + unblockedTimersSQL("$1", "$2", "$3") + ` LIMIT $4),
+       $3::timestamptz IS NULL AND EXISTS (SELECT FROM (` + parking.BacklogsSQL + `) b WHERE b.consumer = $2)`
+
 // passedTimers returns up to limit held timers whose tenant's backlog has no event left from before their due time.
-// It is no part of the poll's statement, which is planned each time and would pay for the table of events.
+// It is no part of unblockedSQL, which is planned each time and would pay for the table of events.
 func (s Store) passedTimers(ctx context.Context, db pgsql.DB, limit int) (names []string, err error) {
 	b := &pgx.Batch{} // one implicit transaction
 	b.Queue(OrderedPlans)

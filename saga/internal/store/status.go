@@ -7,16 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
 // MaxStuck is the highest count of stuck instances that [Store.Poll] reports.
 const MaxStuck = 1000
-
-// frequentPoll is the interval below which the poll keeps its plan, as under daybooktest. Planning takes ten times as
-// long as running. Rarer polls can afford it, and their plan then follows a table that has grown since its last ANALYZE.
-const frequentPoll = 100 * time.Millisecond
 
 // Status is the result of a poll.
 type Status struct {
@@ -29,37 +24,32 @@ type Status struct {
 	StuckSince   *time.Time
 }
 
-// Poll reads the saga's status. Status.Buffered lists up to limit instances of the given versions. interval is
-// the caller's pause between polls.
-func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int, overdueAfter, interval time.Duration) (st Status, err error) {
-	var hasBacklog bool
+// Poll reads the saga's status. Status.Buffered lists up to limit instances of the given versions.
+func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int, overdueAfter time.Duration) (st Status, err error) {
+	var hasHeld bool
 	b := &pgx.Batch{} // one implicit transaction
-	if interval < frequentPoll {
-		b.Queue(PollPlans)
-	} else {
-		b.Queue(OrderedPlans)
-	}
-	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck, EventsConsumer(s.Saga)).
-		QueryRow(scan(&st.Buffered, &st.Foreign, &st.PlanDue, &st.Unblocked, &hasBacklog, &st.OverdueSince, &st.Stuck, &st.StuckSince))
+	b.Queue(PollPlans)
+	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck).
+		QueryRow(scan(&st.Buffered, &st.Foreign, &st.PlanDue, &hasHeld, &st.OverdueSince, &st.Stuck, &st.StuckSince))
 	err = db.SendBatch(ctx, b).Close()
-	if err == nil && hasBacklog && len(st.Unblocked) < limit {
-		var passed []string
-		passed, err = s.passedTimers(ctx, db, limit-len(st.Unblocked))
-		st.Unblocked = append(st.Unblocked, passed...)
+	if err == nil && hasHeld {
+		st.Unblocked, err = s.unblockedTimers(ctx, db, limit)
 	}
 	return st, s.wrap("read the status", err)
 }
 
+// pollSQL keeps its plan, because planning takes ten times as long as running. The plan may date from empty tables, so
+// each subquery asks for an order that only its index has. BETWEEN keeps the saga a part of that order.
 var pollSQL = `
 SELECT (SELECT json_agg(h) FROM (
           SELECT s.key, s.run FROM {schema}.sagas s
            WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.version = ANY ($3::int[]) ORDER BY s.held LIMIT $4) h),
        (SELECT s.held FROM {schema}.sagas s
          WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.stuck = '' AND s.version <> ALL ($3::int[]) ORDER BY s.held LIMIT 1) IS NOT NULL,
-       EXISTS (SELECT FROM {schema}.saga_plans p
-                WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= clock_timestamp()),
-       ARRAY(` + unblockedTimersSQL("$5", "$8", "$2") + ` LIMIT $4),
-       $2::timestamptz IS NULL AND EXISTS (SELECT FROM (` + parking.BacklogsSQL + `) b WHERE b.consumer = $8),
+       (SELECT true FROM {schema}.saga_plans p WHERE p.saga BETWEEN $1 AND $1 AND p.state = 'running' AND p.next_at <= clock_timestamp()
+         ORDER BY p.saga, p.created_at LIMIT 1) IS NOT NULL,
+       (SELECT true FROM (` + timers.HeldSQL("$5", "(SELECT coalesce($2::timestamptz, clock_timestamp()))") + `) t
+         ORDER BY t.visible_at, t.id + 0 LIMIT 1) IS NOT NULL,
        (SELECT t.visible_at FROM (` + timers.OverdueSQL("$5", "(SELECT coalesce($2::timestamptz, clock_timestamp()) - $6::interval)") + `) t
          ORDER BY t.visible_at, t.id + 0 LIMIT 1),
        count(*)::int, min(k.stuck_since)

@@ -108,7 +108,7 @@ const (
 	OrderedPlans = indexScans + `,
   ` + pgsql.CustomPlansSQL + `, ` + pgsql.IndexOrderSQL
 
-	// PollPlans is [OrderedPlans] with cached plans, for frequent polls.
+	// PollPlans is [OrderedPlans] with cached plans, for polls.
 	PollPlans = IndexPlans + `, ` + pgsql.IndexOrderSQL
 )
 
