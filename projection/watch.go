@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/watch"
@@ -46,6 +47,9 @@ import (
 //
 // All watchers of a view on one pool share one query, which runs every 100 ms, and less often under load. The query's
 // context has none of the values of ctx. A slow loop delays no other watcher.
+//
+// A watched view commits without resting. If pool leads to a standby, that needs a running App or Store in this process,
+// and a role that may read the store's tables.
 func (v View[K, S]) Watch(ctx context.Context, pool *pgxpool.Pool, key K, opts ...ReadOption) iter.Seq2[S, error] {
 	states := v.untyped().watch(ctx, pool, &key, opts)
 	return func(yield func(S, error) bool) {
@@ -102,7 +106,7 @@ func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflec
 	for _, opt := range opts {
 		opt(&o)
 	}
-	source := &watchSource{view: v, pool: pool, table: t, scope: t.Scope(ctx, v.ConsumerRef().Store), lenient: o.lenient}
+	source := &watchSource{view: v, pool: pool, table: t, scope: t.Scope(ctx, v.ConsumerRef().Store), lenient: o.lenient, inline: v.inline}
 	tenant := source.scope.Tenant
 	stored = stored.In(tenant)
 
@@ -145,8 +149,10 @@ type watchSource struct {
 	table     *mapping.Table
 	scope     mapping.Scope
 	lenient   bool
-	version   int  // the version of the latest read
-	perTenant bool // as of the latest check for problems
+	inline    bool
+	asker     *demand.Asker // nil until a read has succeeded
+	version   int           // the version of the latest read
+	perTenant bool          // as of the latest check for problems
 
 	stall        *StaleError // as first seen, so that it is reported once; nil unless events are waiting
 	stalledSince time.Time
@@ -159,6 +165,9 @@ func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []str
 	rows, snapshot, err := s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
 	if e, ok := errors.AsType[*RebuildingError](err); ok && e.Reason == reasonRetired {
 		err = watch.Lasting{Err: err}
+	}
+	if err == nil {
+		s.attend(ctx)
 	}
 	return rows, snapshot, err
 }
