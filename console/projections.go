@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -45,7 +46,7 @@ func readBuilds(ctx context.Context, r *request, versions []admin.Status) (build
 }
 
 func projectionsPage(ctx context.Context, r *request) (page, error) {
-	versions, err := admin.New(r.pool, r.schema).List(ctx)
+	versions, err := admin.New(r.pool, r.schema).List(progress.AsStored(ctx))
 	if err != nil {
 		return page{}, err
 	}

@@ -43,9 +43,10 @@ type SegmentLag struct {
 }
 
 // Lag reads the progress of all relays of the store from the database. It returns a [*NotInstalledError] if the outbox
-// tables are missing.
+// tables are missing. It first asks resting relays to store their checkpoints, and gives them up to 250 ms.
 func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 	db := r.life.DB(r.pool)
+	progress.Refresh(ctx, db, r.ref.Store, r.ref.Name)
 	found, err := progress.Read(ctx, db, progress.Query{Schema: r.ref.Store, Names: []string{r.ref.Name}, Version: r.ref.Version, Lag: progress.Unsent})
 	l := Lag{State: notStarted}
 	if len(found) > 0 {

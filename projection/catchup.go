@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -108,11 +109,14 @@ func (r *Runner) upTo(ctx context.Context, until eventstore.Position) (*Runner, 
 
 // endAt waits for the other segments, for any due switch and for rebuilds, and makes the result readable.
 func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
+	asker := demand.Asker{DB: r.pool, Schema: r.refs()[0].Store}
 	for delay := (backoff.Exponential{Min: time.Millisecond, Max: fastPoll}); ; delay.Sleep(ctx) {
 		if s := r.supervisor.Load(); s != nil { // wait until Run has sent its first heartbeat
 			done, err := versions.EndAt(ctx, r.pool, r.refs(), until.Ordinal())
 			if done && err == nil {
 				done, err = r.advanceRebuilds(ctx)
+			} else if err == nil {
+				asker.Reach(ctx, until.Ordinal(), r.asyncNames()...)
 			}
 			if done || err != nil {
 				return err

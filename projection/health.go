@@ -129,8 +129,11 @@ type Lag struct {
 }
 
 // Lag returns the lag of each of the runner's projections. It queries the database, so it also covers projections that
-// other processes run.
+// other processes run. It first asks resting projections to store their progress, and gives them up to 250 ms.
 func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
+	if len(r.defined) > 0 {
+		progress.Refresh(ctx, r.life.DB(r.pool), r.defined[0].ref.Store, r.asyncNames()...)
+	}
 	lags := make([]Lag, len(r.defined))
 	for i, d := range r.defined {
 		found, err := progress.Read(ctx, r.life.DB(r.pool), lagQuery(d.ref))
@@ -154,6 +157,15 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 		}
 	}
 	return lags, nil
+}
+
+// asyncNames returns the names of the projections that have workers.
+func (r *Runner) asyncNames() []string {
+	names := make([]string, len(r.defined))
+	for i, d := range r.defined {
+		names[i] = d.ref.Name
+	}
+	return names
 }
 
 func (r *Runner) addBacklogs(ctx context.Context, ref consumer.Ref, lag *Lag) error {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -37,6 +38,7 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 			Field: "retention", Value: retention.String(), Reason: "is not above zero", Remedy: "pass the longest time that a consumer may be down",
 		}
 	}
+	progress.Refresh(ctx, s.pool, s.cfg.Schema)
 	now := s.now()
 	db := s.pool.maintenance(ctx)
 	rows, _ := db.Query(ctx, s.sql.declareLost, retention, now) // CollectRows returns the error

@@ -71,13 +71,14 @@ type ConsumerStatus struct {
 func (c ConsumerStatus) Foreign() bool { return registry.Kind(c.Kind).IsForeign() }
 
 // Status returns the state of the store and all its consumers. Its cost depends on the number of consumers and blocked
-// keys, not on the number of events.
+// keys, not on the number of events. It first asks resting consumers to store their progress, and gives them up to 250 ms.
 func (s *Store) Status(ctx context.Context) (Status, error) {
 	st := Status{Schema: s.cfg.Schema, SchemaVersion: latestVersion()}
 	var err error
 	if st.Epoch, err = readEpoch(ctx, s.pool, s.cfg.Schema); err != nil {
 		return st, err
 	}
+	progress.Refresh(ctx, s.pool, s.cfg.Schema)
 	if st.SafeHead, err = s.SafeHead(ctx); err != nil {
 		return st, err
 	}
@@ -215,7 +216,11 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 // relayHealth derives the relay's health from its rows, so it works without a running relay. known is false if no relay
 // has ever run.
 func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known bool, err error) {
-	found, err := s.readProgress(ctx, progress.Query{Names: []string{"outbox-relay"}, Lag: progress.Unsent})
+	query := progress.Query{Names: []string{"outbox-relay"}, Lag: progress.Unsent}
+	found, err := s.readProgress(ctx, query)
+	if slices.ContainsFunc(found, hasUnsent) && progress.Refresh(ctx, s.pool, s.cfg.Schema, query.Names...) {
+		found, err = s.readProgress(ctx, query)
+	}
 	found = slices.DeleteFunc(found, func(c progress.Consumer) bool { return c.Kind != registry.Relay })
 	if err != nil || len(found) == 0 {
 		return h, false, err
@@ -245,4 +250,8 @@ func (s *Store) relayHealth(ctx context.Context) (h eventstore.Health, known boo
 		h.Reason = fmt.Sprintf("the oldest unsent message has waited for %v", oldest)
 	}
 	return h, true, nil
+}
+
+func hasUnsent(relay progress.Consumer) bool {
+	return slices.ContainsFunc(relay.Segments, func(s progress.Segment) bool { return !s.Oldest.IsZero() })
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -100,6 +101,9 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	if err := w.storeRate(ctx, pool, next); err != nil || next.Role == Active {
 		return false, err
 	}
+	if awaitsActive(next, active, wanted) {
+		progress.Refresh(ctx, pool, active.Store, active.Name)
+	}
 	if ok, err := unblock(ctx, pool, active, next); !ok || !wanted || time.Now().Before(w.retryAt) {
 		return false, err
 	}
@@ -120,6 +124,13 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 		err = errors.Join(err, SetProblem(ctx, pool, next, registry.SwitchFailed.With(err.Error())))
 	}
 	return false, err
+}
+
+// awaitsActive reports whether next has come so far that the checkpoint of the active version decides what follows. A
+// switch compares the two, and a handler version cannot reach its target before the active one has.
+func awaitsActive(next, active Build, wanted bool) bool {
+	return len(active.Owners) > 0 && next.Blocked() == "" && (wanted || !next.Complete) &&
+		next.Checkpoint >= min(next.Target, active.Checkpoint)
 }
 
 // RetrySwitches clears the switch failures that [Switcher.Step] has stored for the deployed versions and their shadows,

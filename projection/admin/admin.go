@@ -48,6 +48,9 @@ func New(pool *pgxpool.Pool, schema string) *Projections {
 // Pause stops a version in all processes. Version 0 selects all versions. No batch commits after Pause has returned. An
 // inline view cannot be paused, but its rebuild can. A version that is installed during the pause starts paused.
 func (p *Projections) Pause(ctx context.Context, name string, version int) error {
+	if builds, err := p.builds(ctx, safetext.Clean(name)); err == nil { // a paused worker could not store what it has collected
+		p.refresh(ctx, builds)
+	}
 	return p.changeVersion(ctx, "pause", name, version, versions.Pause)
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -53,6 +54,9 @@ type Status struct {
 // List returns all versions of all projections, ordered by name and version. A shadow comes first.
 func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 	builds, err := p.builds(ctx)
+	if err == nil && p.refresh(ctx, builds) {
+		builds, err = p.builds(ctx)
+	}
 	if err == nil {
 		all, err = p.describe(ctx, builds...)
 	}
@@ -68,6 +72,11 @@ func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 // Show is [Projections.List] for one projection. It also reads [Status.Window].
 func (p *Projections) Show(ctx context.Context, name string) (all []Status, err error) {
 	err = p.withBuilds(ctx, "show", name, func(builds []versions.Build) (err error) {
+		if p.refresh(ctx, builds) {
+			if builds, err = p.builds(ctx, name); err != nil {
+				return err
+			}
+		}
 		all, err = p.describe(ctx, builds...)
 		if err == nil {
 			err = p.addRebuilds(ctx, builds, all)
@@ -80,6 +89,17 @@ func (p *Projections) Show(ctx context.Context, name string) (all []Status, err 
 		return err
 	})
 	return all, err
+}
+
+// refresh lets resting builds store their progress. It reports whether builds is out of date.
+func (p *Projections) refresh(ctx context.Context, builds []versions.Build) bool {
+	var names []string
+	for _, b := range builds {
+		if b.Role == versions.Active && len(b.Owners) > 0 {
+			names = append(names, b.Name)
+		}
+	}
+	return len(names) > 0 && progress.Refresh(ctx, p.pool, p.schema, names...)
 }
 
 func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([]Status, error) {

@@ -62,7 +62,8 @@ func reportOf(found *viewcheck.Report) Report {
 // StartVerify requests a verification like [Projections.Verify], and returns at once. [Projections.History] reports its
 // progress and result. It is refused while another one waits for a worker.
 func (p *Projections) StartVerify(ctx context.Context, name string) error {
-	return p.withBuilds(ctx, "verify", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "verify", name, func(builds []versions.Build) error {
+		p.refresh(ctx, builds)
 		return versions.Transact(ctx, p.pool, p.schema, name, func(tx pgx.Tx, builds []versions.Build) error {
 			b, err := checkableBuild(builds, nil)
 			if err != nil {
@@ -108,6 +109,7 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 		if err != nil {
 			return err
 		}
+		p.refresh(ctx, builds)
 		var db versions.Beginner = p.pool
 		if key != nil || p.reason != "" {
 			db = p.recording(verb, name, b.Version)

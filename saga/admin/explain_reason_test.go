@@ -186,6 +186,10 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	if e := w.explain(after(65)); e.Reason != "" || e.Commands[0].Behind != 1 {
 		t.Errorf("with a progressing dispatcher: got %s, want no problem and one command ahead", e)
 	}
+	w.storeResult(other, "done", "", "", after(60))
+	if e := w.explain(after(65)); e.Commands[0].Behind != 0 {
+		t.Errorf("with a checkpoint that rests before a finished command: got %s, want no command ahead", e)
+	}
 
 	// The command has a result, but no manager reads it.
 	w.exec(`UPDATE daybook.segments SET floor = 1000`)

@@ -239,12 +239,18 @@ func (r *inspection) searchOutbox(ctx context.Context, c *CommandInfo, consumer 
 }
 
 var (
+	// searchOutboxSQL counts from the first unfinished command, because the checkpoint may rest before finished ones.
 	searchOutboxSQL = `
 WITH q AS MATERIALIZED ` + eventlog.PartitionRowsSQL("o.first_position AS position, o.id, o.topic, o.type, o.recorded_at", "$1", "$2", "$3") + `
-SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*)::int FROM q WHERE q.topic = 'commands' AND q.position < f.position),
+SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0),
+       (SELECT count(*)::int FROM q WHERE q.topic = 'commands' AND q.position >= h.position AND q.position < f.position),
        coalesce(h.position::text, ''), coalesce(h.type, ''), h.id, h.recorded_at
   FROM (SELECT (SELECT q.position FROM q WHERE q.topic = 'commands' AND q.id = $4 ORDER BY q.position LIMIT 1) AS position) f
-  LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position LIMIT 1) h ON true`
+  LEFT JOIN LATERAL (
+    SELECT * FROM (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position OFFSET 0) m
+     WHERE (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = m.id) IS NULL
+       AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = m.id), 'sent') = 'sent'
+     ORDER BY m.position LIMIT 1) h ON true`
 
 	relayDeadLetterSQL = `
 SELECT l.letter FROM (` + parking.OpenSQL + `) l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -218,6 +219,9 @@ func (o Operator) Retire(ctx context.Context, saga string) error {
 		return err
 	}
 	st := store.Store{Schema: o.settings().schema, Saga: saga}
+	if pool, _ := o.DB.(*pgxpool.Pool); pool != nil { // a retired saga could not store how far it has read
+		progress.Refresh(ctx, pool, st.Schema, st.Events().Name, st.Replies().Name)
+	}
 	return o.write(ctx, "retire", func(tx pgx.Tx) error {
 		if err := st.Retire(ctx, tx, o.Actor, o.Reason); err != nil { // pause first, so that no instance starts after the check
 			return err

@@ -142,14 +142,21 @@ SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+
 // awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
 var awaitedConsumersSQL = string(progress.StreamReaders(control.DeletedStreamSQL, "e.number"))
 
-// describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
+// describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist. It first lets those
+// consumers store their progress that only rest.
 func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	sql, whose := awaitedConsumersSQL, "stream's"
 	if s.removesTenant() {
 		sql, whose = tenantConsumersSQL, "tenant's"
 	}
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
-	work, err := progress.CollectWork(rows)
+	read := func() ([]progress.Work, error) {
+		rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
+		return progress.CollectWork(rows)
+	}
+	work, err := read()
+	if names := progress.Lagging(work); len(names) > 0 && progress.Refresh(ctx, e.pool, e.schema, names...) {
+		work, err = read()
+	}
 	for _, w := range work {
 		kind, ref := w.ConsumerKind, w.Consumer
 		outlook, waits := stalled, "has yet to process the "+whose+" events: start its workers"+ifRemoved(kind, ref)

@@ -92,7 +92,8 @@ func queuedFrom(ctx context.Context, db pgsql.DB, schema string) (string, error)
 	return `
   FROM (` + commands + `) m
  WHERE m.type IS NOT NULL
-   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`, nil
+   AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)
+   AND NOT EXISTS (SELECT FROM {schema}.saga_commands c WHERE c.command = m.id AND c.state <> 'sent')`, nil
 }
 
 // sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run

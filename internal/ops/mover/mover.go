@@ -32,6 +32,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 )
 
 // UndoTimeout limits the steps that follow a failure, when the caller's context may have ended.
@@ -48,6 +49,8 @@ type Side struct {
 	Remove func(ctx context.Context, returning bool) error
 	// Reserve, if set, claims the name of a new tenant. It is called once nothing else can keep the copy from beginning.
 	Reserve func(context.Context) error
+
+	asker demand.Asker
 }
 
 func (s *Side) sql(text string) string { return pgsql.Expand(text, s.Schema) }

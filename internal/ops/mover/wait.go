@@ -74,12 +74,15 @@ func describe(work []progress.Work) string {
 	return strings.Join(texts, "; ")
 }
 
-// pending returns the first of the tenant's work that the events up to a position have begun.
+// pending returns the first of the tenant's work that the events up to a position have begun. It keeps the
+// consumers of that work from resting.
 func (s *Side) pending(ctx context.Context, upTo int64, questions ...progress.Question) (work []progress.Work, err error) {
 	err = s.transact(ctx, func(tx pgx.Tx) (err error) {
 		work, err = progress.Pending(ctx, tx, s.Schema, s.Tenant, upTo, questions...)
 		return err
 	})
+	s.asker.DB, s.asker.Schema = s.Pool, s.Schema
+	progress.Attend(ctx, &s.asker, work)
 	return work, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/blocking"
 	"github.com/daybook-go/daybook/internal/pg/diagnostic"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -78,6 +79,7 @@ func (r *reader) readAll(ctx context.Context) {
 		{PartCommands, r.readWaiting}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
+	r.run(ctx, step{PartConsumers, r.refreshCheckpoints})
 	steps := []step{{PartSagas, r.readSagas}, {PartSagas, r.readStreaks}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},
 		{PartLog, r.readLog}, {PartConsumers, r.readConsumers}}
 	for len(steps) > 0 {
@@ -147,8 +149,16 @@ func (r *reader) runInSnapshot(ctx context.Context, steps []step) []step {
 // snapshotSQL also makes the later statements use ordered index scans, which stop at their limit.
 const snapshotSQL = `SELECT clock_timestamp(), ` + pgsql.IndexOrderSQL
 
+// refreshCheckpoints comes just before the snapshot, which would otherwise show resting checkpoints as lag.
+func (r *reader) refreshCheckpoints(ctx context.Context) error {
+	if !r.readsWait && r.Has(PartConsumers) {
+		progress.Refresh(ctx, r.pool, r.Schema)
+	}
+	return nil
+}
+
 func (r *reader) readBuilds(ctx context.Context) (err error) {
-	r.projections, err = admin.New(r.pool, r.Schema).List(ctx)
+	r.projections, err = admin.New(r.pool, r.Schema).List(progress.AsStored(ctx))
 	return err
 }
 
@@ -198,7 +208,7 @@ func (r *reader) readDeletion(ctx context.Context) (err error) {
 	var pending bool // checked first, because the full status reads pg_locks
 	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM ("+versions.PendingErasuresSQL+") e WHERE "+control.IsDeletionSQL+")", r.Schema)).
 		Scan(&pending); pending {
-		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(ctx)
+		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(progress.AsStored(ctx))
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package progress
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -47,6 +48,9 @@ type Work struct {
 // that is empty, and the events up to position $2.
 type Question string
 
+// maxPending limits the result of [Pending].
+const maxPending = 5
+
 // Pending returns the first five pieces of work that the questions find. It uses one statement, so it cannot miss work
 // that passes from one worker to another.
 func Pending(ctx context.Context, db pgsql.DB, schema, tenant string, upTo int64, questions ...Question) ([]Work, error) {
@@ -54,7 +58,7 @@ func Pending(ctx context.Context, db pgsql.DB, schema, tenant string, upTo int64
 	for i, q := range questions {
 		parts[i] = "(" + string(q) + ")"
 	}
-	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT w.* FROM (SELECT $1::text, $2::bigint) arguments, (`+strings.Join(parts, " UNION ALL ")+` LIMIT 5) w`, schema), tenant, upTo)
+	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT w.* FROM (SELECT $1::text, $2::bigint) arguments, (`+strings.Join(parts, " UNION ALL ")+` LIMIT `+strconv.Itoa(maxPending)+`) w`, schema), tenant, upTo)
 	return CollectWork(rows)
 }
 

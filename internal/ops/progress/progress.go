@@ -2,6 +2,8 @@
 //
 // [Read] returns their state, checkpoints, workers, blocked keys and lag. The exported Status and Lag types of the other
 // packages are conversions of its result. [Counter] counts the waiting events, and [Pending] lists unfinished work.
+//
+// A checkpoint rests while nobody asks for it. Call [Refresh] before a single reading, and [Attend] in a wait.
 package progress
 
 import (

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -141,7 +142,11 @@ func (sg *Saga) AddReport(pool *service.Pool) (remove func()) {
 // Pending describes work that is due now, or returns "". It checks events and replies first, because processing them can
 // create the other kinds of work.
 func (sg *Saga) Pending(ctx context.Context, db *pgxpool.Pool) (string, error) {
-	if b, err := sg.readBacklog(ctx, db, nil); err != nil || !b.known || b.unprocessed {
+	b, err := sg.readBacklog(ctx, db, nil)
+	if len(b.lagging) > 0 && progress.Refresh(ctx, db, sg.Store.Schema, b.lagging...) {
+		b, err = sg.readBacklog(ctx, db, nil)
+	}
+	if err != nil || !b.known || len(b.lagging) > 0 {
 		return "unprocessed events or replies", err
 	}
 	return sg.Store.Pending(ctx, db)

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -28,6 +29,9 @@ const (
 	GateTimeoutWaiting = 2 * time.Second
 	// GateMinBackoff and gateMaxBackoff limit the pause between checks.
 	GateMinBackoff, gateMaxBackoff = 20 * time.Millisecond, 100 * time.Millisecond
+	// gateFirstBackoff replaces GateMinBackoff until timers are known to be waiting. A consumer that only rests needs one
+	// commit to let them pass.
+	gateFirstBackoff = 4 * time.Millisecond
 	// gateCacheTime is how long the result of a check is reused for further timers.
 	gateCacheTime = time.Second
 	// A check reads at most gatePages pages. A consumer that lags further blocks all timers.
@@ -88,13 +92,15 @@ func (m *logMark) expired(now logMark) bool {
 // see [Saga.findHeldUp] for the timers that wait for them.
 func (sg *Saga) awaitReady(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) (ready, later []timers.Timer, err error) {
 	timeout := gateTimeout
+	pause := backoff.Exponential{Min: gateFirstBackoff, Max: gateMaxBackoff}
 	if since, _ := sg.waitsSince(); !since.IsZero() {
 		timeout = GateTimeoutWaiting
+		pause.Min = GateMinBackoff
 	}
 	timeout = min(timeout, sg.cfg.Lease/4)
-	pause := backoff.Exponential{Min: GateMinBackoff, Max: gateMaxBackoff}
+	asker := &demand.Asker{DB: db, Schema: sg.Store.Schema}
 	for began := time.Now(); ; pause.Sleep(ctx) {
-		n, cause := sg.countReady(ctx, db, due)
+		n, cause := sg.countReady(ctx, db, asker, due)
 		switch {
 		case ctx.Err() != nil:
 			return nil, nil, ctx.Err()
@@ -196,7 +202,8 @@ func (sg *Saga) waitsSince() (time.Time, string) {
 	return g.waits.since, g.waits.cause
 }
 
-func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) (int, error) {
+// countReady returns how many of the timers may fire. It asks the consumers that hold back the others for their progress.
+func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, asker *demand.Asker, due []timers.Timer) (int, error) {
 	g := &sg.gate
 	g.mu.Lock()
 	before, fresh, earlier := g.processedBefore, time.Since(g.checkedAt) < gateCacheTime, g.mark
@@ -215,18 +222,22 @@ func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.T
 		g.processedBefore, g.checkedAt = b.processedBefore, checkedAt
 	}
 	g.mu.Unlock()
-	switch {
-	case !b.known:
+	if !b.known {
 		return 0, errOpenAppend
-	case sg.cfg.Clock != nil && b.unprocessed: // due times from a custom clock cannot be compared with the times of events
-		return 0, nil
-	case sg.cfg.Clock != nil:
+	}
+	n := slices.IndexFunc(due, func(t timers.Timer) bool {
+		if sg.cfg.Clock != nil { // due times from a custom clock cannot be compared with the times of events
+			return len(b.lagging) > 0
+		}
+		return !t.Due.Before(b.processedBefore)
+	})
+	if n < 0 {
 		return len(due), nil
 	}
-	if n := slices.IndexFunc(due, func(t timers.Timer) bool { return !t.Due.Before(b.processedBefore) }); n >= 0 {
-		return n, nil
+	if len(b.lagging) > 0 {
+		asker.Reach(ctx, b.through, b.lagging...)
 	}
-	return len(due), nil
+	return n, nil
 }
 
 var errOpenAppend = errors.New("a transaction that appended events has not ended: `daybook status` names it")
@@ -235,8 +246,9 @@ var errOpenAppend = errors.New("a transaction that appended events has not ended
 type backlog struct {
 	known           bool      // no open append hides events
 	processedBefore time.Time // all events and replies recorded before this time are processed
-	unprocessed     bool
-	next            *logMark // the mark for the next check
+	lagging         []string  // the consumers that have unprocessed events or replies
+	through         int64     // the position up to which those were searched
+	next            *logMark  // the mark for the next check
 }
 
 // readBacklog looks for unprocessed events and replies. While appends are open, the result is unknown until those that
@@ -274,7 +286,7 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 		if err != nil || len(checkpoints) == 0 {
 			return b, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
 		}
-		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], checkpoints)
+		at, through, err := sg.firstUnprocessed(ctx, sg.gate.sources[n], filters[n], checkpoints)
 		if lease.EndsTerm(err) {
 			// The outbox was cleaned beyond the checkpoint. That is harmless if the checkpoint has moved since it was read,
 			// or has yet to be set to the head. Only the consumer's owner can detect a real loss, and then it stops.
@@ -286,7 +298,8 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 			return b, fmt.Errorf("saga: read the backlog of %s: %w", ref.Name, err)
 		}
 		if at != nil {
-			b.unprocessed = true
+			b.lagging = append(b.lagging, ref.Name)
+			b.through = max(b.through, through.Ordinal())
 			if at.Before(b.processedBefore) {
 				b.processedBefore = *at
 			}
@@ -296,27 +309,28 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 }
 
 // firstUnprocessed returns the time at which the first event beyond the partitions' checkpoints was recorded. It returns
-// nil if there is none, and the zero time if the consumer lags too far to find it.
-func firstUnprocessed(ctx context.Context, source consumer.Source, filter eventstore.Filter, checkpoints []int64) (*time.Time, error) {
+// nil if there is none, and the zero time if the consumer lags too far to find it. It also returns how far it has read.
+// An event that a local step of this process has applied counts as processed, although the checkpoint may rest before it.
+func (sg *Saga) firstUnprocessed(ctx context.Context, source consumer.Source, filter eventstore.Filter, checkpoints []int64) (*time.Time, eventstore.Position, error) {
 	after := eventstore.PositionAt(slices.Min(checkpoints))
 	filter.PageBytes = pagesize.Bytes
 	for range gatePages {
 		page, err := source.ReadPage(ctx, after, filter, gatePageSize)
 		if err != nil {
-			return nil, err
+			return nil, after, err
 		}
 		var first *time.Time
 		for n := range page.Events {
 			e := &page.Events[n]
-			done := e.Partition < len(checkpoints) && e.Position.Ordinal() <= checkpoints[e.Partition]
+			done := e.Partition < len(checkpoints) && e.Position.Ordinal() <= checkpoints[e.Partition] || eventApplier{sg}.AlreadyApplied(e)
 			if !done && (first == nil || e.RecordedAt.Before(*first)) {
 				first = &e.RecordedAt
 			}
 		}
 		if first != nil || !page.Through.After(after) {
-			return first, nil
+			return first, page.Through, nil
 		}
 		after = page.Through
 	}
-	return &time.Time{}, nil
+	return &time.Time{}, after, nil
 }

@@ -172,7 +172,7 @@ func TestFirstUnprocessed(t *testing.T) {
 		{[]int64{230, 220}, 221},
 		{[]int64{250, 250}, -1},
 	} {
-		got, err := firstUnprocessed(t.Context(), p, eventstore.Filter{}, c.checkpoints)
+		got, _, err := new(Saga).firstUnprocessed(t.Context(), p, eventstore.Filter{}, c.checkpoints)
 		switch {
 		case err != nil:
 			t.Fatal(err)

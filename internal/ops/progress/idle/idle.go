@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/wiring"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/saga"
@@ -63,12 +64,13 @@ func wait(ctx context.Context, open Open, timerWork timerCheck) error {
 		return err
 	}
 	var last progress.Work
+	var asker demand.Asker
 	for {
 		var pending progress.Work
 		current, err := open(ctx)
 		if err == nil {
 			load = current
-			pending, err = load.pendingWork(ctx, timerWork)
+			pending, err = load.pendingWork(ctx, &asker, timerWork)
 		}
 		if err == nil && pending == noWork {
 			return nil

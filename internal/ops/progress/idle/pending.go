@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -29,12 +30,30 @@ func otherWork(text string, err error) (progress.Work, error) {
 	return progress.Work{Kind: progress.Other, Detail: text}, err
 }
 
-// pendingWork returns one piece of unfinished work, or noWork.
-func (load *Workload) pendingWork(ctx context.Context, timerWork timerCheck) (progress.Work, error) {
-	status, err := load.Store.Status(ctx)
+// pendingWork returns one piece of unfinished work, or noWork. While there is any, it keeps all consumers of the program
+// from resting, because work passes between them.
+func (load *Workload) pendingWork(ctx context.Context, asker *demand.Asker, timerWork timerCheck) (progress.Work, error) {
+	status, err := load.Store.Status(progress.AsStored(ctx))
 	if err != nil {
 		return noWork, err
 	}
+	work, err := load.workAt(ctx, status, timerWork)
+	var names []string
+	for _, c := range status.Consumers {
+		if load.hasConsumer(c) {
+			names = append(names, c.Consumer)
+		}
+	}
+	if work != noWork && len(names) > 0 {
+		asker.DB, asker.Schema = load.Background, load.Schema
+		asker.Epoch = status.Epoch.Epoch
+		asker.Attend(ctx, demand.Briefly, slices.Compact(names)...)
+	}
+	return work, err
+}
+
+// workAt returns one piece of the work that was unfinished at the time of status, or has begun since.
+func (load *Workload) workAt(ctx context.Context, status postgres.Status, timerWork timerCheck) (progress.Work, error) {
 	// The dispatcher and the relay appear in the status only after their first run.
 	unseen := map[registry.Kind]bool{registry.Dispatcher: load.Dispatcher != nil, registry.Relay: load.Program.Publishes}
 	var pending progress.Work
@@ -61,7 +80,7 @@ func (load *Workload) pendingWork(ctx context.Context, timerWork timerCheck) (pr
 	}
 	pending = cmp.Or(pending, rebuild)
 	if pending == noWork && load.Sagas != nil {
-		pending, err = otherWork(load.Sagas.Pending(ctx))
+		pending, err = otherWork(load.Sagas.Pending(progress.AsStored(ctx)))
 	}
 	if pending == noWork && err == nil {
 		pending, err = timerWork(ctx, load)
@@ -76,7 +95,7 @@ func (load *Workload) pendingWork(ctx context.Context, timerWork timerCheck) (pr
 		return pending, err
 	}
 	// Work passes between consumers through the log. If the queries above missed any, the head of the log has moved.
-	after, err := load.Store.Status(ctx)
+	after, err := load.Store.Status(progress.AsStored(ctx))
 	switch {
 	case err != nil:
 		return noWork, err
