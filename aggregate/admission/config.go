@@ -39,8 +39,8 @@ type Config struct {
 	// defaults are 2 s, 1 s and 500 ms.
 	MaxWaitCritical, MaxWaitNormal, MaxWaitBulk time.Duration
 	// MinConcurrency and MaxConcurrency bound the concurrency limit, and InitialConcurrency is its starting value.
-	// Equal bounds fix the limit. The defaults are 4, 200 and 20, adjusted to fit the values that are set. A maximum
-	// above the size of the connection pool only moves the queue into the pool.
+	// Equal bounds fix the limit. The defaults are 4, 200 and 20, adjusted to fit the values that are set. Do not
+	// lower the maximum to the number of connections: concurrent commands share their reads and their commit.
 	//
 	// The limit changes at most a few times a second, after at least 25 measured requests, and oscillates around its
 	// best value. It reacts to changes in latency, so a server that is slow from the start looks healthy.

@@ -27,7 +27,7 @@ func TestOverloadShedsFairly(t *testing.T) {
 	s.env = []string{longQueueWaitEnv + "=1"}
 	seen := newCheckingTransport(t)
 	serving, c := s.serveChecked(t, seen)
-	const flood = queueLength + 40 // more than can run and queue together
+	const flood = concurrency + queueLength + 8 // more than can run and queue together
 	release := blockAppends(t, pool)
 	var all sync.WaitGroup
 	for i := range flood {
@@ -61,6 +61,9 @@ func TestOverloadShedsFairly(t *testing.T) {
 	}
 	if n := strings.Count(serving.stderr.String(), "server overloaded"); n != 1 {
 		t.Errorf("the server logged the overload %d times, want once:\n%s", n, serving.stderr)
+	}
+	if !strings.Contains(serving.stderr.String(), "atOnce=32") {
+		t.Errorf("the server did not run 32 requests at once, so few share a commit:\n%s", serving.stderr)
 	}
 	t.Logf("responses: 201 %d times, 429 %d times, 503 %d times",
 		seen.count("POST /entries 201"), seen.count("POST /entries 429"), seen.count("POST /entries 503"))

@@ -63,14 +63,19 @@ that can reach the address can post.`,
 	return command
 }
 
-// queueLength is the number of requests that may wait for admission.
-const queueLength = 64
+const (
+	// concurrency is the number of requests that may run at once, unless the pool is larger. It exceeds the number of
+	// connections, because concurrent commands share their reads and their commit.
+	concurrency = 32
+	// queueLength is the number of requests that may wait for admission.
+	queueLength = 64
+)
 
 // newAPI returns the HTTP handler, with an admission gate in front of the command bus.
 func (p *program) newAPI(l *ledger, observer eventstore.Observer) (*api.API, error) {
+	limit := max(concurrency, int(l.pool.Config().MaxConns))
 	gate, err := admission.New(admission.Config{
-		// Requests beyond the number of database connections would only wait for a connection.
-		Queue: queueLength, MinConcurrency: 2, MaxConcurrency: max(2, int(l.pool.Config().MaxConns)), Observer: observer,
+		Queue: queueLength, MinConcurrency: 2, InitialConcurrency: limit, MaxConcurrency: limit, Observer: observer,
 		MaxWaitNormal: p.maxQueueWait,
 	})
 	if err != nil {
