@@ -65,6 +65,9 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 			return nil, false, err
 		}
 	}
+	if pooler {
+		pgsql.ExplainPooler(cfg, a.cfg.Logger)
+	}
 	if pooler || a.cfg.Store.SessionPooler {
 		a.limit.WatchPooler(cfg)
 	}

@@ -53,7 +53,7 @@ func mapError(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case !ok:
-	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, stalePlan(err): // a retry prepares the statement again
+	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, pgsql.IsStalePlan(err): // a retry prepares the statement again
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, markOutage(err))
 	case pgErr.Code == tenantsql.RefusedCode:
 		return tenantsql.Explain(err)
@@ -74,16 +74,10 @@ func markOutage(err error) error {
 	return pgsql.MarkOwn(err)
 }
 
-// stalePlan reports whether a prepared statement failed because a migration has changed a column's type.
-func stalePlan(err error) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == "0A000" && pgErr.Routine == "RevalidateCachedQuery"
-}
-
 // resetOnStalePlan replaces the pool's connections if err comes from a stale plan, and reports whether it did. The
 // failed statement wrote nothing, so the caller can retry it.
 func (s *Store) resetOnStalePlan(err error) bool {
-	if !stalePlan(err) {
+	if !pgsql.IsStalePlan(err) {
 		return false
 	}
 	s.pool.Reset()

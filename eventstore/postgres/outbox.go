@@ -88,7 +88,7 @@ func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventsto
 	known := s.head.highest.Load()
 	var got headReading
 	settings := s.sql.outboxSettings
-	if s.sql.bounds.Near(min(r.lowest(), known)) && !s.cfg.TransactionPooler {
+	if s.sql.bounds.Near(min(r.lowest(), known)) && s.keepsPlans {
 		settings = outboxPlansSQL
 	}
 	p.add(settings, nil, fmt.Sprint(r.end))

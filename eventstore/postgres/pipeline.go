@@ -58,12 +58,12 @@ func (s *Store) bound(p *pipeline, sql string, lowest int64) string {
 }
 
 // prepares reports whether p is sent as prepared statements.
-func (s *Store) prepares(p *pipeline) bool { return !p.replan && !s.cfg.TransactionPooler }
+func (s *Store) prepares(p *pipeline) bool { return !p.replan && s.keepsPlans }
 
 // run sends p on one of the store's connections, reads every result and returns the first error.
 func (s *Store) run(ctx context.Context, p *pipeline) error {
-	if s.cfg.TransactionPooler {
-		isolated := newPipeline()
+	if s.cfg.TransactionPooler && !s.prepares(p) { // the pool isolates a prepared batch
+		isolated := &pipeline{replan: true}
 		isolated.add(pgsql.ReadCommittedSQL, nil)
 		isolated.statements = append(isolated.statements, p.statements...)
 		p = isolated

@@ -32,7 +32,9 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 		}
 		return setSession(ctx, conn)
 	})
-	if !cfg.TransactionPooler {
+	if cfg.TransactionPooler {
+		pgsql.ExplainPooler(own, cfg.Logger)
+	} else {
 		restoreSessionAfterHooks(own)
 	}
 	return own
@@ -59,35 +61,6 @@ func checkPool(ctx context.Context, pool *pgxpool.Pool) error {
 		}
 	}
 	return nil
-}
-
-// AdaptToPooler connects once and reports whether cfg leads through a connection pooler such as PgBouncer. If so, it
-// replaces a query mode that relies on prepared statements with [pgx.QueryExecModeCacheDescribe]. Call it before
-// creating the pool, and pass the result as [Config.TransactionPooler]:
-//
-//	pooler, err := postgres.AdaptToPooler(ctx, cfg)
-//	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-//	store, err := postgres.New(ctx, pool, postgres.Config{TransactionPooler: pooler})
-//
-// It also reports a pooler in session mode, because a client cannot tell the modes apart. Behind such a pooler, skip
-// this call and set [Config.SessionPooler].
-func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
-	if cfg == nil {
-		return false, errors.New("postgres: pool configuration is nil: pass the result of pgxpool.ParseConfig")
-	}
-	probe := cfg.Copy()
-	avoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
-	err = pgsql.WithConn(ctx, probe, func(conn *pgx.Conn) (err error) {
-		_, pooler, err = inspectSession(ctx, conn)
-		return err
-	})
-	if err != nil {
-		return false, fmt.Errorf("postgres: connect: %w", markOutage(err))
-	}
-	if pooler {
-		avoidPreparedStatements(cfg.ConnConfig)
-	}
-	return pooler, nil
 }
 
 // restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
@@ -149,14 +122,3 @@ SELECT set_config('daybook.seqscan_outside', coalesce(nullif(current_setting('da
        set_config('default_transaction_isolation', 'read committed', false),
        set_config('synchronous_commit',
                   CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, false)`
-
-// avoidPreparedStatements replaces a query mode that a transaction pooler does not support.
-func avoidPreparedStatements(c *pgx.ConnConfig) {
-	if c.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement && c.DefaultQueryExecMode != pgx.QueryExecModeDescribeExec {
-		return
-	}
-	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
-	if c.DescriptionCacheCapacity == 0 {
-		c.DefaultQueryExecMode = pgx.QueryExecModeExec
-	}
-}

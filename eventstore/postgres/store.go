@@ -57,8 +57,8 @@ type Config struct {
 	Routes []eventstore.Route
 	// TransactionPooler declares that connections go through a pooler in transaction mode, such as PgBouncer. The store
 	// then keeps no session state and does not listen for notifications, so it finds the events of other processes by
-	// polling. The pool passed to [New] must use a query mode that the pooler supports; see [AdaptToPooler]. Default
-	// false.
+	// polling. It uses prepared statements if the pool passed to [New] does, so the pooler must then support them;
+	// see [DetectPooler]. Default false.
 	TransactionPooler bool
 	// SessionPooler declares that connections go through a proxy that keeps one server session per connection, such as
 	// PgBouncer in session mode or a direct Neon endpoint. The store then uses notifications and prepared statements as
@@ -148,6 +148,7 @@ type Store struct {
 	chains       *chain.Table        // nil without group commit
 	sharing      *streamread.Sharing // nil if loads cannot share round trips
 	sql          statements
+	keepsPlans   bool // false behind a pooler without prepared statements
 	epoch        uuid.UUID
 	secret       []byte // the key for hashing requests
 	hasTenants   bool
@@ -195,6 +196,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notifier: notifier{id: uuid.NewString(), due: make(chan struct{}, 1)}}
+	s.keepsPlans = !cfg.TransactionPooler || cachesStatements(pool.Config())
 	s.abilities = s.newAbilities(pool)
 	s.group, s.sharing = s.newGroupQueue(), s.newSharing(pool)
 	s.chains = s.newChains()

@@ -18,7 +18,7 @@ import (
 )
 
 func TestConsole(t *testing.T) {
-	url := serve(t)
+	url := serveUnprepared(t)
 	cfg, err := pgxpool.ParseConfig(url)
 	check(t, err)
 	app := daybook.New(livetest.Connect(t, cfg), daybook.Config{})

@@ -23,7 +23,7 @@ func TestConcurrentEnqueueBehindPooler(t *testing.T) {
 	defer cancel()
 	cfg, err := pgxpool.ParseConfig(url)
 	check(t, err)
-	_, err = postgres.AdaptToPooler(ctx, cfg)
+	_, err = postgres.DetectPooler(ctx, cfg)
 	check(t, err)
 	pool := livetest.Connect(t, cfg)
 	check(t, postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))

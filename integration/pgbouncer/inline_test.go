@@ -17,7 +17,7 @@ import (
 func TestSharedCommitsWithAnInlineViewBehindPooler(t *testing.T) {
 	cfg, err := pgxpool.ParseConfig(serve(t))
 	check(t, err)
-	_, err = postgres.AdaptToPooler(t.Context(), cfg)
+	_, err = postgres.DetectPooler(t.Context(), cfg)
 	check(t, err)
 	pool := livetest.Connect(t, cfg)
 	var journal banktest.Journal

@@ -47,7 +47,7 @@ func TestRebuild(t *testing.T) {
 	defer cancel()
 	cfg, err := pgxpool.ParseConfig(url)
 	check(t, err)
-	_, err = postgres.AdaptToPooler(ctx, cfg)
+	_, err = postgres.DetectPooler(ctx, cfg)
 	check(t, err)
 	pool := livetest.Connect(t, cfg)
 	operator, names := admin.New(pool, ""), []string{"totals", "inline_totals", "entries"}

@@ -22,7 +22,7 @@ func TestSearchAndItsReindexBehindPooler(t *testing.T) {
 	view := projection.View[string, memo]{Name: "memos", Version: 1, Folds: projection.StateOf(memoType), Search: []string{"text"}}
 	cfg, err := pgxpool.ParseConfig(serve(t))
 	check(t, err)
-	_, err = postgres.AdaptToPooler(t.Context(), cfg)
+	_, err = postgres.DetectPooler(t.Context(), cfg)
 	check(t, err)
 	pool := livetest.Connect(t, cfg)
 	app := daybook.New(pool, daybook.Config{})

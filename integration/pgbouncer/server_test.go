@@ -23,9 +23,10 @@ import (
 )
 
 const (
-	poolSize  = 20 // PgBouncer's default
-	timeout   = 2 * time.Minute
-	isolation = "serializable"
+	poolSize    = 20  // PgBouncer's default
+	maxPrepared = 200 // its default since 1.24
+	timeout     = 2 * time.Minute
+	isolation   = "serializable"
 )
 
 // With server_round_robin, consecutive transactions of a client run on different backends.
@@ -55,14 +56,50 @@ func check(t *testing.T, err error) {
 }
 
 // serve starts PgBouncer in front of an empty database whose default isolation is serializable, and returns its plain URL.
+// It supports prepared statements if the installed version can.
 func serve(t *testing.T) string {
+	t.Helper()
+	return start(t, "transaction", maxPrepared)
+}
+
+func servePrepared(t *testing.T) string {
+	t.Helper()
+	if _, version, prepares := installed(t); !prepares {
+		t.Skipf("%s has no prepared statements: put version 1.21 or newer on the PATH", version)
+	}
+	return serve(t)
+}
+
+func serveUnprepared(t *testing.T) string {
 	t.Helper()
 	return serveInMode(t, "transaction")
 }
 
 func serveInMode(t *testing.T, mode string) string {
 	t.Helper()
-	program := brokertest.Installed(t, "pgbouncer", "on Debian and Ubuntu, apt-get install pgbouncer", "/usr/sbin")
+	return start(t, mode, 0)
+}
+
+// installed finds PgBouncer, and reports whether it has the setting max_prepared_statements.
+func installed(t *testing.T) (program, version string, prepares bool) {
+	t.Helper()
+	program = brokertest.Installed(t, "pgbouncer", "on Debian and Ubuntu, apt-get install pgbouncer", "/usr/sbin")
+	out, err := exec.CommandContext(t.Context(), program, "--version").Output()
+	check(t, err)
+	version, _, _ = strings.Cut(string(out), "\n")
+	var major, minor int
+	_, err = fmt.Sscanf(version, "PgBouncer %d.%d", &major, &minor)
+	check(t, err)
+	return program, version, major > 1 || minor >= 21
+}
+
+func start(t *testing.T, mode string, prepared int) string {
+	t.Helper()
+	program, _, prepares := installed(t)
+	var preparedSetting string
+	if prepares {
+		preparedSetting = fmt.Sprintf("max_prepared_statements = %d\n", prepared)
+	}
 	direct := postgrestest.Empty(t)
 	db := direct.Config().ConnConfig
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
@@ -87,7 +124,7 @@ func serveInMode(t *testing.T, mode string) string {
 	folder := t.TempDir()
 	check(t, os.Chown(folder, owner, -1))
 	for name, text := range map[string]string{
-		"pgbouncer.ini": fmt.Sprintf(configuration, quote(db.Host), db.Port, quote(db.Database), quote(db.User), serverPassword, port, mode, poolSize),
+		"pgbouncer.ini": fmt.Sprintf(configuration, quote(db.Host), db.Port, quote(db.Database), quote(db.User), serverPassword, port, mode, poolSize) + preparedSetting,
 		"users.txt":     fmt.Sprintf("%q %q\n", "app", password),
 	} {
 		check(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
@@ -110,12 +147,12 @@ func serveInMode(t *testing.T, mode string) string {
 }
 
 // PgBouncer itself sets application_name for each client. transaction_isolation keeps the source of its last change, so
-// its value is compared instead.
+// its value is compared instead. The prepared statements that PgBouncer has named are its own.
 const leaksSQL = `
 SELECT current_setting('transaction_isolation'), ARRAY(
   SELECT name || ' = ' || setting FROM pg_settings WHERE source = 'session' AND name NOT IN ('application_name', 'transaction_isolation')
   UNION ALL SELECT n FROM unnest('{daybook.safe,daybook.seqscan,daybook.seqscan_outside}'::text[]) n WHERE current_setting(n, true) <> ''
-  UNION ALL SELECT 'PREPARE ' || statement FROM pg_prepared_statements
+  UNION ALL SELECT 'PREPARE ' || statement FROM pg_prepared_statements WHERE NOT starts_with(name, 'PGBOUNCER_')
   UNION ALL SELECT 'LISTEN ' || pg_listening_channels()
   UNION ALL SELECT 'temporary table ' || relname FROM pg_class WHERE relnamespace = pg_my_temp_schema()
   UNION ALL SELECT 'advisory lock' FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())`

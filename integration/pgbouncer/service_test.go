@@ -56,15 +56,22 @@ type service struct {
 
 func TestService(t *testing.T) {
 	cli := build(t, "./cmd/daybook")
-	for name, options := range map[string]string{
-		"plain URL": "", "exec": "?default_query_exec_mode=exec", "simple_protocol": "?default_query_exec_mode=simple_protocol",
+	for name, setup := range map[string]struct {
+		serve   func(*testing.T) string
+		adapt   adapter
+		options string
+	}{
+		"prepared":        {servePrepared, postgres.DetectPooler, ""},
+		"plain URL":       {serveUnprepared, postgres.AdaptToPooler, ""},
+		"exec":            {serveUnprepared, postgres.AdaptToPooler, "?default_query_exec_mode=exec"},
+		"simple_protocol": {serveUnprepared, postgres.AdaptToPooler, "?default_query_exec_mode=simple_protocol"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			url := serve(t)
+			url, options := setup.serve(t), setup.options
 			cli.run(t, url+options, "", "migrate")
 			cfg, err := pgxpool.ParseConfig(url + options)
 			check(t, err)
-			pooler, err := postgres.AdaptToPooler(t.Context(), cfg)
+			pooler, err := setup.adapt(t.Context(), cfg)
 			check(t, err)
 			pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 			check(t, err)
@@ -90,7 +97,7 @@ func TestService(t *testing.T) {
 }
 
 func TestUnannouncedPoolerIsRefusedWithoutLeaks(t *testing.T) {
-	pool, err := pgxpool.New(t.Context(), serve(t))
+	pool, err := pgxpool.New(t.Context(), serveUnprepared(t))
 	check(t, err)
 	defer pool.Close()
 	check(t, postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}))

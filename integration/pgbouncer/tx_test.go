@@ -26,7 +26,7 @@ func TestTxAndEventTableBehindPooler(t *testing.T) {
 	defer cancel()
 	cfg, err := pgxpool.ParseConfig(url)
 	check(t, err)
-	_, err = postgres.AdaptToPooler(ctx, cfg)
+	_, err = postgres.DetectPooler(ctx, cfg)
 	check(t, err)
 	pool, view := livetest.Connect(t, cfg), scaledView("totals", 1, false)
 	db := stdlib.OpenDB(*cfg.ConnConfig)

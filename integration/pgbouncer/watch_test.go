@@ -21,7 +21,7 @@ func TestWatchBehindPooler(t *testing.T) {
 	defer cancel()
 	cfg, err := pgxpool.ParseConfig(url)
 	check(t, err)
-	_, err = postgres.AdaptToPooler(ctx, cfg)
+	_, err = postgres.DetectPooler(ctx, cfg)
 	check(t, err)
 	pool, view := livetest.Connect(t, cfg), scaledView("totals", 1, false)
 	app := daybook.New(pool, daybook.Config{})

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/conduct"
 	"github.com/daybook-go/daybook/internal/pg/inlining"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/wiring"
 )
 
@@ -108,18 +109,24 @@ func functionName(m bus.Middleware) string {
 var behindPooler = ability.Reason{
 	Cause: "the connections go through a pooler that is taken to be in transaction mode",
 	Remedy: "unset Config.Store.TransactionPooler and connect directly or, if the pooler is in session mode, " +
-		"set Config.Store.SessionPooler and skip postgres.AdaptToPooler",
+		"set Config.Store.SessionPooler and skip postgres.DetectPooler and AdaptToPooler",
 }
 
-func (s Setup) connections() []ability.Off {
-	switch {
-	case s.Pooler:
-		return slices.Concat(ofApp(ability.Notifications, behindPooler), ofApp(ability.PreparedStatements, behindPooler))
-	case s.QueryMode != pgx.QueryExecModeCacheStatement:
-		return ofApp(ability.PreparedStatements, ability.Reason{
-			Cause:  fmt.Sprintf("the pool's query mode is %q", s.QueryMode),
-			Remedy: "leave default_query_exec_mode at pgx's default, and skip postgres.AdaptToPooler",
-		})
+func (s Setup) connections() (all []ability.Off) {
+	unprepared := ability.Reason{
+		Cause:  fmt.Sprintf("the pool's query mode is %q", s.QueryMode),
+		Remedy: "leave default_query_exec_mode at pgx's default, and skip postgres.DetectPooler and AdaptToPooler",
 	}
-	return nil
+	if s.Pooler {
+		all = ofApp(ability.Notifications, behindPooler)
+		unprepared = ability.Reason{
+			Cause: fmt.Sprintf("the connections go through a pooler, with the query mode %q", s.QueryMode),
+			Remedy: pgsql.PoolerPreparesRemedy + ", leave default_query_exec_mode at pgx's default, " +
+				"and call postgres.DetectPooler, not AdaptToPooler, before creating the pool",
+		}
+	}
+	if s.QueryMode != pgx.QueryExecModeCacheStatement {
+		all = append(all, ofApp(ability.PreparedStatements, unprepared)...)
+	}
+	return all
 }

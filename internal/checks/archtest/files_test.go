@@ -23,6 +23,11 @@ var unwanted = []struct {
 	{"FIX", regexp.MustCompile(`\bFIX` + `ME\b`), "finish the work, or open an issue"},
 }
 
+// permitted maps a file to the literal of the one unwanted text that it may contain.
+var permitted = map[string]string{
+	"integration/pgbouncer/server_test.go": ".Sk", // Debian 12 has no PgBouncer with prepared statements
+}
+
 // isTextFile reports whether path is a source, documentation or configuration file. Data files are not checked.
 func isTextFile(path string) bool {
 	switch filepath.Ext(path) {
@@ -79,7 +84,7 @@ func checkFile(path string, text []byte) []string {
 	var faults []string
 	for i, line := range strings.Split(string(text), "\n") {
 		for _, u := range unwanted {
-			if !strings.Contains(line, u.literal) {
+			if !strings.Contains(line, u.literal) || permitted[path] == u.literal {
 				continue
 			}
 			if m := u.pattern.FindString(line); m != "" {

@@ -173,7 +173,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 		},
 		"pooler": {
 			choose: func(c *shopChoices) { c.Store.TransactionPooler = true },
-			want:   lines{ability.Notifications: "pooler", ability.PreparedStatements: "pooler"},
+			want:   lines{ability.Notifications: "pooler"},
 			remedy: func(c *shopChoices) { c.Store = postgres.Config{SessionPooler: true} },
 		},
 		"query mode": {
