@@ -63,7 +63,7 @@ func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+	if _, err := postgres.DetectPooler(ctx, config); err != nil {
 		return nil, err
 	}
 	return pgxpool.NewWithConfig(ctx, config)

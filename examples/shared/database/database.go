@@ -19,7 +19,7 @@ func Connect(ctx context.Context, url string, configure func(*pgxpool.Config)) (
 	if configure != nil {
 		configure(config)
 	}
-	if _, err := postgres.AdaptToPooler(ctx, config); err != nil {
+	if _, err := postgres.DetectPooler(ctx, config); err != nil {
 		return nil, err
 	}
 	return pgxpool.NewWithConfig(ctx, config)
