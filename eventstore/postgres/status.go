@@ -208,7 +208,8 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 		return notReady("head held", blocker.String())
 	}
 	if h.Reason == "" && !s.cfg.TransactionPooler && !s.tail.Demands.Listening() {
-		h.State, h.Reason = "polling", "not listening for notifications (is App.Run or Store.Run running?): events of other processes are seen by polling"
+		h.State, h.Reason = "polling", "not listening for notifications (is App.Run or Store.Run running?): events of other processes are seen by polling, "+
+			"and views and checkpoints cost more"
 	}
 	return h
 }

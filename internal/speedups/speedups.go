@@ -107,7 +107,8 @@ func functionName(m bus.Middleware) string {
 }
 
 var behindPooler = ability.Reason{
-	Cause: "the connections go through a pooler that is taken to be in transaction mode",
+	Cause: "the connections go through a pooler that is taken to be in transaction mode; " +
+		"views and checkpoints then commit more often, which costs the database more",
 	Remedy: "unset Config.Store.TransactionPooler and connect directly or, if the pooler is in session mode, " +
 		"set Config.Store.SessionPooler and skip postgres.DetectPooler and AdaptToPooler",
 }
