@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -162,6 +165,9 @@ func (s *Store) startHead(ctx context.Context) error {
 			s.recordHead(got, 0)
 			break
 		}
+		if distance >= drawn { // the search has covered the whole log
+			break
+		}
 	}
 	return nil
 }
@@ -197,6 +203,10 @@ func (s *Store) Blocker(ctx context.Context) (Blocker, bool, error) {
 	var age float64
 	var above int64
 	err := s.sources.Try(ctx, s.pool, func() error {
+		var held bool
+		if err := s.pool.QueryRow(ctx, pgsql.Expand(eventlog.AnyBlockerSQL, s.cfg.Schema)).Scan(&held); err != nil || !held {
+			return cmp.Or(err, pgx.ErrNoRows)
+		}
 		row := s.pool.QueryRow(ctx, s.sources.Adapt(s.sql.blocker), s.head.highest.Load())
 		return row.Scan(&b.PID, &b.Application, &b.State, &age, &above, &b.Prepared)
 	})

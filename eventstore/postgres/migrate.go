@@ -71,7 +71,11 @@ func (c MigrateConfig) settings() migrator.Settings {
 
 func migrations() []migrator.Migration { return migrator.Parse(migrationFiles) }
 
-func latestVersion() int { return len(migrations()) }
+// latestVersion reads no file, because every status asks for it. [migrator.Parse] checks that the numbers have no gap.
+func latestVersion() int {
+	files, _ := migrationFiles.ReadDir("migrations") // the directory is embedded
+	return len(files)
+}
 
 // MigrationsHash identifies the set of migrations, so that a template database can be named after it.
 func MigrationsHash() string { return migrator.Hash(migrations()) }

@@ -63,6 +63,9 @@ WITH holder AS MATERIALIZED (
      AND own.locktype = 'transactionid' AND own.mode = 'ExclusiveLock' AND own.transactionid = $1::text::xid8::xid)
 SELECT coalesce(bool_or(pg_terminate_backend(pid)), false) FROM holder`
 
+	// AnyBlockerSQL reports whether [BlockerSQL] has a row. It does not read the server's sessions, and is planned once.
+	AnyBlockerSQL = `SELECT EXISTS (SELECT FROM pg_locks l WHERE ` + registeredLocks + `)`
+
 	// BlockerSQL finds the open append with the lowest position. $1 is H.
 	BlockerSQL = `
 SELECT coalesce(l.pid, 0), coalesce(a.application_name, ''), 
