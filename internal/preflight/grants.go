@@ -18,6 +18,9 @@ const grantPoll = 10 * time.Second
 
 // openTableFindings reports the open grants on the tables of the store and of the projections.
 func openTableFindings(ctx context.Context, in input) ([]Finding, error) {
+	if possible, err := privileges.MayHaveOpenGrants(ctx, in.Pool); err != nil || !possible {
+		return nil, err
+	}
 	var names []string
 	for _, t := range schema.Tables() {
 		names = append(names, t.Name)

@@ -16,7 +16,7 @@ import (
 
 // checkAllStored refuses code that would lose or misread stored data, however long the scan takes.
 func checkAllStored(ctx context.Context, in input, out *outcome) (err error) {
-	out.record, err = checkStored(ctx, in, shapeCheck{})
+	out.record, err = checkStored(ctx, in, shapeCheck{migrated: in.migrated})
 	out.incompatible = errors.Is(err, shape.ErrIncompatible)
 	return err
 }
@@ -53,6 +53,9 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 // starts from now would miss the events appended before its installation.
 func checkInstalled(ctx context.Context, in input, _ *outcome) error {
 	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx)}
+	if len(in.Program.Sagas) == 0 {
+		return ListMistakes(errs...)
+	}
 	status, err := in.Store.Status(ctx)
 	if err != nil {
 		return err

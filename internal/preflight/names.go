@@ -19,6 +19,20 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
+// comparedNames is a comparison of the release's names with the stored ones. The checks of one start share it.
+type comparedNames struct {
+	checker names.Checker
+	renames []Finding
+}
+
+// nameChecker returns the checker that this occasion has already used, or a new one.
+func (in input) nameChecker(ctx context.Context) (names.Checker, error) {
+	if in.names != nil {
+		return in.names.checker, nil
+	}
+	return in.NameChecker(ctx, in.Pool)
+}
+
 // checkStored compares the code's names and types with the stored ones. The returned function records them.
 func checkStored(ctx context.Context, in input, check shapeCheck) (record func() error, err error) {
 	recordShapes, shapesErr := in.Shapes().check(ctx, in.Pool, check)
@@ -29,7 +43,10 @@ func checkStored(ctx context.Context, in input, check shapeCheck) (record func()
 	if err != nil {
 		return nil, err
 	}
-	recordNames, namesErr := checker.Check(ctx)
+	renames, recordNames, namesErr := checker.CheckWithRenames(ctx)
+	if in.names != nil {
+		*in.names = comparedNames{checker: checker, renames: renames}
+	}
 	return func() error {
 		// Record the names first. A name with recorded shapes looks established, which would hide its rename from a
 		// process that starts at the same time.
@@ -87,12 +104,14 @@ func (rel Release) sagaOutlines() map[string]flow.Outline {
 // renameFindings reports suspected renames that checkStored does not refuse, renames that were accepted, and the pauses
 // that a rename leaves behind.
 func renameFindings(ctx context.Context, in input) ([]Finding, error) {
-	checker, err := in.NameChecker(ctx, in.Pool)
+	checker, err := in.nameChecker(ctx)
 	if err != nil {
 		return nil, err
 	}
-	found, err := checker.Renames(ctx)
-	if err != nil {
+	var found []Finding
+	if in.names != nil {
+		found = in.names.renames
+	} else if found, err = checker.Renames(ctx); err != nil {
 		return nil, err
 	}
 	found, err = outsideDevelopment(ctx, in.Pool, found, func(f Finding) bool { return f.Guess })

@@ -72,6 +72,7 @@ type Checker struct {
 	log           findingLog
 	viewAudits    viewcheck.Audits
 	present       presentReads
+	migratedNames atomic.Pointer[comparedNames]
 	replayChecker atomic.Pointer[replaycheck.Checker]
 }
 
@@ -89,6 +90,8 @@ type input struct {
 	Target
 
 	isGone     func(names.Name) bool // onEdit: the edit has removed the name
+	migrated   bool                  // onMigrate: the schema is up to date
+	names      *comparedNames        // onMigrate and onStart: filled by the check of stored data, which must pass before the others run
 	hasTenants bool                  // onRehearsal: the store has tenants
 	workers    *service.Pool         // onAudit: the pool of which Target.Pool is a part
 

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/saga"
-	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // sagaFindings reports the sagas that this App will not advance. They are not errors, because a rolled-back release
@@ -21,8 +20,8 @@ func sagaFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	if !in.RunsSagas && len(in.Program.Sagas) == 0 {
 		return nil, nil
 	}
-	installed, err := admin.ListInstalled(ctx, in.Pool, admin.InSchema(in.Schema))
-	for _, s := range installed {
+	checker, err := in.nameChecker(ctx)
+	for _, s := range checker.Sagas {
 		switch registered := slices.ContainsFunc(in.Program.Sagas, func(d saga.Definition) bool { return d.Name() == s.Name }); {
 		case registered && s.Retired:
 			found = append(found, Finding{

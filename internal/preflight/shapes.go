@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/wiring"
 	"github.com/daybook-go/daybook/projection"
@@ -97,6 +98,7 @@ func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
 type shapeCheck struct {
 	budget      shapecheck.Budget
 	development bool
+	migrated    bool // the schema is known to be up to date
 }
 
 // check compares the shapes with the stored data. It writes nothing but the progress of a long scan. The returned
@@ -107,6 +109,9 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, options shapeChec
 		return nil, err
 	}
 	safeHead := sync.OnceValues(func() (int64, error) {
+		if options.migrated && isEmptyPrimary(ctx, pool, s.Schema) {
+			return 0, nil
+		}
 		// Migrate has no open store, so open a temporary one. These settings work with and without a pooler.
 		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.Schema, Logger: s.Logger, TransactionPooler: true})
 		if errors.Is(err, eventstore.ErrHistory) { // a restored database may be migrated before an operator sets its epoch
@@ -130,6 +135,17 @@ func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, options shapeChec
 		return nil, err
 	}
 	return record, errors.Join(tagsErr, err)
+}
+
+// isEmptyPrimary reports whether the server is a primary, and the log has no event. After an error it returns false, and
+// opening the store reports the cause.
+func isEmptyPrimary(ctx context.Context, pool *pgxpool.Pool, schema string) bool {
+	var primary bool
+	if pool.QueryRow(ctx, "SELECT NOT pg_is_in_recovery()").Scan(&primary) != nil || !primary {
+		return false
+	}
+	_, count, err := eventlog.Reader{DB: pgsql.Maintenance(pool), Schema: schema}.Step(ctx, 0, eventlog.Unbounded, 1)
+	return err == nil && count == 0
 }
 
 // Records returns access to the rows of the table of shapes.

@@ -34,10 +34,13 @@ func (c *Checker) Fit(ctx context.Context, pool *pgxpool.Pool, isGone func(names
 // shapes.
 func (c *Checker) Migrate(ctx context.Context, pool *pgxpool.Pool) (record func() error, _ error) {
 	in := c.input(Target{Pool: pool})
+	in.migrated = true
+	in.names = new(comparedNames)
 	out, refusals := c.allRefusals(ctx, in, onMigrate)
 	if err := ListMistakes(refusals...); err != nil {
 		return nil, err
 	}
+	c.migratedNames.Store(in.names)
 	return out.record, c.checkFindings(ctx, in, onMigrate)
 }
 
@@ -50,6 +53,7 @@ func (c *Checker) BeforeStart(ctx context.Context, pool *pgxpool.Pool) error {
 // Start checks that the store has what the release needs, and records its names and shapes.
 func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 	in := c.input(Target{Pool: pool, Store: store})
+	in.names = new(comparedNames)
 	out, err := c.firstRefusal(ctx, in, onStart)
 	if err != nil {
 		return err
@@ -58,6 +62,14 @@ func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *postgres
 		return err
 	}
 	return ListMistakes(out.record())
+}
+
+// StartAfterMigrate is [Checker.Start] for a store that nobody has changed since this release's Migrate succeeded. Migrate
+// has then checked the stored data, and installed and recorded the release, so only the findings can differ.
+func (c *Checker) StartAfterMigrate(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+	in := c.input(Target{Pool: pool, Store: store})
+	in.names = c.migratedNames.Load()
+	return c.checkFindings(ctx, in, onStart)
 }
 
 // Rerun repeats the checks whose result may have changed since [Checker.Start].

@@ -54,9 +54,17 @@ const (
 
 // ListExposures returns the exposures among the tables and SQL views of the named projections.
 func ListExposures(ctx context.Context, db pgsql.DB, store string, names []string) ([]Exposure, error) {
+	var possible bool
+	if err := db.QueryRow(ctx, pgsql.Expand(mayBeExposedSQL, store)).Scan(&possible); err != nil || !possible {
+		return nil, err
+	}
 	rows, _ := db.Query(ctx, pgsql.Expand(exposuresSQL, store), pgsql.NotNull(names))
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Exposure])
 }
+
+// mayBeExposedSQL is true whenever exposuresSQL has a row, and is much cheaper to plan.
+const mayBeExposedSQL = `
+SELECT EXISTS (SELECT FROM pg_class WHERE relrowsecurity) OR EXISTS (SELECT FROM {schema}.projection_versions WHERE role = 'retired')`
 
 const exposuresSQL = `
 WITH views AS (SELECT * FROM {schema}.sql_views() s WHERE s.consumer = ANY ($1::text[])),

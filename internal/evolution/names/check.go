@@ -31,21 +31,28 @@ type Checker struct {
 // Check returns an error for each new name that clearly replaces a stored name. It writes nothing. The returned
 // function saves the registered names; call it once the application is certain to start.
 func (c Checker) Check(ctx context.Context) (record func() error, err error) {
+	_, record, err = c.CheckWithRenames(ctx)
+	return record, err
+}
+
+// CheckWithRenames is [Checker.Check], and also returns the findings of [Checker.Renames].
+func (c Checker) CheckWithRenames(ctx context.Context) (found []finding.Finding, record func() error, err error) {
 	state, row, err := c.compare(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	renames, err := c.renames(ctx, state)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var refusals []error
 	for _, r := range renames {
+		found = append(found, r.Finding)
 		if r.certain && !r.Accepted {
 			refusals = append(refusals, refusal{r.Finding, r.call})
 		}
 	}
-	return func() error {
+	return found, func() error {
 		if saved, err := c.save(ctx, state, row); saved || err != nil {
 			return err
 		}

@@ -54,6 +54,22 @@ func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, 
 	}, limit, name)
 }
 
+// mayHaveCommands returns false if every table that can hold a command is empty, as in a new store.
+func mayHaveCommands(ctx context.Context, db pgsql.DB, schema string) (possible bool, _ error) {
+	missing, err := pgsql.MissingTable(ctx, db, schema, "queued_commands")
+	if err == nil && missing == "" {
+		err = db.QueryRow(ctx, pgsql.Expand(anyRowSQL, schema)).Scan(&possible)
+	}
+	if err != nil {
+		return false, fmt.Errorf("look for stored commands: %w", err)
+	}
+	return possible || missing != "", nil
+}
+
+const anyRowSQL = `
+SELECT EXISTS (SELECT FROM {schema}.outbox) OR EXISTS (SELECT FROM {schema}.queued_commands)
+    OR EXISTS (SELECT FROM {schema}.saga_commands) OR EXISTS (SELECT FROM {schema}.sagas)`
+
 func payloadOf(contentType string, data []byte) Payload {
 	base, version := stored.ParseContentType(contentType)
 	return Payload{base, version, data}
@@ -115,6 +131,9 @@ const sampleSize = 500
 // LiveCommandTypes returns the types of the stored commands that may still run. For delayed commands, it reads only the
 // oldest and the newest.
 func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
+	if possible, err := mayHaveCommands(ctx, db, schema); err != nil || !possible {
+		return nil, err
+	}
 	queued, err := queuedFrom(ctx, db, schema)
 	if err != nil {
 		return nil, err

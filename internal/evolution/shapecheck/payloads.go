@@ -88,6 +88,11 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 	if all {
 		limit = math.MaxInt32
 	}
+	if all && s.Kind == shape.Command && len(names) > 0 { // each type takes three statements
+		if possible, err := mayHaveCommands(ctx, c.DB, c.Schema); err != nil || !possible {
+			return err
+		}
+	}
 	for _, name := range names {
 		each := func(p Payload) error {
 			add(shape.Entry{Name: name, Version: p.Version, ContentType: p.ContentType}, p.Data, 0)

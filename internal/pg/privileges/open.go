@@ -31,6 +31,18 @@ type openGrant struct {
 	Defaults              []string // the clauses that name the default privileges for Role
 }
 
+// MayHaveOpenGrants returns false if [FindOpenGrants] would report no existing relation of the database. The caller then
+// need not list its relations.
+func MayHaveOpenGrants(ctx context.Context, db pgsql.DB) (possible bool, _ error) {
+	const sql = `
+SELECT EXISTS (SELECT FROM pg_default_acl)
+    OR EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) a WHERE c.relacl IS NOT NULL AND a.privilege_type = 'TRUNCATE' AND a.grantee <> c.relowner)`
+	if err := db.QueryRow(ctx, sql).Scan(&possible); err != nil {
+		return false, fmt.Errorf("look for open grants: %w", err)
+	}
+	return possible, nil
+}
+
 // FindOpenGrants returns a finding for each subject with an open relation. It reads only the catalog.
 func FindOpenGrants(ctx context.Context, db pgsql.DB, relations []Relation) (found []finding.Finding, _ error) {
 	var subjects []string
