@@ -1,6 +1,7 @@
 package archtest
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"path"
@@ -19,6 +20,7 @@ type tableRule struct {
 	// Exceptions to ownership. Give the reason for each.
 	calls   string // SQL functions that write another package's table
 	inserts string // tables of other packages into which this package inserts
+	writes  string // tables of other packages that this package updates or deletes from
 }
 
 var tableRules = map[string]tableRule{
@@ -40,6 +42,10 @@ var tableRules = map[string]tableRule{
 	"internal/ops/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
+	},
+	"internal/testkit/pgtest": {
+		writes: "store",                   // a copy of a template needs only this step of SetEpoch
+		calls:  "hold_tenants keep_epoch", // its triggers
 	},
 	"internal/ops/mover": {
 		reads: "erasures outcomes store streams",
@@ -66,7 +72,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/banktest":     {reads: "events"},
 	"internal/testkit/livetest":     {reads: "members segments"},
 	"internal/worker/timers":        {reads: "tenants"},
-	"internal/evolution/shapecheck": {reads: "letters operations queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
+	"internal/evolution/shapecheck": {reads: "letters operations outbox queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/ops/rehearsal":        {reads: "stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
@@ -121,6 +127,9 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 		for table := range strings.FieldsSeq(r.inserts) {
 			used[permit{pkg, "INSERT INTO " + table}] = false
 		}
+		for table := range strings.FieldsSeq(r.writes) {
+			used[permit{pkg, "a write of " + table}] = false
+		}
 	}
 	for _, table := range store.tables {
 		if owners[table] == "" {
@@ -144,7 +153,7 @@ func checkTables(texts map[string][]string, owners map[string]string, rules map[
 			if a.insert {
 				required.name = "INSERT INTO " + a.table
 			} else if a.write {
-				required.name = a.via
+				required.name = cmp.Or(a.via, "a write of "+a.table)
 			}
 			switch _, permitted := used[required]; {
 			case owners[a.table] == pkg:

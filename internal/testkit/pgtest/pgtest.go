@@ -101,8 +101,7 @@ func (s *server) open(t testing.TB, sources []pgserver.Source, migrated bool, op
 		err = db.shortenCaches(ctx) // the pool has no connection yet
 	}
 	if err == nil && migrated {
-		// The copy has the template's epoch, and a store refuses to open a copied database until it has a new one.
-		_, err = postgres.SetEpoch(ctx, pool, cfg.migrate.Schema, postgres.EpochNew)
+		err = renewEpoch(ctx, pool, cfg.migrate.Schema)
 	}
 	t.Cleanup(func() {
 		if pool != nil && !closeWithin(pool, releaseTimeout) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -23,9 +24,11 @@ const abandonedAfter = 24 * time.Hour
 // readyTemplates holds the names of the templates that this process knows to exist.
 var readyTemplates sync.Map
 
+var migrationsHash = sync.OnceValue(postgres.MigrationsHash)
+
 // templateName derives a template's name from a hash of the migrations and their configuration.
 func templateName(cfg postgres.MigrateConfig) string {
-	h := sha256.Sum256(fmt.Appendf(nil, "%s %#v", postgres.MigrationsHash(), cfg))
+	h := sha256.Sum256(fmt.Appendf(nil, "%s %#v compact", migrationsHash(), cfg))
 	return fmt.Sprintf("daybook_template_%x", h[:8])
 }
 
@@ -90,7 +93,25 @@ func migrate(ctx context.Context, db database, cfg postgres.MigrateConfig) error
 		return err
 	}
 	defer pool.Close()
-	return postgres.Migrate(ctx, pool, cfg)
+	if err := postgres.Migrate(ctx, pool, cfg); err != nil {
+		return err
+	}
+	// Every copy would otherwise get, and read past, the rows of all that later migrations have replaced.
+	if _, err := pool.Exec(ctx, "VACUUM (FULL, FREEZE) pg_proc, pg_class, pg_attribute, pg_type, pg_depend, pg_index"); err != nil {
+		return fmt.Errorf("compact the catalog: %w", err)
+	}
+	// The next session writes the server's cache file of the catalog again, and the copies inherit it.
+	pool.Reset()
+	return pool.Ping(ctx)
+}
+
+// renewEpoch gives a copy of a template its own epoch, without which a store refuses to open it. The other steps of
+// [postgres.SetEpoch] concern stored rows, of which a template has none.
+func renewEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	const sql = `UPDATE {schema}.store SET epoch = gen_random_uuid(), database_oid = d.oid, system_identifier = c.system_identifier
+  FROM pg_control_system() c, pg_database d WHERE d.datname = current_database()`
+	_, err := pgsql.Maintenance(pool).Exec(ctx, pgsql.Expand(sql, schema))
+	return err
 }
 
 // execWhenFree retries a statement while the database is in use. Backends exit shortly after their connections are
