@@ -92,6 +92,7 @@ var groups = []group{
 	{"release/rebuild", releaseFigures(ledger.Builds.Rebuild)},
 	{"latest/commands", latestFigures(ledger.Builds.KeptRates)},
 	{"latest/rebuild", latestFigures(ledger.Builds.KeptRebuild)},
+	{"latest/kit", singleFigure(kitFigure)},
 	{"latest/http", ledgerFigures("latest", shippedLedger)},
 	{"latest/service", costFigures("latest", cost.KeptRate)},
 	{"cost/50", costFigures("cost", cost.Fifty.Compare)},
