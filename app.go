@@ -63,6 +63,7 @@ type App struct {
 	checkWiring func() error
 	opening     chan struct{} // held while opening; a channel, so that a context can cancel the wait
 	opened      atomic.Pointer[runtime]
+	prepared    atomic.Pointer[startConns]
 	replaying   atomic.Bool // Migrate is running the handlers of projections on a development database
 
 	inboxGuard *inboxguard.Guard // nil unless the App is a shard
@@ -133,7 +134,7 @@ func (a *App) Describe() appview.App {
 	return appview.App{
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
 		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
-		Aggregate: a.findAggregate, Settle: a.settle, CheckReplays: a.checkReplays,
+		Aggregate: a.findAggregate, Prepare: a.prepare, Settle: a.settle, CheckReplays: a.checkReplays,
 		Shapes: func() ([]shape.Scope, error) { return scopesOf(a.checks.Release().Shapes(), a.wiring.Mistakes) },
 	}
 }

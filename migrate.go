@@ -32,21 +32,23 @@ import (
 // projections for each new build without a new version, enforces new unique keys, starts new sagas from now, and retires
 // what the program no longer registers. If stored events or unfinished sagas no longer fit the code, it changes nothing,
 // and its error matches [ErrIncompatibleChange]. It never deletes events.
-func (a *App) Migrate(ctx context.Context) error { return preflight.ExplainDenied(a.migrate(ctx)) }
-
-func (a *App) migrate(ctx context.Context) error {
+func (a *App) Migrate(ctx context.Context) error {
 	pool, _, err := a.connect(ctx)
 	if err != nil {
-		return err
+		return preflight.ExplainDenied(err)
 	}
 	defer pool.Close()
+	return preflight.ExplainDenied(a.migrate(ctx, pool))
+}
+
+func (a *App) migrate(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema, Logger: a.cfg.Logger}); err != nil {
 		return err
 	}
 	stopWatch := pgsql.WatchDDL(ctx, pool, func(blocker string) {
 		a.cfg.Logger.Warn("daybook: Migrate is waiting for a lock; traffic continues", "blocker", blocker)
 	})
-	err = a.install(ctx, pool)
+	err := a.install(ctx, pool)
 	blocker := stopWatch()
 	if err != nil && ctx.Err() != nil && blocker != "" {
 		return fmt.Errorf("%w: %s: let that transaction finish, or end it, and migrate again", err, blocker)

@@ -54,13 +54,17 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 	if err := a.checkWiring(); err != nil {
 		return nil, false, err
 	}
-	cfg := a.pool.Config()
+	return a.connectWith(ctx, a.pool.Config(), false)
+}
+
+// connectWith returns the pool of [App.connect] for cfg. It looks for a pooler unless cfg is known to be direct.
+func (a *App) connectWith(ctx context.Context, cfg *pgxpool.Config, direct bool) (pool *pgxpool.Pool, pooler bool, err error) {
 	pgsql.CloseIdle(cfg, idleConnTime)
 	a.latency.Watch(cfg)
 	a.watchdog.Limit(a.cfg.Lease)
 	a.watchdog.Watch(cfg)
 	a.limit.Watch(cfg)
-	if pooler = a.cfg.Store.TransactionPooler; !pooler && !a.cfg.Store.SessionPooler {
+	if pooler = a.cfg.Store.TransactionPooler; !pooler && !direct && !a.cfg.Store.SessionPooler {
 		if pooler, err = postgres.AdaptToPooler(ctx, cfg); err != nil {
 			return nil, false, err
 		}
@@ -113,16 +117,19 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 
 // assemble connects, runs the start-up checks and creates the components in r. The caller closes r after an error.
 func (a *App) assemble(ctx context.Context, r *runtime) error {
-	pool, pooler, err := a.connect(ctx)
+	conns, err := a.connectForStart(ctx)
 	if err != nil {
 		return err
 	}
+	pool, pooler := conns.temporary, conns.pooler
 	defer pool.Close()
+	r.pool = conns.workers
+	checking := conns.forChecks()
 	if !pooler { // a pooler's clients share the server's connections
-		a.limit.Read(ctx, pool)
+		a.limit.Read(ctx, checking)
 	}
 	var server diagnostic.Sources
-	if server.Probe(ctx, pool) == nil && server.Summary() != "" { // the store reports a failing database
+	if server.Probe(ctx, checking) == nil && server.Summary() != "" { // the store reports a failing database
 		a.cfg.Logger.Warn("some diagnostics are off", "cause", server.Summary(), "remedy", diagnostic.Remedy)
 	}
 	cfg := a.cfg.Store
@@ -140,7 +147,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	// Repositories on the result of Open report to the App too.
 	r.store.Abilities().Speedups = a.abilities.Speedups
 	r.store.Abilities().SnapshotStores = a.abilities.SnapshotStores
-	if err := a.checks.BeforeStart(ctx, pool); err != nil {
+	if err := a.checks.BeforeStart(ctx, checking); err != nil {
 		return err
 	}
 	if r.keys, err = a.wiring.OpenKeys(ctx, pool, a.cfg.Privacy); err != nil {
@@ -148,10 +155,10 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	}
 	r.provisional = a.replaying.Load()
 	if !r.provisional {
-		if err := a.checks.Start(ctx, pool, r.store); err != nil {
+		if err := conns.check(ctx, checking, r.store); err != nil {
 			return err
 		}
-		r.stopReplays = a.checks.WatchReplays(ctx, pool, a.pool)
+		r.stopReplays = a.checks.WatchReplays(ctx, checking, a.pool)
 		a.reportSpeedups(r.store, cfg, pool.Config())
 	}
 	if r.gauges, err = a.openGaugePool(pool.Config()); err != nil {
@@ -164,8 +171,10 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err != nil || !a.cfg.hasWorkers() {
 		return err
 	}
-	if r.pool, err = service.Open(a.pool, pool.Config(), int(a.cfg.workerConns())); err != nil {
-		return err
+	if r.pool == nil {
+		if r.pool, err = a.openWorkerPool(pool.Config()); err != nil {
+			return err
+		}
 	}
 	r.pool.Hooks, r.pool.Roles = a.hooks, a.roleNames()
 	r.pool.Watchdog = &a.watchdog
@@ -209,6 +218,9 @@ func (a *App) release() {
 	a.setPhase(stopped)
 	a.identity.Unregister()
 	<-a.opening
+	if unused := a.prepared.Swap(nil); unused != nil {
+		unused.close()
+	}
 	opened := a.opened.Load()
 	if opened == nil {
 		return

@@ -42,8 +42,9 @@ type App struct {
 	// Pool is a pool on the test's database, for reading views.
 	Pool *pgxpool.Pool
 
-	clock *clock          // set by StartAt
-	cfg   *daybook.Config // a pointer keeps App comparable
+	clock   *clock          // set by StartAt
+	cfg     *daybook.Config // a pointer keeps App comparable
+	started time.Time
 }
 
 // Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
@@ -84,7 +85,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Cleanup(app.Close)
 	finishReplays := checkReplays(t, app, cfg.Accept)
 	register(app)
-	if err := app.Migrate(t.Context()); err != nil {
+	if err := app.Describe().Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	started, result := make(chan struct{}), make(chan error, 1)
@@ -107,7 +108,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 		}
 		finishReplays()
 	})
-	running := &App{App: app, Pool: pool, cfg: &cfg}
+	running := &App{App: app, Pool: pool, cfg: &cfg, started: time.Now()}
 	if ownLogger {
 		running.logDrops(t)
 	}
@@ -120,6 +121,7 @@ func (a *App) Settle(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), settleTimeout)
 	defer cancel()
+	a.awaitWorkers(ctx)
 	if err := a.WaitIdle(ctx); err != nil {
 		t.Fatal(err)
 	}

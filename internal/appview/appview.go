@@ -28,6 +28,9 @@ type App struct {
 	Aggregate func(category string) (Aggregate, bool)
 	// Shapes returns the stored types that the App registers, and any registration mistakes. It does not connect.
 	Shapes func() ([]shape.Scope, error)
+	// Prepare is App.Migrate for a database that nobody else uses, and whose default schema is up to date. It leaves its
+	// connection open for the start, so the App must be run or closed. Call it once.
+	Prepare func(context.Context) error
 	// Settle waits until all work that is due by the App's stopped clock is done, and returns the work that is due next.
 	Settle func(context.Context) (Due, error)
 	// CheckReplays makes the App report its decisions to a checker. The returned function replays the latest events

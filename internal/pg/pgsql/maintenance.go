@@ -121,6 +121,15 @@ func RaiseTimeouts(cfg *pgxpool.Config) {
 	})
 }
 
+// IsDirect reports whether a connection of pool is known to lead through no pooler. It returns false after an error.
+func IsDirect(ctx context.Context, pool *pgxpool.Pool) (direct bool) {
+	_ = pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) (err error) {
+		direct, err = evaluateIfDirect(ctx, conn.Conn(), "true")
+		return err
+	})
+	return direct
+}
+
 // setIfDirect calls [evaluateIfDirect] on each new connection.
 func setIfDirect(cfg *pgxpool.Config, expressions string) {
 	AfterConnect(cfg, func(ctx context.Context, conn *pgx.Conn) error {

@@ -124,6 +124,15 @@ func AnyLeased(ctx context.Context, db pgsql.DB, store string) (leased bool, err
 	return leased, err
 }
 
+// AnyNeverLeased reports whether a segment of a running consumer still has the fencing token 0, as before its first lease.
+func AnyNeverLeased(ctx context.Context, db pgsql.DB, store string) (found bool, err error) {
+	const sql = `
+SELECT EXISTS (SELECT FROM {schema}.segments s JOIN {schema}.consumers c USING (consumer, version)
+                WHERE s.epoch = 0 AND c.state = 'running' AND c.kind <> '` + string(Inline) + `')`
+	err = db.QueryRow(ctx, pgsql.Expand(sql, store)).Scan(&found)
+	return found, err
+}
+
 // ReleaseOutdated releases the lease and sets its owner name to [NeedsNewerCode]. It backdates the release by waited,
 // so that the worker's repeated attempts do not reset the time for which the segment has had no worker.
 func (l Lease) ReleaseOutdated(ctx context.Context, db pgsql.DB, waited time.Duration) error {

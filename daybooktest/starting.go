@@ -1,0 +1,26 @@
+package daybooktest
+
+import (
+	"context"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+const (
+	// startingTime is how long after the start a consumer without a worker is expected to get one.
+	startingTime = 500 * time.Millisecond
+	startingPoll = 10 * time.Millisecond
+)
+
+// awaitWorkers gives the workers of a new App time to take their leases. It only saves processor time: each poll of
+// WaitIdle costs many times as much, and WaitIdle reports any failure.
+func (a *App) awaitWorkers(ctx context.Context) {
+	for time.Since(a.started) < startingTime && a.Pool.Stat().IdleConns() > 0 {
+		waiting, _ := registry.AnyNeverLeased(ctx, a.Pool, a.Describe().Schema)
+		if !waiting || !backoff.Sleep(ctx, startingPoll) {
+			return
+		}
+	}
+}
