@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -67,6 +68,8 @@ var choices = []choice{
 	{name: "earlier answers are ignored", overrides: "earlier answers count", apply: func(p *program) { p.earlier = saga.IgnoreEarlier }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
 	{name: "many partitions", apply: func(p *program) { p.addedPartitions = 24 }},
+	{name: "short view interval", apply: func(p *program) { p.Store.ViewInterval = 20 * time.Millisecond }},
+	{name: "long view interval", overrides: "short view interval", apply: func(p *program) { p.Store.ViewInterval = time.Second }},
 }
 
 func passOn(next bus.Handler) bus.Handler {

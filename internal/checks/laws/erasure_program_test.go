@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/projection"
@@ -90,6 +91,7 @@ type erasureProgram struct {
 	Views                     []erasureView
 	Handlers                  []erasureHandlers
 	Version                   int // of the views
+	ViewInterval              time.Duration
 	Keyset                    string
 
 	extend func(erasureApp) // registers what only one test needs; a child process lacks it
@@ -105,6 +107,7 @@ func erasureDrawProgram(t *rapid.T) erasureProgram {
 		Handlers: rapid.SliceOfN(rapid.Make[erasureHandlers](), 0, 2).Draw(t, "handlers"),
 		Version:  1,
 	}
+	p.ViewInterval = drawViewInterval(t)
 	p.Confine = p.Tenants && flag("confine")
 	// A worker's rebuild of handlers would wait for the owner.
 	p.EventTable = p.EventTable && p.Role != erasureAsWorker
@@ -184,6 +187,7 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	app := erasureApp{App: daybook.New(pool, daybook.Config{
 		Tenants: p.Tenants, ConfineReads: p.Confine, MaxConns: 8, Lease: 3 * time.Second, Logger: slog.New(slog.DiscardHandler),
 		Privacy: privacy.Config{KMS: privacy.LocalKeyset(p.Keyset)}, Projections: projection.Config{Attempts: 1},
+		Store: postgres.Config{ViewInterval: p.ViewInterval},
 	})}
 	var options []aggregate.Option
 	if p.Snapshots {

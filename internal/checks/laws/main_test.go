@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
@@ -58,6 +59,23 @@ func check(t *testing.T, programs int, property func(*rapid.T)) {
 		setDefault(t, "rapid.seed", "1")
 	}
 	rapid.Check(t, property)
+}
+
+// viewIntervals returns the values of Store.ViewInterval. The gate keeps the default, because a test that polls by SQL waits
+// out each interval, and law 2 needs further Apps for each value.
+func viewIntervals() []time.Duration {
+	if testing.Short() {
+		return []time.Duration{0}
+	}
+	return []time.Duration{0, time.Second, 20 * time.Millisecond, time.Millisecond}
+}
+
+func drawViewInterval(t *rapid.T) time.Duration {
+	intervals := viewIntervals()
+	if len(intervals) == 1 { // a draw would change the rest of the gate's programs
+		return intervals[0]
+	}
+	return rapid.SampledFrom(intervals).Draw(t, "view interval")
 }
 
 // setDefault sets a flag, unless the command line has.

@@ -74,6 +74,7 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 	a := &sagaApp{program: p, pool: pool, afterEffect: afterEffect}
 	cfg := daybook.Config{Tenants: len(p.Tenants) > 1, Logger: slog.New(slog.DiscardHandler)}
 	cfg.Sagas = saga.Config{Clock: a.now, Poll: 50 * time.Millisecond, Lease: lease, LocalBudget: time.Second}
+	cfg.Store.ViewInterval = p.ViewInterval
 	cfg.Commands.Lease = lease
 	if p.Queued {
 		cfg.Sagas.LocalBudget = -1

@@ -3,6 +3,7 @@ package laws
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"pgregory.net/rapid"
 )
@@ -13,6 +14,8 @@ type sagaProgram struct {
 	Queued    bool     // local steps are off
 	Processes []sagaProcess
 	Flows     []sagaScript
+
+	ViewInterval time.Duration
 }
 
 type sagaProcess struct {
@@ -116,6 +119,7 @@ func sagaLeaves(steps []sagaStep) (leaves []sagaStep) {
 
 func sagaDrawProgram(t *rapid.T) sagaProgram {
 	p := sagaProgram{Tenants: []string{""}, Queued: sagaRarely(t, "queued")}
+	p.ViewInterval = drawViewInterval(t)
 	if sagaRarely(t, "tenants") {
 		p.Tenants = []string{"acme", "globex"}
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -113,8 +114,10 @@ func tokenNewApp(pool *pgxpool.Pool, cfg daybook.Config) *tokenApp {
 }
 
 // tokenOpenApp returns a migrated App with its routes. It runs no workers.
-func tokenOpenApp(t *testing.T, tenants bool) *tokenApp {
-	a := tokenNewApp(pgtest.New(t), daybook.Config{Tenants: tenants})
+func tokenOpenApp(t *testing.T, tenants bool, viewInterval time.Duration) *tokenApp {
+	cfg := daybook.Config{Tenants: tenants}
+	cfg.Store.ViewInterval = viewInterval
+	a := tokenNewApp(pgtest.New(t), cfg)
 	t.Cleanup(a.Close)
 	livetest.Check(t, a.Migrate(t.Context()))
 	if tenants {

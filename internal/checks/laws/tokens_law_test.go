@@ -28,7 +28,13 @@ var (
 
 // Law 2: a client that passes on its token reads all that its commands wrote or decided on.
 func TestTokenCoversCommands(t *testing.T) {
-	apps := map[bool]*tokenApp{false: tokenOpenApp(t, false), true: tokenOpenApp(t, true)}
+	for _, interval := range viewIntervals() {
+		t.Run(fmt.Sprint("view interval ", interval), func(t *testing.T) { tokenCheckCommands(t, interval) })
+	}
+}
+
+func tokenCheckCommands(t *testing.T, interval time.Duration) {
+	apps := map[bool]*tokenApp{false: tokenOpenApp(t, false, interval), true: tokenOpenApp(t, true, interval)}
 	for _, a := range apps {
 		livetest.Start(t, func(ctx context.Context) error { return a.Run(ctx) })
 	}
@@ -218,7 +224,7 @@ func tokenChild(ctx context.Context, w livetest.Worker) error {
 
 func TestTokenCoversCommandsWithKills(t *testing.T) {
 	testscale.Long(t)
-	a := tokenOpenApp(t, true)
+	a := tokenOpenApp(t, true, 0)
 	spawn := func() *livetest.Process { return livetest.Spawn(t, livetest.Child{DB: a.pool, Role: "tokens"}) }
 	child := spawn()
 	family := tokenFamily{[]string{tokenMerges, tokenNewest}, []string{"keyed", "decided"}, tokenDecisions, tokenStrays}

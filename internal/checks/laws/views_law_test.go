@@ -87,6 +87,7 @@ func viewsCheck(t *testing.T, programs int, kills bool) {
 func (p viewsProgram) app(pool *pgxpool.Pool, cfg daybook.Config) *daybook.App {
 	cfg.Tenants = p.Tenants
 	cfg.Projections.BatchSize = p.BatchSize
+	cfg.Store.ViewInterval = p.ViewInterval
 	cfg.MaxConns = apptest.FewConns
 	app := daybook.New(pool, cfg)
 	for _, v := range p.Views {

@@ -153,11 +153,14 @@ type viewsProgram struct {
 	Tenants   bool
 	BatchSize int
 	Views     []viewsSpec
+
+	ViewInterval time.Duration
 }
 
 // viewsDrawProgram deals all traits to the state views, and again to the others.
 func viewsDrawProgram(t *rapid.T) viewsProgram {
 	p := viewsProgram{Tenants: rapid.Bool().Draw(t, "tenants"), BatchSize: rapid.SampledFrom([]int{0, 1, 7, 40}).Draw(t, "batch size")}
+	p.ViewInterval = drawViewInterval(t)
 	traits := rapid.Permutation(slices.Sorted(maps.Keys(viewsTraits))).Draw(t, "traits")
 	var kept, lossy []string
 	for _, name := range traits {

@@ -71,6 +71,8 @@ type wholeProgram struct {
 	Subscribes  bool // its projections then have FromLog
 	FixedClock  bool
 	Timeout     time.Duration
+
+	ViewInterval time.Duration
 }
 
 func wholePrograms() *rapid.Generator[wholeProgram] {
@@ -88,6 +90,8 @@ func wholePrograms() *rapid.Generator[wholeProgram] {
 			Stop:        rapid.Bool().Draw(t, "stop"),
 			Subscribes:  rapid.IntRange(0, 3).Draw(t, "source") == 3,
 			FixedClock:  rapid.Bool().Draw(t, "fixed clock"),
+
+			ViewInterval: drawViewInterval(t),
 		}
 	})
 }
@@ -110,6 +114,7 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 		}
 		return eventstore.Transient
 	}}
+	cfg.Store.ViewInterval = p.ViewInterval
 	if p.Stop {
 		cfg.Projections.OnFailure = projection.Stop
 		cfg.Projections.Attempts = 3
