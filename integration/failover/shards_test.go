@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/trickletest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -28,6 +29,7 @@ import (
 const moverVariable = "DAYBOOK_INTEGRATION_MOVER"
 
 func TestMain(m *testing.M) {
+	trickletest.RunChild()
 	urls := os.Getenv(moverVariable)
 	if urls == "" {
 		os.Exit(m.Run())

@@ -38,6 +38,7 @@ func Run(t *testing.T, open Open, address string) {
 	} {
 		t.Run(name, func(t *testing.T) { test(t, open.Broker(t, address)) })
 	}
+	t.Run("low rate", func(t *testing.T) { lowRate(t, open, address) })
 	t.Run("errors hide the password", func(t *testing.T) { hidesPassword(t, open, address) })
 }
 

@@ -71,6 +71,7 @@ var tableRules = map[string]tableRule{
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/testkit/banktest":     {reads: "events"},
 	"internal/testkit/livetest":     {reads: "members segments"},
+	"internal/testkit/trickletest":  {reads: "events outbox sagas segments store"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations outbox queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget

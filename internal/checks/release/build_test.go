@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/trickletest"
 )
 
 const (
@@ -59,6 +60,7 @@ var builds = map[string]func() (string, error){
 }
 
 func TestMain(m *testing.M) {
+	trickletest.RunChild()
 	dir, err := os.MkdirTemp("", "daybook-releases-")
 	if err != nil {
 		panic(err)
@@ -73,7 +75,7 @@ func buildOnce(commit string, packages ...string) func() (string, error) {
 		module, flags := root, compilerFlags
 		if commit != workingTree {
 			flags = append(slices.Clip(flags), release.Unoptimized)
-			module = filepath.Join(buildDir, commit, "source")
+			module = filepath.Join(buildDir, commit, "source of "+path.Base(packages[0]))
 			if err := extractWithPrograms(commit, module); err != nil {
 				return "", err
 			}
@@ -97,8 +99,11 @@ func extractWithPrograms(commit, dir string) error {
 	if err := release.Extract(context.Background(), root, commit, dir); err != nil {
 		return err
 	}
-	target := filepath.Join(dir, "internal/checks/release")
-	return errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(".")))
+	replace := func(folder string) error {
+		target := filepath.Join(dir, folder)
+		return errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, folder))))
+	}
+	return errors.Join(replace("internal/checks/release"), replace("internal/testkit/trickletest"))
 }
 
 // program returns the executable of a package, built against the library at commit.
