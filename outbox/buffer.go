@@ -96,6 +96,12 @@ func (b *buffer[T]) full() bool {
 	return b.next-b.first == uint64(len(b.ring)) || b.bytes >= pagesize.BufferBytes
 }
 
+func (b *buffer[T]) halfFull() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.next-b.first >= uint64(len(b.ring)/2) || b.bytes >= pagesize.BufferBytes/2
+}
+
 // makeRoom evicts the oldest entries if the buffer has no readers or one reader has read everything. It reports whether
 // it did. With readers it evicts a quarter of the entries, so that the fastest reader still receives batches instead of
 // single entries.
@@ -148,6 +154,7 @@ type reader[T any] struct {
 	cursor uint64        // number of the next entry to read
 	ready  chan struct{} // signaled when an entry arrives
 	closed bool
+	behind bool // the last poll has left entries unread
 }
 
 // reader returns a new reader that starts at the oldest entry. The caller must close it, or the buffer retains entries
@@ -179,6 +186,7 @@ func (r *reader[T]) poll(batch []T) (n int, overrun, end bool) {
 		size += b.size(&batch[n])
 		r.cursor++
 	}
+	r.behind = r.cursor < b.next
 	if n > 0 || overrun {
 		b.releaseRead()
 	}

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
@@ -26,6 +28,8 @@ type feed struct {
 	sub      *Subscription
 	follower consumer.Follower
 	reader   *reader[item]
+	pace     *demand.Pace
+	demanded context.Context // ends if the pace has changed since the last batch
 
 	read    []eventstore.Position // by partition: everything up to here was delivered
 	pending []item                // taken from the buffer but not processed yet
@@ -40,6 +44,7 @@ type feed struct {
 
 	lastLowest eventstore.Position // the lowest position in read, as of advancedAt
 	advancedAt time.Time
+	askedAt    time.Time // see silenceEnd
 }
 
 // gapRange describes the messages of one partition that the broker has not delivered.
@@ -51,9 +56,10 @@ type gapRange struct {
 
 func (s *Subscription) follow(ctx context.Context, follower consumer.Follower) *feed {
 	partitions := s.rows.Partitions()
+	pace := cmp.Or(follower.Pace, demand.NewPace(follower.Name))
 	f := &feed{
-		sub: s, follower: follower, reader: s.attach(), read: make([]eventstore.Position, partitions),
-		scratch: make([]item, follower.Limit),
+		sub: s, follower: follower, reader: s.attach(pace), read: make([]eventstore.Position, partitions),
+		scratch: make([]item, follower.Limit), pace: pace, demanded: pace.Changed(),
 	}
 	for p := range f.read {
 		f.read[p] = follower.Applied.At(p)
@@ -70,7 +76,11 @@ func (f *feed) Close() {
 }
 
 func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
-	if f.advancedAt.IsZero() { // first call: catch up from the consumer's checkpoint
+	if f.follower.Pace != nil {
+		f.pace.JoinRunning(f.sub.rows.Epoch())
+	}
+	defer func() { f.demanded = f.pace.Changed() }() // before the consumer computes its next deadline
+	if f.advancedAt.IsZero() {                       // first call: catch up from the consumer's checkpoint
 		if err := f.pollStore(ctx); err != nil {
 			return consumer.Batch{}, err
 		}
@@ -105,7 +115,7 @@ func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error
 			if err := f.receive(ctx, until); err != nil {
 				return consumer.Batch{}, err
 			}
-			if len(f.pending) == 0 && !until.IsZero() && !time.Now().Before(until) {
+			if len(f.pending) == 0 && !until.IsZero() && (!time.Now().Before(until) || f.demanded.Err() != nil) {
 				return consumer.Batch{}, nil
 			}
 		}
@@ -162,13 +172,16 @@ func (f *feed) receive(ctx context.Context, until time.Time) error {
 	if lowest := f.lowest(); lowest.After(f.lastLowest) {
 		f.lastLowest, f.advancedAt = lowest, now
 	}
-	due := f.advancedAt.Add(f.sub.cfg.Silence)
+	due := f.silenceEnd(now)
 	if !due.After(now) {
 		return f.pollStore(ctx)
 	}
 	due = backoff.Earliest(due, backoff.Earliest(until, f.early.deadline()))
 	waiting, cancel := context.WithDeadline(ctx, backoff.Earliest(due, f.marks.deadline))
 	defer cancel()
+	if !until.IsZero() {
+		defer context.AfterFunc(f.demanded, cancel)()
+	}
 	n, overrun, err := f.reader.next(waiting, f.scratch)
 	f.pending = f.scratch[:n]
 	if overrun {
@@ -177,7 +190,7 @@ func (f *feed) receive(ctx context.Context, until time.Time) error {
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, waiting.Err()):
 		return nil
 	}
 	return err
@@ -287,7 +300,7 @@ func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
 		}
 	}
 	batch.Marks = f.marks.next(f.read, time.Now())
-	batch.More = len(f.pending) > 0 || f.gap != nil
+	batch.More = len(f.pending) > 0 || f.gap != nil || f.reader.behind
 	return batch
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
@@ -43,10 +44,10 @@ type receiver struct {
 }
 
 // attach returns a new reader of the buffer. The first reader starts the receiver.
-func (s *Subscription) attach() *reader[item] {
+func (s *Subscription) attach(pace *demand.Pace) *reader[item] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.followers++; s.followers == 1 {
+	if len(s.followers) == 0 {
 		r := &receiver{sub: s, buffer: newItemBuffer(s.cfg.Buffer)}
 		tasks := []func(context.Context){r.run}
 		if len(s.pools) > 0 {
@@ -55,7 +56,9 @@ func (s *Subscription) attach() *reader[item] {
 		s.receiver = r
 		r.stop, r.wait = subscribe.Start(tasks...)
 	}
-	return s.receiver.buffer.reader()
+	reader := s.receiver.buffer.reader()
+	s.followers[reader] = pace
+	return reader
 }
 
 // detach closes a reader. The last reader stops the receiver.
@@ -63,8 +66,8 @@ func (s *Subscription) detach(reader *reader[item]) {
 	reader.close()
 	s.mu.Lock()
 	r := s.receiver
-	s.followers--
-	last := s.followers == 0
+	delete(s.followers, reader)
+	last := len(s.followers) == 0
 	if last {
 		s.receiver = nil
 	}
@@ -76,7 +79,7 @@ func (s *Subscription) detach(reader *reader[item]) {
 	r.buffer.close()
 	r.wait()
 	s.mu.Lock()
-	idle := s.followers == 0
+	idle := len(s.followers) == 0
 	s.mu.Unlock()
 	if idle {
 		s.failures.Expire(0)
@@ -152,6 +155,7 @@ func (r *receiver) reject(problem string, err error) {
 // put adds an item to the buffer, or drops it if the buffer stays full for backpressureLimit. It reports false only if
 // ctx has ended.
 func (r *receiver) put(ctx context.Context, it item) bool {
+	r.relieveBuffer()
 	if full := !r.buffer.tryPut(it); !full || r.overflowing {
 		r.overflowing = full
 		return true

@@ -112,10 +112,6 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	}
 	topics = slices.DeleteFunc(topics, l.cfg.isLocal)
 	l.pace.subscribed = len(topics) > 0
-	if l.pace.subscribed { // subscriptions read the checkpoint, to advance over partitions without messages
-		l.term.Pace.Attend(3 * refreshEvery)
-		l.shared.pace.Attend(3 * refreshEvery)
-	}
 	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.setTopics(time.Now(), slices.Compact(topics))

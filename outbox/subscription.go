@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -97,7 +98,7 @@ type Subscription struct {
 	begun      atomic.Bool // set by Begin
 
 	mu        sync.Mutex
-	followers int
+	followers map[*reader[item]]*demand.Pace
 	receiver  *receiver
 	state     eventstore.Health
 	counts    counts
@@ -161,6 +162,7 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	wrappers := newWrapperLog(cfg.Logger)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Subscription{rows: rows, cfg: cfg, wrappers: wrappers, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
+	s.followers = map[*reader[item]]*demand.Pace{}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	s.status.OnChange = func(failure error) {
 		s.failures.Observe(time.Time{}, failure, report.BrokerUnreachable)

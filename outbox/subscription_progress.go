@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -52,17 +53,20 @@ func (r *receiver) watchRelay(ctx context.Context) {
 		head             eventstore.Position
 		readAt, advanced time.Time
 	)
+	asker := demand.Asker{Schema: r.sub.rows.Schema(), Epoch: r.sub.rows.Epoch()}
 	for ctx.Err() == nil {
 		if published := known.checkpoint(); !published.Before(head) {
+			r.sub.rest(ctx, readAt)
 			head, advanced = r.sub.nextHead(ctx, published), time.Now()
 			continue
 		}
+		r.sub.askRelay(ctx, &asker, head)
 		idle := min(time.Since(advanced)/2, progressBackoff)
 		if !backoff.Sleep(ctx, max(progressDelay, progressEvery-time.Since(readAt), idle)) {
 			return
 		}
 		readAt = time.Now()
-		if progress := r.sub.readRelayProgress(ctx); progress != nil && !slices.Equal(progress, known) {
+		if progress := r.sub.readRelayProgress(ctx, &asker); progress != nil && !slices.Equal(progress, known) {
 			known, advanced = progress, time.Now()
 			r.sub.mu.Lock()
 			r.relay = progress
@@ -89,7 +93,8 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 
 // readRelayProgress reads the relay's progress from the database. It tries the pool of each consumer in turn, because
 // the pool of a stopped runner is closed. It returns nil if all queries fail, or if no relay has run in this epoch.
-func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
+// asker gets the pool that has answered.
+func (s *Subscription) readRelayProgress(ctx context.Context, asker *demand.Asker) relayProgress {
 	s.mu.Lock()
 	pools := slices.Collect(maps.Values(s.pools))
 	s.mu.Unlock()
@@ -104,6 +109,7 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 		if err != nil {
 			continue
 		}
+		asker.DB = db
 		if len(progress) != s.rows.Partitions() {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
@@ -25,6 +26,8 @@ type Follower struct {
 	Applied Progress
 	// Limit is the maximum number of events per batch.
 	Limit int
+	// Pace is set for a view. A feed that joins it to a board must end a wait with a deadline when it changes.
+	Pace *demand.Pace
 }
 
 // Feed delivers the events that a consumer has not applied yet. It is not safe for concurrent use.

@@ -27,10 +27,24 @@ func (l *batchLoop) applyPaced(batch Batch) error {
 	} else if l.w.spec.Applier.Relaxed() && !l.w.spec.Rebuild.Inactive { // a switch needs a build that is not behind
 		l.Pace.Collect(demand.Batch{Began: began, Ended: time.Now(), Several: severalAppends(batch.Events)})
 		if _, log := l.feed.(*LogFeed); !log || l.Pace.Board() == nil { // a store's log pauses in its Wait
-			l.Pace.Sleep(l.Held, l.Pace.CollectsUntil())
+			l.collect()
 		}
 	}
 	return nil
+}
+
+// collect returns when the view's next batch is due.
+func (l *batchLoop) collect() {
+	for {
+		changed := l.Pace.Changed()
+		until := l.Pace.CollectsUntil()
+		if l.Pace.Wanted() || !time.Now().Before(until) {
+			return
+		}
+		if !backoff.SleepOrWake(l.Held, time.Until(until), changed.Done()) {
+			return
+		}
+	}
 }
 
 // severalAppends relies on the events of one append sharing a timestamp.

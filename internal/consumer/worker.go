@@ -191,7 +191,11 @@ func (t *term) follower(from Progress) Follower {
 // openFeed starts reading after from, and returns the context for [Feed.Next].
 func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Feed, error) {
 	if stream, ok := t.w.source.(Stream); ok && !t.w.spec.partial() && !t.w.spec.Ordered && !t.w.spec.FromLog {
-		feed, err := stream.Follow(ctx, t.follower(from))
+		follower := t.follower(from)
+		if applier := t.w.spec.Applier; applier != nil && applier.Relaxed() {
+			follower.Pace = t.Pace
+		}
+		feed, err := stream.Follow(ctx, follower)
 		return ctx, feed, err
 	}
 	ctx = logtail.FollowAt(ctx, t.Pace)

@@ -49,6 +49,17 @@ func (r *runningBoards) add(epoch uuid.UUID, b *Board) (remove func()) {
 	}
 }
 
+// JoinRunning is [Pace.Join] for a worker that does not read from a store. It does nothing unless a store of the epoch
+// runs in this process.
+func (p *Pace) JoinRunning(epoch uuid.UUID) {
+	if p.Board() != nil {
+		return
+	}
+	if boards := running.of(epoch); len(boards) > 0 {
+		p.Join(boards[0])
+	}
+}
+
 // outgoing holds the demands that other processes have yet to get.
 type outgoing struct {
 	byConsumer map[string]Demand
