@@ -211,6 +211,9 @@ func TestRelayShutdownDuringOutage(t *testing.T) {
 	w.start(w.relay(after, Config{}))
 	w.waitPublished()
 	checkWithDuplicates(t, b.all(), after.all())
+	if n := len(after.messages()); n != 1 {
+		t.Errorf("the next relay published %d messages, want only the one that the broker had refused", n)
+	}
 	if last := after.messages(); len(last) == 0 || last[len(last)-1].Previous.IsZero() || !last[len(last)-1].Previous.Before(last[len(last)-1].Position) {
 		t.Errorf("the last message has no valid predecessor: %+v", last)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
 // refreshEvery is how often the relay checks for newly subscribed topics.
@@ -130,6 +131,9 @@ func (l *publishLoop) step(ctx context.Context) error {
 		if errors.Is(err, eventstore.ErrHistory) && ctx.Err() == nil {
 			return lease.Stop(err)
 		}
+		if ctx.Err() == nil && l.uncommitted > 0 {
+			_ = l.commit() // if that fails too, the next term repeats those messages
+		}
 		return err
 	}
 	if timelineStart(l.rows) != l.timeline {
@@ -145,13 +149,14 @@ func (l *publishLoop) step(ctx context.Context) error {
 	}
 	page = l.limitPage(page)
 	l.heads.observe(time.Now(), page.Messages)
+	earlier := l.chains.dirtyTails()
 	for i := range page.Messages {
 		l.enqueue(&page.Messages[i])
 	}
 	l.term.Config.Budget.RecordFirstAttempts(l.term.Retrier.Now(), len(page.Messages))
 	l.heads.queue(time.Now(), page.Through, l.queues.add)
 	if slices.ContainsFunc(l.queues.all, func(q *publishQueue) bool { return len(q.jobs) > 0 }) {
-		if err := l.publish(ctx, page.Through); err != nil {
+		if err := l.publish(ctx, page.Through, earlier); err != nil {
 			l.publishFailed = true
 			return err
 		}
@@ -168,8 +173,8 @@ func (l *publishLoop) step(ctx context.Context) error {
 }
 
 // publish returns when the broker has accepted every queued job or its skip marker. It waits out broker outages, and
-// blocks the keys of rejected messages.
-func (l *publishLoop) publish(ctx context.Context, through eventstore.Position) error {
+// blocks the keys of rejected messages. earlier holds the uncommitted tails of the preceding pages.
+func (l *publishLoop) publish(ctx context.Context, through eventstore.Position, earlier tailRows) error {
 	defer l.queues.clear()
 	l.queuedThrough = through
 	for {
@@ -186,6 +191,11 @@ func (l *publishLoop) publish(ctx context.Context, through eventstore.Position) 
 		l.cfg.Observer.ObservePublish(observation)
 		if err := l.term.Work.Err(); err != nil {
 			return err
+		}
+		if l.term.Applied().Floor().Before(l.through) { // the checkpoint must not rest for as long as an outage lasts
+			if err := l.storeCheckpoint(earlier, nil); err != nil {
+				return err
+			}
 		}
 		for _, q := range l.queues.all {
 			if q.err != nil && errors.Is(q.err.Err, crash.ErrKilled) { // a diagnosis would publish the message again
@@ -205,15 +215,7 @@ func (l *publishLoop) commit() error {
 	if l.publishFailed || !l.term.Applied().Floor().Before(l.through) && l.changes == nil {
 		return nil
 	}
-	t := l.chains.dirtyTails()
-	err := l.term.Commit(lease.ProgressAt(l.through), l.changes, func(b *pgx.Batch) {
-		// The commit need not be durable: if a server crash undoes it, the messages are published again.
-		b.Queue("SELECT set_config('synchronous_commit', 'off', true), " + pgsql.IndexScansSQL)
-		if len(t.topics) > 0 {
-			b.Queue(l.sql(moveTailsSQL), l.ref.Name, l.ref.Version, t.topics, t.partitions, t.positions)
-		}
-	})
-	if err != nil {
+	if err := l.storeCheckpoint(l.chains.dirtyTails(), l.changes); err != nil {
 		return err
 	}
 	l.chains.markCommitted()
@@ -227,6 +229,17 @@ func (l *publishLoop) commit() error {
 		l.cfg.probe(probeCommitted)
 	}
 	return nil
+}
+
+// storeCheckpoint commits l.through with its tails. changes may be nil.
+func (l *publishLoop) storeCheckpoint(t tailRows, changes *parking.Changes) error {
+	return l.term.Commit(lease.ProgressAt(l.through), changes, func(b *pgx.Batch) {
+		// The commit need not be durable: if a server crash undoes it, the messages are published again.
+		b.Queue("SELECT set_config('synchronous_commit', 'off', true), " + pgsql.IndexScansSQL)
+		if len(t.topics) > 0 {
+			b.Queue(l.sql(moveTailsSQL), l.ref.Name, l.ref.Version, t.topics, t.partitions, t.positions)
+		}
+	})
 }
 
 const tailsSQL = `SELECT topic, partition, position FROM {schema}.outbox_tails WHERE consumer = $1 AND version = $2 AND partition BETWEEN $3 AND $4`

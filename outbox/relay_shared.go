@@ -2,6 +2,8 @@ package outbox
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -95,8 +97,8 @@ func (t *sharedReader) wait(ctx context.Context, after eventstore.Position) erro
 		w = &sharedWait{done: make(chan struct{})}
 		var waiting context.Context
 		waiting, w.stop = context.WithCancel(t.following)
-		t.pace.SetStored(after.Ordinal())
 		t.waits[after] = w
+		t.pace.SetStored(slices.MinFunc(slices.Collect(maps.Keys(t.waits)), eventstore.Position.Compare).Ordinal())
 		t.busy.Go(func() {
 			defer w.stop()
 			err := t.rows.Wait(waiting, after)
