@@ -99,7 +99,11 @@ func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 		return 0, known == 0
 	}
 	defer s.tail.EndReading(got.hints, *got.highest)
-	if (got.knownLost || *got.highest < known) && known > 0 && s.head.highest.CompareAndSwap(known, *got.highest) {
+	lost := (got.knownLost || *got.highest < known) && known > 0
+	if lost { // first, so that a lost commit in memory cannot raise the head again
+		s.tail.Reset()
+	}
+	if lost && s.head.highest.CompareAndSwap(known, *got.highest) {
 		s.head.safe.Store(max(*got.safe, 0))
 		s.tail.Reset()
 		s.cfg.Logger.Error("daybook: commits were lost in a failover or recovery; reconcile external systems that received them",

@@ -69,7 +69,8 @@ func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventst
 }
 
 // Wait blocks until there may be new events after a position, or until it is time to poll. The poll interval starts at
-// 50 ms and backs off to 1 s while the log is idle. If ctx ends first, Wait returns its error.
+// 50 ms and backs off to 1 s while the log is idle. If ctx ends first, Wait returns its error. Daybook's own workers
+// may sleep through events; see [Config.ViewInterval].
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	since, due := l.nextPoll(after)
 	return l.store.tail.Wait(ctx, after.Ordinal(), func(quiet time.Duration) error {

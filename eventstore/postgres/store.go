@@ -214,6 +214,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.tail.Final = s.raiseHead
 	s.tail.Demands.Interval = cfg.ViewInterval
 	s.tail.Demands.Expect = s.expect
+	s.tail.Demands.Known = s.tail.Known
 	s.callers.ApplySettings, s.callers.RestoreSettings = s.sql.applySettings, s.sql.restoreSettings
 	s.callers.DB, s.callers.Ended = s.pool, s.wakeAll
 	s.callers.Limit = callertx.Limit{

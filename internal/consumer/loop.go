@@ -47,7 +47,6 @@ func (l *batchLoop) run() error {
 		return err
 	}
 	defer l.close()
-	defer l.storeResting()
 	for l.Held.Err() == nil {
 		until, err := l.retryBlocked()
 		if err != nil {

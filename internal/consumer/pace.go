@@ -66,13 +66,6 @@ func (l *batchLoop) awaitCheckpoint() (due time.Time) {
 	return due
 }
 
-// storeResting stores the progress past unselected events at the end of a term. The next owner repairs a failure.
-func (l *batchLoop) storeResting() {
-	if _, log := l.feed.(*LogFeed); log && l.Held.Err() != nil && l.Work.Err() == nil && !l.Applied().Covers(l.reached) {
-		l.TryAdvance(l.reached)
-	}
-}
-
 // rate returns this segment's share of Rebuild.Throttle in events per second, or 0 if there is no limit.
 func (w *Worker) rate() float64 {
 	if w.spec.Rebuild.Throttle == nil {

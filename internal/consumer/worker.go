@@ -58,7 +58,7 @@ func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worke
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
 		SplitsBacklogs: spec.Segments > 1 && spec.SeparatesTenants != nil,
-		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: reported,
+		Run:            w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: reported, Settles: true,
 	}, shared)
 	return w
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -74,6 +75,8 @@ func inTransaction(db Querier) bool {
 	switch db := db.(type) {
 	case *pgx.Conn:
 		return db.PgConn().TxStatus() != 'I'
+	case *pgxpool.Conn:
+		return inTransaction(db.Conn())
 	case pgx.Tx:
 		return true
 	}

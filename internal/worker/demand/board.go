@@ -43,6 +43,8 @@ type Board struct {
 	Interval time.Duration
 	// Expect, if set, is told of a position that a waiter knows to be committed.
 	Expect func(position int64)
+	// Known returns the highest position that the process has heard of. [Pace.Settle] needs it.
+	Known func() int64
 
 	listening, hasStandby atomic.Bool
 

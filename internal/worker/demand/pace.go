@@ -27,6 +27,7 @@ type Pace struct {
 	stored, wanted int64
 	wantedUntil    time.Time
 	attendedUntil  time.Time
+	restsUntil     time.Time // the end of its latest pause on a long tick
 	batch          Batch
 	changed        context.Context
 	change         context.CancelFunc
@@ -106,7 +107,8 @@ func (p *Pace) Attend(d time.Duration) {
 	}
 }
 
-// Changed returns a context that ends when work may have become due sooner. Call it before asking what is due.
+// Changed returns a context that ends when work may have become due sooner, or a demand is met. Call it before asking
+// what is due.
 func (p *Pace) Changed() context.Context {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,6 +136,9 @@ func (p *Pace) signal() {
 func (p *Pace) SetStored(position int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.stored < p.wanted && p.wanted <= position {
+		p.signal()
+	}
 	p.stored = position
 }
 
@@ -180,7 +185,40 @@ func (p *Pace) due(last time.Time, period time.Duration) time.Time {
 	if last.IsZero() || p.Wanted() {
 		return time.Now()
 	}
-	return backoff.NextTick(last, period)
+	due := backoff.NextTick(last, period)
+	p.NoteRest(due)
+	return due
+}
+
+// NoteRest records that the worker puts off its progress until a time.
+func (p *Pace) NoteRest(until time.Time) {
+	if p.Tick() <= QuickTick {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if until.After(p.restsUntil) {
+		p.restsUntil = until
+	}
+}
+
+// Settle asks a worker that is about to stop for what it has put off. It waits for that up to 200 ms, or until ctx ends.
+func (p *Pace) Settle(ctx context.Context) {
+	p.mu.Lock()
+	rests := time.Since(p.restsUntil) < reachFor
+	p.mu.Unlock()
+	if !rests {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachFor)
+	defer cancel()
+	p.Reach(p.Board().Known())
+	for changed := p.Changed(); p.Wanted() && ctx.Err() == nil; changed = p.Changed() {
+		select {
+		case <-ctx.Done():
+		case <-changed.Done():
+		}
+	}
 }
 
 // Batch describes the last transaction of a view that has reached the end of its source.

@@ -58,7 +58,11 @@ type Term struct {
 // run renews the lease while Spec.Run works, and returns the reason why the term has ended.
 func (t *Term) run(ctx context.Context) error {
 	w := t.w
-	held, endHeld := context.WithCancelCause(ctx)
+	untilShutdown := ctx
+	if w.spec.Settles {
+		untilShutdown = context.WithoutCancel(ctx)
+	}
+	held, endHeld := context.WithCancelCause(untilShutdown)
 	work, endWork := context.WithCancelCause(context.WithoutCancel(ctx))
 	t.Held, t.Work = held, work
 	t.Pace = demand.NewPace(t.lease.Name)
@@ -75,6 +79,9 @@ func (t *Term) run(ctx context.Context) error {
 			endWork(err)
 		}
 	})
+	if w.spec.Settles {
+		background.Go(func() { t.settleAtShutdown(ctx, endHeld, endWork) })
+	}
 	background.Go(func() {
 		defer endWork(errShutdown)
 		if w.awaitReassignment(held) {
@@ -106,6 +113,20 @@ func (t *Term) run(ctx context.Context) error {
 		return cause
 	}
 	return err
+}
+
+// settleAtShutdown implements Spec.Settles. The time that it takes counts towards the grace period.
+func (t *Term) settleAtShutdown(ctx context.Context, endHeld, endWork context.CancelCauseFunc) {
+	select {
+	case <-t.Held.Done():
+		return
+	case <-ctx.Done():
+	}
+	graceEnds := time.Now().Add(t.Pool.Latency.Extend(gracePeriod))
+	t.Pace.Settle(t.Held)
+	endHeld(context.Cause(ctx))
+	backoff.Sleep(t.Work, time.Until(graceEnds))
+	endWork(errShutdown)
 }
 
 func (t *Term) checkRevision(stored int64) error {

@@ -66,6 +66,8 @@ type Spec struct {
 	// Run does the work of one lease term, and must return when Term.Held ends. After an error the worker backs off and
 	// acquires the lease again, unless the error is a [StopError].
 	Run func(*Term) error
+	// Settles lets a resting worker store what it has put off, before a shutdown ends Term.Held.
+	Settles bool
 	// StandbyReason, if set, returns why this process must leave the segment to others, or "" if it need not. While there
 	// is a reason, the worker stands by and asks again about once a second. A transaction that creates a reason must
 	// also fence the segment, so that a current owner stops committing and asks.

@@ -115,6 +115,13 @@ func (t *Tail) Expect(position int64) bool {
 	return true
 }
 
+// Known returns the highest position that was announced or seen.
+func (t *Tail) Known() int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.end
+}
+
 // BeginReading is called before a query for the head.
 func (t *Tail) BeginReading() Reading {
 	t.mu.Lock()

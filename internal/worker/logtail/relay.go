@@ -46,6 +46,7 @@ func (t *Tail) ownPage(r *follower, q eventstore.OutboxQuery) eventstore.OutboxP
 	}
 	page := eventstore.OutboxPage{Through: q.After}
 	own, size := &t.buffer.own, 0
+	own.trim()
 	for c := own.after(q.After.Ordinal()); c != nil && c.After <= t.Head(); c = own.after(c.Last) {
 		size += c.bytes
 		if len(page.Messages)+len(c.Messages) >= q.Limit || q.PageBytes > 0 && size >= q.PageBytes {

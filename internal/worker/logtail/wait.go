@@ -25,6 +25,8 @@ type sleeper struct {
 	until time.Time
 	// collects is set while it sleeps through events that it selects.
 	collects bool
+	// searches is set while only its turn as the scout ends its sleep.
+	searches bool
 }
 
 // Wait keeps a follower from waking for each commit. Unless somebody waits for its progress, it sleeps until its next
@@ -46,7 +48,7 @@ func (t *Tail) Wait(ctx context.Context, after int64, next func(quiet time.Durat
 	defer t.mu.Unlock()
 	defer t.endWait(ctx, s)
 	// This takes precedence over the end of ctx, so that a checkpoint that is due at the same tick is up to date.
-	if t.sleep(ctx, s) && t.anyAfter(after) {
+	if t.sleep(ctx, s) && !s.searches && t.anyAfter(after) {
 		return nil
 	}
 	var quiet time.Duration
@@ -74,6 +76,7 @@ func (t *Tail) sleep(ctx context.Context, s *sleeper) bool {
 		if ctx.Err() != nil {
 			return false
 		}
+		s.pace.NoteRest(s.until)
 		timer := time.NewTimer(time.Until(s.until))
 		t.mu.Unlock()
 		select {
@@ -90,6 +93,7 @@ func (t *Tail) sleep(ctx context.Context, s *sleeper) bool {
 // due returns when s must read again. It may make s the scout.
 func (t *Tail) due(s *sleeper) (at time.Time) {
 	s.collects = false
+	s.searches = false
 	if s.advancedAt.IsZero() || s.after < s.sawEnd || crossesStride(s.after, t.end) || s.pace.Wanted() {
 		return at
 	}
@@ -106,6 +110,7 @@ func (t *Tail) due(s *sleeper) (at time.Time) {
 	at = backoff.NextTick(s.advancedAt, s.pace.Tick())
 	if search, needed := t.searchDue(); needed && (t.scout == nil || t.scout == s) {
 		t.scout = s
+		s.searches = time.Now().Before(at)
 		return backoff.Earliest(at, search)
 	}
 	return at

@@ -257,8 +257,12 @@ func TestEventThatWasHeldBackIsFoundWhenTheHeadMoves(t *testing.T) {
 				h = Hint{Unknown: true}
 			}
 			l.tell(h)
-			time.Sleep(5 * scoutTick)
+			l.takeReads()
+			time.Sleep(30 * scoutTick)
 			saga.want(0, "behind an open append")
+			if reads := l.takeReads(); reads > 2 {
+				t.Errorf("got %d reads while the head was held back, want at most 2", reads)
+			}
 			l.holdBack(0)
 			l.tell(open)
 			time.Sleep(2 * scoutTick)
