@@ -97,7 +97,7 @@ const (
 	firstPoll   = 200 * time.Microsecond // shorter than the time an idle projection needs to apply a write
 	localPoll   = 20 * time.Millisecond  // the shortest interval if a worker in this process signals its progress
 	maxPoll     = 50 * time.Millisecond  // the longest interval
-	afterDemand = 2 * time.Millisecond   // about the time in which another process answers a demand
+	afterDemand = time.Millisecond       // the least time in which another process answers a demand
 	longWait    = 10 * time.Millisecond  // after this time and two polls, a wait checks that the token's position exists
 )
 
@@ -162,6 +162,9 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 				}
 			}
 			next, delay = time.Now().Add(interval), min(interval*3/2, maxPoll)
+			if time.Since(began) < longWait/2 { // most answers come in this time
+				delay = min(delay, afterDemand)
+			}
 		}
 		if !announced {
 			announced = true

@@ -41,6 +41,7 @@ func (l *batchLoop) collect() {
 		if l.Pace.Wanted() || !time.Now().Before(until) {
 			return
 		}
+		l.Pace.NoteRest(until)
 		if !backoff.SleepOrWake(l.Held, time.Until(until), changed.Done()) {
 			return
 		}

@@ -28,6 +28,7 @@ type Pace struct {
 	wantedUntil    time.Time
 	attendedUntil  time.Time
 	restsUntil     time.Time // the end of its latest pause on a long tick
+	series         series
 	batch          Batch
 	changed        context.Context
 	change         context.CancelFunc
@@ -78,6 +79,7 @@ func (p *Pace) want(position int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
+	p.series.note(position, now)
 	standing := now.Before(p.wantedUntil)
 	if position <= p.stored || standing && position < p.wanted {
 		return false
@@ -244,6 +246,9 @@ func (p *Pace) CollectsUntil() time.Time {
 	tick := p.Tick()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if time.Now().Before(p.series.expectedUntil) {
+		tick = min(tick, QuickTick)
+	}
 	switch last := p.batch; {
 	case tick > QuickTick && !last.Began.IsZero():
 		return backoff.NextTick(last.Began, tick)

@@ -102,3 +102,23 @@ func TestBoardForgetsEndedTerms(t *testing.T) {
 		t.Errorf("got %d workers, want none", len(b.paces))
 	}
 }
+
+func TestViewDoesNotCollectDuringASeriesOfDemands(t *testing.T) {
+	for gap, collects := range map[time.Duration]bool{seriesGap: false, seriesGap + ms: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := joined(&Board{Interval: DefaultInterval}, "view")
+			for position := range int64(minSeries) {
+				time.Sleep(gap)
+				p.Reach(position + 1)
+			}
+			p.Collect(Batch{Began: time.Now(), Ended: time.Now()})
+			if got := !p.CollectsUntil().IsZero(); got != collects {
+				t.Errorf("demands %s apart: got collects %t, want %t", gap, got, collects)
+			}
+			time.Sleep(MaxRest)
+			if p.CollectsUntil().IsZero() {
+				t.Error("the view does not collect again after the series")
+			}
+		})
+	}
+}
