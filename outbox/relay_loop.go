@@ -98,13 +98,11 @@ func (l *publishLoop) close() {
 
 // refreshTopics reloads the topics that need head messages. It stops the relay if the store's epoch has changed.
 func (l *publishLoop) refreshTopics(ctx context.Context) error {
-	var (
-		epoch  string
-		topics []string
-	)
-	if err := l.term.Poll(ctx, l.sql(refreshSQL), &epoch, &topics); err != nil {
+	found, err := l.readTopics(ctx)
+	if err != nil {
 		return fmt.Errorf("outbox: read the subscribed topics: %w", err)
 	}
+	epoch, topics := found.epoch, slices.Clone(found.subscribed)
 	if epoch != l.epoch.String() {
 		return lease.Stop(&eventstore.HistoryError{
 			Reason: fmt.Sprintf("the store's epoch has changed from %s to %s while the program ran", l.epoch, epoch),
@@ -116,8 +114,30 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.setTopics(time.Now(), slices.Compact(topics))
-	l.refreshedAt = time.Now()
+	l.refreshedAt = found.at
 	return nil
+}
+
+// topicsReading is a result of refreshSQL.
+type topicsReading struct {
+	epoch      string
+	subscribed []string
+	at         time.Time
+}
+
+// readTopics shares a recent reading among the segments. A new lease term reads for itself.
+func (l *publishLoop) readTopics(ctx context.Context) (found topicsReading, _ error) {
+	l.shared.topicsMu.Lock()
+	defer l.shared.topicsMu.Unlock()
+	if last := l.shared.topics; !l.refreshedAt.IsZero() && time.Since(last.at) < refreshEvery {
+		return last, nil
+	}
+	if err := l.term.Poll(ctx, l.sql(refreshSQL), &found.epoch, &found.subscribed); err != nil {
+		return found, err
+	}
+	found.at = time.Now()
+	l.shared.topics = found
+	return found, nil
 }
 
 // step publishes one page and any head messages that are due.

@@ -22,6 +22,9 @@ type sharedReader struct {
 	busy  sync.WaitGroup
 	pace  *demand.Pace // of the reads; each lease term has its own for the checkpoint
 
+	topicsMu sync.Mutex // held during the query
+	topics   topicsReading
+
 	mu        sync.Mutex
 	segments  map[int]logtail.Partitions // those that are publishing, by number
 	following context.Context            // ctx, for a follower of their partitions
