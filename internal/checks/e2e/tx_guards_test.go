@@ -212,7 +212,8 @@ func TestTxCommitWakesConsumers(t *testing.T) {
 	listener, err := pgx.ConnectConfig(t.Context(), pool.Config().ConnConfig)
 	livetest.Check(t, err)
 	defer listener.Close(context.Background())
-	livetest.Exec(t, listener, <-channel)
+	commits, _, _ := strings.Cut(<-channel, ";") // the other channels carry hints and demands
+	livetest.Exec(t, listener, commits)
 
 	for name, write := range map[string]func(ctx context.Context, tx pgx.Tx) error{
 		"Send": func(ctx context.Context, tx pgx.Tx) error {
