@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -46,7 +45,7 @@ func readBuilds(ctx context.Context, r *request, versions []admin.Status) (build
 }
 
 func projectionsPage(ctx context.Context, r *request) (page, error) {
-	versions, err := admin.New(r.pool, r.schema).List(progress.AsStored(ctx))
+	versions, err := admin.New(r.pool, r.schema).List(ctx)
 	if err != nil {
 		return page{}, err
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -104,7 +103,7 @@ type nameMatch struct{ Kind, Name, URL string }
 
 // searchNames finds the projections, sagas and schedules whose name contains text, ignoring case.
 func searchNames(ctx context.Context, r *request, text string) (found []nameMatch, err error) {
-	versions, err := admin.New(r.pool, r.schema).List(progress.AsStored(ctx))
+	versions, err := admin.New(r.pool, r.schema).List(ctx)
 	if err != nil {
 		return nil, err
 	}

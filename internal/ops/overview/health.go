@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -60,8 +59,8 @@ func (c *StatusCache) Problem(ctx context.Context, pool *pgxpool.Pool, schema st
 	}
 	bounded, cancel := latency.WithTimeout(ctx, StatusTimeout)
 	defer cancel()
-	reading, err := c.monitor.Read(progress.AsStored(bounded), pool, schema) // no rest is long enough for a problem
-	if err == nil || ctx.Err() == nil {                                      // if only this caller gave up, the next one reads again
+	reading, err := c.monitor.Read(bounded, pool, schema)
+	if err == nil || ctx.Err() == nil { // if only this caller gave up, the next one reads again
 		c.update(reading, err, time.Now())
 	}
 	return c.problem.Load()

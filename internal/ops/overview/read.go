@@ -158,7 +158,7 @@ func (r *reader) refreshCheckpoints(ctx context.Context) error {
 }
 
 func (r *reader) readBuilds(ctx context.Context) (err error) {
-	r.projections, err = admin.New(r.pool, r.Schema).List(progress.AsStored(ctx))
+	r.projections, err = admin.New(r.pool, r.Schema).List(ctx)
 	return err
 }
 
@@ -208,7 +208,7 @@ func (r *reader) readDeletion(ctx context.Context) (err error) {
 	var pending bool // checked first, because the full status reads pg_locks
 	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM ("+versions.PendingErasuresSQL+") e WHERE "+control.IsDeletionSQL+")", r.Schema)).
 		Scan(&pending); pending {
-		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(progress.AsStored(ctx))
+		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(ctx)
 	}
 	return err
 }

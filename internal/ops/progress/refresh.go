@@ -23,23 +23,12 @@ const (
 	answerCommits = 3
 )
 
-type asStoredKey struct{}
-
-// AsStored returns a context in which [Refresh] does nothing. It is for a caller that ignores short lags, or that asks
-// the workers itself.
-func AsStored(ctx context.Context) context.Context {
-	return context.WithValue(ctx, asStoredKey{}, true)
-}
-
 // Refresh lets resting consumers store their progress, so that the next reading shows only real lag. Without names, it
 // covers all. It reports whether any was behind. db must not be a transaction.
 //
 // Refresh waits only for workers that have committed recently, and for at most a quarter of the time that ctx has left.
 // It takes one statement if none is behind. It ignores failures, which the caller's reading meets too.
 func Refresh(ctx context.Context, db Querier, schema string, names ...string) bool {
-	if ctx.Value(asStoredKey{}) != nil {
-		return false
-	}
 	first := readResting(ctx, db, schema, names, 0)
 	if len(first.checkpoints) == 0 {
 		return false

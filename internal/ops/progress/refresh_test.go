@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -131,8 +130,9 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s.rest(t)
-			if lags, err := c.lags(progress.AsStored(ctx)); !lags || err != nil {
-				t.Errorf("as stored: got lag %t and the error %v, want lag", lags, err)
+			livetest.Exec(t, s.owner, "UPDATE daybook.segments SET committed_at = now() - interval '1 minute'")
+			if lags, err := c.lags(ctx); !lags || err != nil {
+				t.Errorf("after a minute without progress: got lag %t and the error %v, want lag", lags, err)
 			}
 			s.wantAsked(t, "")
 			s.rest(t)
@@ -146,7 +146,7 @@ func TestReadingsShowNoRestAsLag(t *testing.T) {
 	if problem := new(overview.StatusCache).Problem(ctx, s.pool, "daybook", new(pgsql.Latency)); problem != nil {
 		t.Errorf("got the problem %+v, want none", problem)
 	}
-	s.wantAsked(t, "")
+	s.wantAsked(t, everyone)
 }
 
 func TestRealLagShowsJustAfterTheAppend(t *testing.T) {
@@ -176,6 +176,8 @@ func TestWaitsAskForProgress(t *testing.T) {
 	s.addConsumer(t, "commands", 1, "dispatcher")
 	s.addConsumer(t, "of-another-program", 1, "projection")
 	s.rest(t)
+	// Only the wait itself asks workers that have not committed recently.
+	livetest.Exec(t, s.owner, "UPDATE daybook.segments SET committed_at = now() - interval '2 seconds'")
 	for _, want := range []string{"commands " + everyone, ""} {
 		livetest.Check(t, apptest.WaitIdle(t, s.app))
 		s.wantAsked(t, want)

@@ -45,7 +45,7 @@ func (load *Workload) explainPending(ctx context.Context, work progress.Work) st
 	}
 	ctx, cancel := load.Latency.WithTimeout(context.WithoutCancel(ctx), overview.StatusTimeout)
 	defer cancel()
-	reading, err := overview.Read(progress.AsStored(ctx), load.Background, load.Schema)
+	reading, err := overview.Read(ctx, load.Background, load.Schema)
 	if err != nil {
 		return pending
 	}

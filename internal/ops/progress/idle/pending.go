@@ -33,7 +33,7 @@ func otherWork(text string, err error) (progress.Work, error) {
 // pendingWork returns one piece of unfinished work, or noWork. While there is any, it keeps all consumers of the program
 // from resting, because work passes between them.
 func (load *Workload) pendingWork(ctx context.Context, asker *demand.Asker, timerWork timerCheck) (progress.Work, error) {
-	status, err := load.Store.Status(progress.AsStored(ctx))
+	status, err := load.Store.Status(ctx)
 	if err != nil {
 		return noWork, err
 	}
@@ -80,7 +80,7 @@ func (load *Workload) workAt(ctx context.Context, status postgres.Status, timerW
 	}
 	pending = cmp.Or(pending, rebuild)
 	if pending == noWork && load.Sagas != nil {
-		pending, err = otherWork(load.Sagas.Pending(progress.AsStored(ctx)))
+		pending, err = otherWork(load.Sagas.Pending(ctx))
 	}
 	if pending == noWork && err == nil {
 		pending, err = timerWork(ctx, load)
@@ -95,7 +95,7 @@ func (load *Workload) workAt(ctx context.Context, status postgres.Status, timerW
 		return pending, err
 	}
 	// Work passes between consumers through the log. If the queries above missed any, the head of the log has moved.
-	after, err := load.Store.Status(progress.AsStored(ctx))
+	after, err := load.Store.Status(ctx)
 	switch {
 	case err != nil:
 		return noWork, err
