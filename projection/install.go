@@ -45,8 +45,6 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	if err != nil || len(defined) == 0 {
 		return err
 	}
-	onlyViews := !slices.ContainsFunc(defined, func(d *definition) bool { return d.table == nil })
-	firstViews := onlyViews && versions.NoneInstalled(ctx, pool, defined[0].ref.Store)
 	var held []versions.Build
 	var tenants bool
 	for done := false; !done && err == nil; {
@@ -61,9 +59,6 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	}
 	switch err.(type) {
 	case nil:
-		if firstViews && !tenants { // a new view is secured and guarded from the start
-			return buildInline(ctx, pool, defined)
-		}
 		if tenants {
 			if err := restrictTables(ctx, pool, defined); err != nil {
 				return err

@@ -39,12 +39,6 @@ var unadoptedSQL = `
  WHERE ` + registry.KindSQL("c.kind", registry.Kind.IsProjection) + ` AND (c.consumer = ANY ($1::text[]) OR cardinality($1::text[]) = 0)
    AND NOT EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version)`
 
-// NoneInstalled reports whether the store is known to have no projection. It returns false if the query fails.
-func NoneInstalled(ctx context.Context, db pgsql.DB, store string) (none bool) {
-	sql := "SELECT NOT EXISTS (SELECT FROM {schema}.consumers c WHERE " + registry.KindSQL("c.kind", registry.Kind.IsProjection) + ")"
-	return db.QueryRow(ctx, pgsql.Expand(sql, store)).Scan(&none) == nil && none
-}
-
 // Add registers a version whose tables exist. others is the result of [Lock]. The first version of a projection is
 // active at once, but queries on its SQL views fail until it has applied the events that are already in the log.
 func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
