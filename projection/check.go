@@ -44,9 +44,11 @@ func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
 	return errors.Join(append(mismatches, err)...)
 }
 
+// storeFacts is what [inspect] learns about the store as a whole.
+type storeFacts struct{ hasTenants, hasProjections bool }
+
 // inspect returns the stored builds and one error per definition, which is nil if the database matches the definition.
-// It also reports whether the store has tenants.
-func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, []error, bool, error) {
+func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, []error, storeFacts, error) {
 	refs, tables, mismatches := make([]registry.Ref, len(defined)), make([]string, len(defined)), make([]error, len(defined))
 	for i, d := range defined {
 		refs[i] = registry.Ref(d.ref)
@@ -56,12 +58,14 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 	}
 	var builds []versions.Build
 	var dropped []int
-	var tenants bool
+	var facts storeFacts
 	found, err := registry.LookupAll(ctx, db, refs...)
 	if err == nil {
 		batch := &pgx.Batch{}
 		versions.QueueList(batch, &builds, refs[0].Store, definedNames(defined)...)
-		batch.Queue(pgsql.Expand(droppedSQL, refs[0].Store), tables).QueryRow(func(row pgx.Row) error { return row.Scan(&dropped, &tenants) })
+		batch.Queue(pgsql.Expand(droppedSQL, refs[0].Store), tables).QueryRow(func(row pgx.Row) error {
+			return row.Scan(&dropped, &facts.hasTenants, &facts.hasProjections)
+		})
 		err = db.SendBatch(ctx, batch).Close()
 	}
 	switch {
@@ -69,17 +73,17 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 		for i, ref := range refs {
 			mismatches[i] = &NotInstalledError{ref.Name, ref.Version, missingStore}
 		}
-		return nil, mismatches, tenants, nil
+		return nil, mismatches, facts, nil
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
-		return nil, nil, false, fmt.Errorf("projection: check: the role may not read the store or the read models: grant it USAGE on their schema and the privileges in the store's grants file: %w", err)
+		return nil, nil, facts, fmt.Errorf("projection: check: the role may not read the store or the read models: grant it USAGE on their schema and the privileges in the store's grants file: %w", err)
 	case err != nil:
-		return nil, nil, false, fmt.Errorf("projection: check: %w", err)
+		return nil, nil, facts, fmt.Errorf("projection: check: %w", err)
 	}
 	for i, d := range defined {
 		stored, _ := versions.Find(versions.Named(builds, d.ref.Name), d.ref.Version)
-		d, err := d.in(tenants)
+		d, err := d.in(facts.hasTenants)
 		if err != nil {
-			return nil, nil, false, err
+			return nil, nil, facts, err
 		}
 		switch have, want := found[i], d.declared(); {
 		case have.Kind == "":
@@ -96,13 +100,13 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			mismatches[i] = d.shapeError("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
 		default:
 			if ok, err := versions.AcceptsTypes(ctx, db, stored, d.types); err != nil {
-				return nil, nil, false, fmt.Errorf("projection: check %s: %w", d, err)
+				return nil, nil, facts, fmt.Errorf("projection: check %s: %w", d, err)
 			} else if !ok {
 				mismatches[i] = d.shapeError("event types", stored.Types, d.types)
 			}
 		}
 	}
-	return builds, mismatches, tenants, nil
+	return builds, mismatches, facts, nil
 }
 
 // shapeError returns the [*ShapeError] for a property whose stored value differs from the definition.
@@ -118,8 +122,9 @@ func definedNames(defined []*definition) (names []string) {
 }
 
 // droppedSQL returns the zero-based indexes of the tables in $1 that do not exist. It ignores empty names. The
-// second column is true if the store has tenants.
-const droppedSQL = `SELECT array_agg(nth - 1), ` + tenantsql.HasTenantsSQL + `
+// other columns are the [storeFacts].
+var droppedSQL = `SELECT array_agg(nth - 1), ` + tenantsql.HasTenantsSQL + `,
+       EXISTS (SELECT FROM {schema}.consumers c WHERE ` + registry.KindSQL("c.kind", registry.Kind.IsProjection) + `)
   FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
 
 // ownBuilds returns the builds of d: its version and that version's shadow.

@@ -46,20 +46,24 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 		return err
 	}
 	var held []versions.Build
-	var tenants bool
+	var before storeFacts
 	for done := false; !done && err == nil; {
 		err = pgsql.RetryContention(ctx, func() error {
 			// Each statement must see the changes of the transactions it waited for, regardless of the role's default
 			// isolation level.
 			return pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) (err error) {
-				done, tenants, err = installAll(ctx, tx, defined, &held)
+				done, before, err = installAll(ctx, tx, defined, &held)
 				return err
 			})
 		})
 	}
 	switch err.(type) {
 	case nil:
-		if tenants {
+		onlyViews := !slices.ContainsFunc(defined, func(d *definition) bool { return d.table == nil })
+		if onlyViews && !before.hasProjections && !before.hasTenants { // a new view is secured and guarded from the start
+			return buildInline(ctx, pool, defined)
+		}
+		if before.hasTenants {
 			if err := restrictTables(ctx, pool, defined); err != nil {
 				return err
 			}
@@ -105,35 +109,35 @@ func guardTables(ctx context.Context, pool *pgxpool.Pool, store string) error {
 }
 
 // installAll installs all definitions in tx. If running versions must be stopped first, it only puts them on hold,
-// records them in held and returns false. The caller then commits and calls it again. Once done, it also reports whether
-// the store has tenants.
-func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]versions.Build) (done, tenants bool, err error) {
+// records them in held and returns false. The caller then commits and calls it again. Once done, it also describes the
+// store as it found it.
+func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]versions.Build) (done bool, facts storeFacts, err error) {
 	store := defined[0].ref.Store
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
-		return false, false, err
+		return false, facts, err
 	}
 	// A new index or a Setup may need a table that is in use.
 	if _, err := tx.Exec(ctx, pgsql.ShortLockWaitSQL); err != nil {
-		return false, false, err
+		return false, facts, err
 	}
-	builds, mismatches, tenants, err := inspect(ctx, tx, defined)
+	builds, mismatches, facts, err := inspect(ctx, tx, defined)
 	if err != nil {
-		return false, false, err
+		return false, facts, err
 	}
 	for _, mismatch := range mismatches {
 		if missing, ok := errors.AsType[*NotInstalledError](mismatch); mismatch != nil && (!ok || missing.Missing == missingStore) {
-			return false, false, mismatch
+			return false, facts, mismatch
 		}
 	}
 	if slices.ContainsFunc(defined, func(d *definition) bool { return len(d.ownBuilds(builds)) == 0 }) {
 		if builds, err = adopt(ctx, tx, defined); err != nil {
-			return false, false, err
+			return false, facts, err
 		}
 	}
 	defined = slices.Clone(defined)
 	var atRisk, owned []versions.Build
 	for i, d := range defined {
-		defined[i], _ = d.in(tenants) // inspect has returned any error
+		defined[i], _ = d.in(facts.hasTenants) // inspect has returned any error
 		own := defined[i].declared()
 		owned = append(owned, own)
 		for _, b := range versions.Named(builds, d.ref.Name) {
@@ -150,21 +154,21 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 		// a running batch has locked, and the batch would wait for the segment row that tx has locked.
 		for _, b := range atRisk {
 			if err := registry.Hold(ctx, tx, b.Ref, versions.HoldTime); err != nil {
-				return false, false, err
+				return false, facts, err
 			}
 		}
 		*held = atRisk
-		return false, false, nil
+		return false, facts, nil
 	}
 	for i, d := range defined {
-		if err = d.install(ctx, tx, builds, mismatches[i] != nil); err == nil && tenants && mismatches[i] != nil {
+		if err = d.install(ctx, tx, builds, mismatches[i] != nil); err == nil && facts.hasTenants && mismatches[i] != nil {
 			err = d.declared().RestrictToTenants(ctx, tx)
 		}
 		if err != nil {
-			return false, false, fmt.Errorf("%s: %w", d, err)
+			return false, facts, fmt.Errorf("%s: %w", d, err)
 		}
 	}
-	return true, tenants, versions.Delegate(ctx, tx, owned)
+	return true, facts, versions.Delegate(ctx, tx, owned)
 }
 
 // mayClear reports whether the Setup of d could empty the tables of b, another version.
