@@ -151,7 +151,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			if behind = now; behind == nil {
 				return nil
 			}
-			if names := q.elsewhere(); len(names) > 0 && asker.Reach(ctx, q.want, names...) {
+			if q.askElsewhere(ctx, &asker, behind, time.Since(began)) {
 				interval = max(interval, afterDemand)
 			}
 			if polls++; polls >= 2 && !checkedHead && !q.server.standby && time.Since(began) >= longWait {
@@ -267,16 +267,6 @@ func (q *tokenWait) checkLocal(ctx context.Context, db Querier) (moves <-chan st
 		progress = progressBehind
 	}
 	return moves, progress, seen
-}
-
-// elsewhere returns the projections whose workers checkLocal cannot ask.
-func (q *tokenWait) elsewhere() (names []string) {
-	for _, ref := range q.refs {
-		if _, moved := consumer.ReachedBy(ref, q.token.Epoch()); moved == nil {
-			names = append(names, ref.Name)
-		}
-	}
-	return names
 }
 
 // hasBacklog reports whether the tenant of ctx is among those that are behind. A wait without a tenant waits for all.

@@ -70,6 +70,9 @@ func (a *Asker) ask(ctx context.Context, d Demand, every time.Duration, consumer
 	return a.DB != nil && !inTransaction(a.DB) && notify(ctx, a.DB, a.Schema, demands) == nil
 }
 
+// NeedsStore reports whether no demand is sent, because DB is a transaction and no store of Epoch runs in this process.
+func (a *Asker) NeedsStore() bool { return inTransaction(a.DB) && len(running.of(a.Epoch)) == 0 }
+
 // inTransaction reports whether db is known to be a transaction, whose notification would wait for its commit.
 func inTransaction(db Querier) bool {
 	switch db := db.(type) {
