@@ -15,16 +15,16 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/demand"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/projection"
 )
 
-// restingApp is a running App with the longest ViewInterval, a view of new orders, an idle view and a relay.
+// restingApp is an App with the longest ViewInterval, a view of new orders, an idle view and a relay.
 type restingApp struct {
 	*daybook.App
 	t           *testing.T
@@ -47,7 +47,7 @@ func (c *checkpointTracer) TraceBatchQuery(_ context.Context, _ *pgx.Conn, d pgx
 	}
 }
 
-func startRestingApp(t *testing.T, segments int) *restingApp {
+func newRestingApp(t *testing.T, segments int) *restingApp {
 	a := &restingApp{
 		t: t, busy: apptest.StatusView("busy"), idle: apptest.StatusView("idle"), broker: apptest.NewRecorder(), checkpoints: new(checkpointTracer),
 	}
@@ -64,8 +64,18 @@ func startRestingApp(t *testing.T, segments int) *restingApp {
 	a.Project(a.idle)
 	a.Publish("orders", a.broker)
 	livetest.Check(t, a.Migrate(t.Context()))
-	a.stop = livetest.Start(t, func(ctx context.Context) error { return a.Run(ctx) })
-	livetest.Eventually(t, "the App is ready", func() bool { return a.Health(t.Context()).Ready })
+	return a
+}
+
+func (a *restingApp) start() {
+	a.stop = livetest.Start(a.t, func(ctx context.Context) error { return a.Run(ctx) })
+	livetest.Eventually(a.t, "the App is ready", func() bool { return a.Health(a.t.Context()).Ready })
+}
+
+func startWithoutTicks(t *testing.T, segments int) *restingApp {
+	a := newRestingApp(t, segments)
+	a.stopTicks()
+	a.start()
 	return a
 }
 
@@ -73,22 +83,25 @@ func (a *restingApp) place() eventstore.Token {
 	return apptest.PlaceOrder(a.t, a.App, uuid.NewString()).Token
 }
 
-// wantPrompt fails unless three rounds fit one interval at some time. No machine is that fast if a round needs a tick.
-func wantPrompt(t *testing.T, what string, round func()) {
-	t.Helper()
-	livetest.Eventually(t, what+" is served between ticks", func() bool {
-		began := time.Now()
-		for range 3 {
-			round()
-		}
-		return time.Since(began) < demand.MaxRest
-	})
+// stopTicks gives the App's workers an interval that no test outlasts, so that only a demand ends their rest.
+func (a *restingApp) stopTicks() {
+	store, err := a.Open(a.t.Context())
+	livetest.Check(a.t, err)
+	pace := demand.NewPace("test")
+	defer pace.Leave()
+	_, err = store.Log().ReadPage(logtail.FollowAt(a.t.Context(), pace), eventstore.Position{}, eventstore.Filter{}, 1)
+	livetest.Check(a.t, err)
+	pace.Board().Interval = 1000 * time.Hour
 }
+
+// restingRounds includes rounds after the first, which a worker serves without a demand.
+const restingRounds = 3
 
 func TestCheckpointsMoveOncePerInterval(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	a := startRestingApp(t, 1)
+	a := newRestingApp(t, 1)
+	a.start()
 	const commands, workers = 300, 7 // two views, the dispatcher and the relay's four segments
 	began := time.Now()
 	for range commands {
@@ -107,13 +120,19 @@ func TestWaitersEndTheRest(t *testing.T) {
 	t.Parallel()
 	for _, segments := range []int{1, 2} {
 		t.Run(fmt.Sprint("segments=", segments), func(t *testing.T) {
-			a := startRestingApp(t, segments)
+			a := startWithoutTicks(t, segments)
 			tx, err := a.pool.Begin(t.Context())
 			livetest.Check(t, err)
 			defer func() { livetest.Check(t, tx.Rollback(t.Context())) }()
+			ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
+			defer cancel()
 			for name, db := range map[string]projection.Querier{"a pool": a.pool, "a transaction": tx} {
 				waiter := projection.NewWaiter(db, projection.WaiterConfig{})
-				wantPrompt(t, "a waiter on "+name, func() { livetest.Check(t, waiter.WaitFor(t.Context(), a.place(), a.busy, a.idle)) })
+				for range restingRounds {
+					if err := waiter.WaitFor(ctx, a.place(), a.busy, a.idle); err != nil {
+						t.Fatalf("a waiter on %s: %v", name, err)
+					}
+				}
 			}
 		})
 	}
@@ -123,13 +142,30 @@ func TestWaitersEndTheRest(t *testing.T) {
 func TestNotifiedDemandReachesEveryKindOfWorker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	a := startRestingApp(t, 1)
-	wantPrompt(t, "a notified demand", func() {
+	a := startWithoutTicks(t, 1)
+	for range restingRounds {
 		position := a.place().Marks()[0].Position.Ordinal()
 		asker := demand.Asker{DB: a.pool}
-		asker.Reach(t.Context(), position)
-		livetest.Until(t, a.pool, "all checkpoints reach the command", "SELECT min(floor) = $1 FROM daybook.segments", position)
-	})
+		livetest.Eventually(t, "all checkpoints reach the command", func() bool {
+			asker.Reach(t.Context(), position)
+			return livetest.QueryValue[int64](t, a.pool, "SELECT min(floor) FROM daybook.segments") == position
+		})
+	}
+}
+
+func TestWaitIdleEndsTheRest(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	a := startWithoutTicks(t, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
+	defer cancel()
+	for range restingRounds {
+		a.place()
+		livetest.Check(t, a.WaitIdle(ctx))
+	}
+	if rows := livetest.QueryValue[int](t, a.pool, "SELECT count(*) FROM readmodels.busy"); rows != restingRounds {
+		t.Errorf("the view has %d rows, want %d", rows, restingRounds)
+	}
 }
 
 func TestViewIntervalOutOfRangeIsRefused(t *testing.T) {
@@ -148,16 +184,15 @@ func TestStopStoresWhatWasPutOff(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const commands = 5
-	livetest.Eventually(t, "a stop between two ticks leaves the views up to date", func() bool {
-		a := startRestingApp(t, 1)
+	livetest.Eventually(t, "a stop leaves the views up to date", func() bool {
+		a := startWithoutTicks(t, 1)
 		livetest.Check(t, projection.NewWaiter(a.pool, projection.WaiterConfig{}).WaitFor(t.Context(), a.place(), a.busy, a.idle))
-		tick := backoff.NextTick(time.Now(), demand.MaxRest)
 		for range commands - 1 {
 			a.place()
 		}
 		a.stop()
 		const storedSQL = `
 SELECT (SELECT count(*) FROM readmodels.busy) = $1 AND min(floor) = $1 FROM daybook.segments WHERE consumer IN ('busy', 'idle')`
-		return time.Now().Before(tick) && livetest.QueryValue[bool](t, a.pool, storedSQL, commands)
+		return livetest.QueryValue[bool](t, a.pool, storedSQL, commands)
 	})
 }

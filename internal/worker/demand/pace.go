@@ -169,7 +169,7 @@ func (p *Pace) Tick() time.Duration {
 // is never zero.
 func (p *Pace) CheckpointDue(last time.Time) time.Time {
 	rest := p.Tick()
-	if rest > QuickTick && p.Board().Listening() {
+	if QuickTick < rest && rest < MaxRest && p.Board().Listening() {
 		rest = min(restIntervals, MaxRest/rest) * rest
 	}
 	return p.due(last, rest)
