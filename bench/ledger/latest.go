@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -72,13 +73,22 @@ func (r Rig) takeTurns(work load, own, released *process) ([]float64, error) {
 	return rounds[0], nil
 }
 
-// KeptRebuild compares the rate of a rebuild with that of the latest release.
+// KeptRebuild compares the rate of a rebuild with that of the latest release. The log that is written first reads about
+// 7% slower, with either build. Each round is therefore the geometric mean of both orders.
 func (b Builds) KeptRebuild(ctx context.Context, rig Rig) ([]Result, error) {
 	results, err := b.Rebuild(ctx, rig)
 	if err != nil {
 		return nil, err
 	}
+	b.releasedFirst = true
+	swapped, err := b.Rebuild(ctx, rig)
+	if err != nil {
+		return nil, err
+	}
 	rate := results[0]
+	for i, ratio := range swapped[0].Rounds {
+		rate.Rounds[i] = math.Sqrt(rate.Rounds[i] * ratio)
+	}
 	rate.Bound = minKept
 	return []Result{rate}, nil
 }

@@ -13,6 +13,8 @@ type Builds struct {
 	Own, Released []string // the command lines
 	Release       string   // the name of the release
 	Events        int      // the size of the log that is rebuilt
+
+	releasedFirst bool // its database is filled first
 }
 
 // Transfer compares the rates of a lone caller.
@@ -97,20 +99,24 @@ func (b Builds) Rebuild(ctx context.Context, rig Rig) (results []Result, _ error
 
 // with runs both builds while measure runs. pool is the database of this tree's build.
 func (b Builds) with(ctx context.Context, rig Rig, first order, measure func(own, released *process, pool *pgxpool.Pool) error) (err error) {
-	var processes []*process
-	var pools []*pgxpool.Pool
-	for _, argv := range [][]string{b.Own, b.Released} {
+	var processes [2]*process
+	var pools [2]*pgxpool.Pool
+	commands, sequence := [2][]string{b.Own, b.Released}, [2]int{0, 1}
+	if b.releasedFirst {
+		sequence = [2]int{1, 0}
+	}
+	for _, i := range sequence {
 		pool, startErr := rig.Database()
 		if startErr != nil {
 			return startErr
 		}
-		p, startErr := startProcess(ctx, pool, argv, first)
+		p, startErr := startProcess(ctx, pool, commands[i], first)
 		if startErr != nil {
 			return startErr
 		}
 		defer func() { err = errors.Join(err, p.stop()) }()
-		processes = append(processes, p)
-		pools = append(pools, pool)
+		processes[i] = p
+		pools[i] = pool
 	}
 	return measure(processes[0], processes[1], pools[0])
 }
