@@ -47,14 +47,16 @@ CREATE TRIGGER gate_left AFTER UPDATE ON daybook.tenants FOR EACH ROW WHEN (OLD.
 CREATE TRIGGER gate_open AFTER UPDATE ON daybook.tenants FOR EACH ROW WHEN (OLD.state = 'arriving' AND NEW.state = 'active') EXECUTE FUNCTION gate('open')`
 
 // closeGate closes a gate. reach waits until a move stands at it.
-func closeGate(t *testing.T, pool *pgxpool.Pool, name string) (reach, open func()) {
+func closeGate(t *testing.T, directory, pool *pgxpool.Pool, name string) (reach, open func()) {
 	tx, err := pool.Begin(t.Context())
 	check(t, err)
 	open = func() { _ = tx.Rollback(context.Background()) } // the second call fails
 	t.Cleanup(open)
 	holder := livetest.QueryValue[int](t, tx, `SELECT pg_backend_pid() FROM pg_advisory_xact_lock(hashtext($1))`, name)
 	return func() {
-		livetest.Until(t, pool, "the move reaches the gate "+name, `SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND $1::int = ANY (pg_blocking_pids(pid))`, holder)
+		awaitMove(t, directory, "the move reaches the gate "+name, func() bool {
+			return livetest.QueryValue[bool](t, pool, `SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND $1::int = ANY (pg_blocking_pids(pid))`, holder)
+		})
 	}, open
 }
 
@@ -108,8 +110,8 @@ func TestCheckoutMovesThereAndBackWithKills(t *testing.T) {
 		livetest.Until(t, c.pools[leg.from], "the order is paid", `SELECT count(*) > 0 FROM daybook.events WHERE stream_id = $1`, "payment-nomad/"+refunded)
 		livetest.Eventually(t, "the provider has refused a call", func() bool { return payments.calls(retried) > 0 })
 
-		reachCopy, openCopy := closeGate(t, c.pools[leg.to], "copy")
-		reachPause, openPause := closeGate(t, c.pools[leg.gateShard], leg.pauseGate)
+		reachCopy, openCopy := closeGate(t, c.pools["s1"], c.pools[leg.to], "copy")
+		reachPause, openPause := closeGate(t, c.pools["s1"], c.pools[leg.gateShard], leg.pauseGate)
 		move("--to", leg.to, "--reason", "test", "--no-wait")
 		reachCopy()
 		nomad.do("nomad.copying-"+leg.to, ordering.Submit{Basket: cups(900)}.Decide) // it is served during the copy

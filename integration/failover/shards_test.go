@@ -87,6 +87,26 @@ func newShards(urls string, log *slog.Logger, onArrival func()) (_ *daybook.Shar
 	}), pools, nil
 }
 
+// awaitMove waits for a condition while the tenant nomad moves. The timeout applies to each step of the move, because a
+// slow machine needs longer for all of them.
+func awaitMove(t *testing.T, directory *pgxpool.Pool, description string, condition func() bool) {
+	t.Helper()
+	read := func(expression string) string {
+		return livetest.QueryValue[string](t, directory, "SELECT "+expression+" FROM daybook.placements p WHERE tenant = 'nomad'")
+	}
+	const stepSQL = "format('phase %L, %s events copied', phase, copied)"
+	began, seen := time.Now(), map[string]bool{}
+	for reached := false; !reached; {
+		step := read(stepSQL)
+		seen[step] = true
+		t.Logf("%s: %s after %v", description, step, time.Since(began).Round(time.Second))
+		livetest.Eventually(t, description, func() bool {
+			reached = condition()
+			return reached || !seen[read(stepSQL)]
+		}, func() string { return read("to_json(p)::text") })
+	}
+}
+
 // Three tenants write to two PostgreSQL servers. The server with the directory is killed and restarted. Then one of its
 // tenants moves to the other, and the process that calls Move is killed.
 func TestShardsSurviveAKilledServerAndAKilledMove(t *testing.T) {
@@ -144,7 +164,9 @@ func TestShardsSurviveAKilledServerAndAKilledMove(t *testing.T) {
 	release()
 	west.advance(10)
 	east.advance(10)
-	livetest.Until(t, pools["s1"], "the workers finish the move", `SELECT result = 'moved' FROM daybook.placements WHERE tenant = 'nomad'`)
+	awaitMove(t, pools["s1"], "the workers finish the move", func() bool {
+		return livetest.QueryValue[bool](t, pools["s1"], `SELECT result = 'moved' FROM daybook.placements WHERE tenant = 'nomad'`)
+	})
 	nomad.advance(20)
 	for number := range int64(8) { // the keys have moved too
 		check(t, place(nomad.ctx, shards, 1+number))
