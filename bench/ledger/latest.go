@@ -73,7 +73,7 @@ func (r Rig) takeTurns(work load, own, released *process) ([]float64, error) {
 	return rounds[0], nil
 }
 
-// KeptRebuild compares the rate of a rebuild with that of the latest release. The log that is written first reads about
+// KeptRebuild compares the rate of a rebuild with that of the latest release. The log that is written first can read
 // 7% slower, with either build. Each round is therefore the geometric mean of both orders.
 func (b Builds) KeptRebuild(ctx context.Context, rig Rig) ([]Result, error) {
 	results, err := b.Rebuild(ctx, rig)
