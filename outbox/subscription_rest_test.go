@@ -42,11 +42,10 @@ func TestSubscribedViewAndItsRelayCommitOnDemand(t *testing.T) {
 	cfg := pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = countCheckpoints(&checkpoints)
 	pool := livetest.Connect(t, cfg)
-	store, err := postgres.New(t.Context(), pool, postgres.Config{
-		ViewInterval: time.Second, Routes: []eventstore.Route{{Topic: "counts", Categories: []string{"routed"}}},
-	})
+	store, err := postgres.New(t.Context(), pool, postgres.Config{Routes: []eventstore.Route{{Topic: "counts", Categories: []string{"routed"}}}})
 	livetest.Check(t, err)
 	t.Cleanup(store.Close)
+	livetest.StopTicks(t, store)
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() { livetest.Check(t, broker.Close()) })
 	relay, err := outbox.NewRelay(pool, store.Outbox(), broker, outbox.Config{})
@@ -72,6 +71,7 @@ func TestSubscribedViewAndItsRelayCommitOnDemand(t *testing.T) {
 	var rounds int64
 	arrivals := time.NewTicker(25 * time.Millisecond)
 	defer arrivals.Stop()
+	// A new view is attended until shortly after its first build.
 	livetest.Eventually(t, "fewer checkpoints than half the appends", func() bool {
 		rounds++
 		checkpoints.Store(0)
@@ -82,16 +82,13 @@ func TestSubscribedViewAndItsRelayCommitOnDemand(t *testing.T) {
 		return checkpoints.Load() < streams/2
 	})
 	// Only the relay's progress takes the view past an event without a message.
-	livetest.Eventually(t, "three token reads within one tick", func() bool {
-		began := time.Now()
-		for id := range 3 {
-			_, err := view.Get(t.Context(), pool, "0", projection.AtLeast(add("unrouted", id)), projection.Within(time.Minute))
-			livetest.Check(t, err)
+	for id := range 3 {
+		got, err := view.Get(t.Context(), pool, "0", projection.AtLeast(add("unrouted", id)), projection.Within(livetest.Timeout))
+		if err != nil || got != rounds {
+			t.Fatalf("the count is %d (%v), want %d", got, err, rounds)
 		}
-		return time.Since(began) < time.Second
-	})
-	livetest.Until(t, pool, "all rows", "SELECT count(*) = $1 FROM readmodels.counts", streams)
-	if got, err := view.Get(t.Context(), pool, "0", projection.AtLeast(add("routed", 0)), projection.Within(time.Minute)); got != rounds+1 {
+	}
+	if got, err := view.Get(t.Context(), pool, "0", projection.AtLeast(add("routed", 0)), projection.Within(livetest.Timeout)); got != rounds+1 {
 		t.Errorf("the count is %d (%v), want %d", got, err, rounds+1)
 	}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/demand"
-	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -74,24 +73,15 @@ func (a *restingApp) start() {
 
 func startWithoutTicks(t *testing.T, segments int) *restingApp {
 	a := newRestingApp(t, segments)
-	a.stopTicks()
+	store, err := a.Open(t.Context())
+	livetest.Check(t, err)
+	livetest.StopTicks(t, store)
 	a.start()
 	return a
 }
 
 func (a *restingApp) place() eventstore.Token {
 	return apptest.PlaceOrder(a.t, a.App, uuid.NewString()).Token
-}
-
-// stopTicks gives the App's workers an interval that no test outlasts, so that only a demand ends their rest.
-func (a *restingApp) stopTicks() {
-	store, err := a.Open(a.t.Context())
-	livetest.Check(a.t, err)
-	pace := demand.NewPace("test")
-	defer pace.Leave()
-	_, err = store.Log().ReadPage(logtail.FollowAt(a.t.Context(), pace), eventstore.Position{}, eventstore.Filter{}, 1)
-	livetest.Check(a.t, err)
-	pace.Board().Interval = 1000 * time.Hour
 }
 
 // restingRounds includes rounds after the first, which a worker serves without a demand.
@@ -179,20 +169,22 @@ func TestViewIntervalOutOfRangeIsRefused(t *testing.T) {
 	}
 }
 
-// A stop gives each worker only a moment, so the test takes the first stop for which the machine is fast enough.
 func TestStopStoresWhatWasPutOff(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const commands = 5
-	livetest.Eventually(t, "a stop leaves the views up to date", func() bool {
-		a := startWithoutTicks(t, 1)
-		livetest.Check(t, projection.NewWaiter(a.pool, projection.WaiterConfig{}).WaitFor(t.Context(), a.place(), a.busy, a.idle))
-		for range commands - 1 {
-			a.place()
-		}
-		a.stop()
-		const storedSQL = `
-SELECT (SELECT count(*) FROM readmodels.busy) = $1 AND min(floor) = $1 FROM daybook.segments WHERE consumer IN ('busy', 'idle')`
-		return livetest.QueryValue[bool](t, a.pool, storedSQL, commands)
-	})
+	const unawaited = 4
+	a := startWithoutTicks(t, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
+	defer cancel()
+	for range restingRounds {
+		livetest.Check(t, projection.NewWaiter(a.pool, projection.WaiterConfig{}).WaitFor(ctx, a.place(), a.busy, a.idle))
+	}
+	for range unawaited {
+		a.place()
+	}
+	a.stop()
+	// A stop returns within its time limit, even if a slow worker is still storing its progress.
+	livetest.Until(t, a.pool, "the views are up to date", `
+SELECT (SELECT count(*) FROM readmodels.busy) = $1 AND min(floor) = $1 FROM daybook.segments WHERE consumer IN ('busy', 'idle')`,
+		restingRounds+unawaited)
 }

@@ -8,13 +8,28 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
+	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
+
+// StopTicks gives the workers of store an interval that no test outlasts, so that only a demand ends their rest. Call it
+// before they start.
+func StopTicks(t testing.TB, store *postgres.Store) {
+	t.Helper()
+	pace := demand.NewPace("test")
+	defer pace.Leave()
+	_, err := store.Log().ReadPage(logtail.FollowAt(t.Context(), pace), eventstore.Position{}, eventstore.Filter{}, 1)
+	Check(t, err)
+	pace.Board().Interval = 1000 * time.Hour
+}
 
 // Demands records the demands on workers that a pool sends.
 type Demands struct {

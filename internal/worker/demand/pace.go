@@ -204,7 +204,8 @@ func (p *Pace) NoteRest(until time.Time) {
 	}
 }
 
-// Settle asks a worker that is about to stop for what it has put off. It waits for that up to 200 ms, or until ctx ends.
+// Settle asks a worker that is about to stop for what it has put off. It waits for that until ctx ends, or for 200 ms. A
+// long tick puts off more, so it waits for half a tick if that is longer.
 func (p *Pace) Settle(ctx context.Context) {
 	p.mu.Lock()
 	rests := time.Since(p.restsUntil) < reachFor
@@ -212,15 +213,23 @@ func (p *Pace) Settle(ctx context.Context) {
 	if !rests {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachFor)
+	ctx, cancel := context.WithTimeout(ctx, max(reachFor, p.Board().Tick()/2))
 	defer cancel()
-	p.Reach(p.Board().Known())
-	for changed := p.Changed(); p.Wanted() && ctx.Err() == nil; changed = p.Changed() {
-		select {
-		case <-ctx.Done():
-		case <-changed.Done():
+	end := p.Board().Known()
+	for ctx.Err() == nil {
+		p.Reach(end)
+		changed := p.Changed()
+		if p.hasStored(end) {
+			return
 		}
+		backoff.SleepOrWake(ctx, repeatAfter, changed.Done())
 	}
+}
+
+func (p *Pace) hasStored(position int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return position <= p.stored
 }
 
 // Batch describes the last transaction of a view that has reached the end of its source.

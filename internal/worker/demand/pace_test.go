@@ -93,6 +93,34 @@ func TestSleepEndsOnDemand(t *testing.T) {
 	})
 }
 
+func TestSettleWaitsForWhatWasPutOff(t *testing.T) {
+	for name, c := range map[string]struct {
+		interval, storesAfter, want time.Duration
+	}{
+		"a prompt worker":                   {DefaultInterval, ms, ms},
+		"a hung worker":                     {DefaultInterval, time.Hour, reachFor},
+		"a slow worker on the longest tick": {MaxRest, 450 * ms, 450 * ms},
+		"a hung worker on the longest tick": {MaxRest, time.Hour, MaxRest / 2},
+		"a worker that has not rested":      {QuickTick, time.Hour, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := joined(&Board{Interval: c.interval, Known: func() int64 { return 7 }}, "view")
+			began := time.Now()
+			p.NoteRest(began.Add(c.interval))
+			worker := time.AfterFunc(c.storesAfter, func() {
+				if p.Wanted() {
+					p.SetStored(7)
+				}
+			})
+			defer worker.Stop()
+			p.Settle(t.Context())
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%s: the stop took %s, want %s", name, got, c.want)
+			}
+		})
+	}
+}
+
 func TestBoardForgetsEndedTerms(t *testing.T) {
 	b, late := new(Board), NewPace("view")
 	joined(b, "view").Leave()
