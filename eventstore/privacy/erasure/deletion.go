@@ -14,11 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -137,56 +134,6 @@ SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+
 			return fmt.Errorf("the processes %q run an earlier release, which would misread a deleted stream: upgrade or stop them first", older)
 		}
 	}
-}
-
-// awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
-var awaitedConsumersSQL = string(progress.StreamReaders(control.DeletedStreamSQL, "e.number"))
-
-// describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist. It first lets those
-// consumers store their progress that only rest.
-func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
-	sql, whose := awaitedConsumersSQL, "stream's"
-	if s.removesTenant() {
-		sql, whose = tenantConsumersSQL, "tenant's"
-	}
-	read := func() ([]progress.Work, error) {
-		rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
-		return progress.CollectWork(rows)
-	}
-	work, err := read()
-	if names := progress.Lagging(work); len(names) > 0 && progress.Refresh(ctx, e.pool, e.schema, names...) {
-		work, err = read()
-	}
-	for _, w := range work {
-		kind, ref := w.ConsumerKind, w.Consumer
-		outlook, waits := stalled, "has yet to process the "+whose+" events: start its workers"+ifRemoved(kind, ref)
-		if w.Kind == progress.DeadLetter {
-			outlook, waits = blocked, "has a dead letter at the stream's partition key: redrive or discard it; see `"+
-				safetext.Command("daybook deadletter list --consumer %s", ref.Name)+"`"
-		} else if w.Kind == progress.Halted {
-			outlook, waits = blocked, "is "+w.Detail+" before the "+whose+" events: resume it"+ifRemoved(kind, ref)
-		}
-		s.outlook, s.Pending = max(s.outlook, outlook), append(s.Pending, fmt.Sprintf("consumer %s %s", ref, waits))
-	}
-	if len(s.Pending) == 0 {
-		s.Pending = []string{"the events have yet to be removed"}
-	}
-	return err
-}
-
-// ifRemoved returns the remedy for a consumer that the application no longer has.
-func ifRemoved(kind registry.Kind, ref registry.Ref) string {
-	const intro = "; if you removed it from the application, "
-	switch kind {
-	case registry.Projection:
-		return intro + "run `" + safetext.Command("daybook projection pause %s", ref.Name) + "`, then `" +
-			safetext.Command("daybook projection drop %s %d", ref.Name, ref.Number()) + "`"
-	case registry.Inline:
-		return intro + "deploy a version that is not inline, then drop the projection"
-	case registry.Saga:
-		return intro + "run `daybook saga retire SAGA --reason WHY`"
-	}
-	return intro + "run `" + safetext.Command("daybook retire %s --reason WHY", ref.Name) + "`"
 }
 
 func (e *Erasures) removeEvents(ctx context.Context, tx pgx.Tx, subjects []string) error {

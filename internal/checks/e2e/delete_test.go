@@ -299,9 +299,10 @@ func TestDeleteStreamWaitsForConsumersAndNamesWhatRemains(t *testing.T) {
 	livetest.Check(t, errors.Join(views.Pause(ctx, "paused", 1), views.Pause(ctx, "unrelated", 1)))
 	fx.jot(app, "ann")
 	livetest.Check(t, app.Erasures().Start(ctx, deletionOf("ann")))
-	fx.awaitPending(`"saga-remind" version 1 has yet to process`)
+	fx.awaitPending(`"saga-remind" version 1 has yet to process the stream's events: start its workers`)
 	apptest.Start(t, app.App)
 	fx.awaitPending(`"failing" version 1 has a dead letter`)
+	fx.awaitPending(`"outbox-relay" version 2 has yet to process the stream's events: it has a worker, so check the broker`)
 
 	_, err := app.DeleteStream(ctx, noteType.Stream("ann"), "support", "again")
 	if apptest.WantError(t, err, "deletion is not complete: consumer", `"paused" version 1 is paused`, `"outbox-relay" version 2 has yet`); !errors.Is(err, erasure.ErrPending) {
