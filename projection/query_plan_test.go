@@ -65,7 +65,9 @@ func TestQueriesUseIndexes(t *testing.T) {
 		for name, sql := range map[string]string{"parked": waitParkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
 			checkNoSeqScan(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		checkNoSeqScan(t, w, "ask", pgsql.Expand(waitProgressSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		for name, sql := range map[string]string{"ask": waitProgressSQL, "ask as usual": waitUsualSQL} {
+			checkNoSeqScan(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		}
 	}
 	// These queries are planned with their arguments on each call, so check them on a larger log.
 	for range 20 {

@@ -162,7 +162,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 				}
 			}
 			next, delay = time.Now().Add(interval), min(interval*3/2, maxPoll)
-			if time.Since(began) < longWait/2 { // most answers come in this time
+			if time.Since(began) < longWait { // most answers come in this time
 				delay = min(delay, afterDemand)
 			}
 		}
@@ -198,6 +198,7 @@ type tokenWait struct {
 	awaitRetries   bool            // wait for retrying keys instead of failing
 	checkedBlocked bool            // blocked keys have been checked at least once
 	triedInline    bool            // pollInline has been called
+	unusual        bool            // pollUsual could not answer
 
 	server *polledServer // shared with copies, as is replay
 	replay *standby.Replay

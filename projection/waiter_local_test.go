@@ -108,9 +108,12 @@ func TestWaitReusesItsPlan(t *testing.T) {
 	defer conn.Release()
 	for range 20 {
 		livetest.Check(t, NewWaiter(conn, WaiterConfig{}).WaitFor(t.Context(), token, v))
+		livetest.Check(t, NewWaiter(conn, WaiterConfig{}).WaitFor(t.Context(), token, v, v))
 	}
 	const plansSQL = "SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1"
-	if n := livetest.QueryValue[int](t, conn, plansSQL, pgsql.Expand(waitProgressSQL, "daybook")); n > 5 {
-		t.Errorf("got %d custom plans, want only the first 5", n)
+	for name, sql := range map[string]string{"one projection": waitUsualSQL, "several": waitProgressSQL} {
+		if n := livetest.QueryValue[int](t, conn, plansSQL, pgsql.Expand(sql, "daybook")); n > 5 {
+			t.Errorf("a wait for %s: got %d custom plans, want only the first 5", name, n)
+		}
 	}
 }

@@ -34,6 +34,9 @@ func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
 	if reached, err := q.pollInline(ctx, db); reached || err != nil {
 		return nil, err
 	}
+	if behind, usual, err := q.pollUsual(ctx, db); usual || err != nil {
+		return behind, err
+	}
 	rows, err := db.Query(ctx, pgsql.Expand(waitProgressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
@@ -90,6 +93,34 @@ func (q *tokenWait) pollInline(ctx context.Context, db Querier) (reached bool, _
 	}
 	q.server.id = server
 	return server != "", nil
+}
+
+// pollUsual tries [waitUsualSQL], until that has once been unable to answer.
+func (q *tokenWait) pollUsual(ctx context.Context, db Querier) (behind *laggard, usual bool, _ error) {
+	if q.unusual || len(q.projections) != 1 {
+		return nil, false, nil
+	}
+	if view, ok := q.projections[0].(anyView); ok && (view.untyped().inline || view.untyped().segments > 1) {
+		return nil, false, nil
+	}
+	var server polledServer
+	var have int64
+	var owned bool
+	err := query(ctx, db, scanInto(&server.id, &server.standby, &have, &owned), pgsql.Expand(waitUsualSQL, q.store),
+		q.names[0], q.versions[0], q.token.Epoch().String(), slices.Min(q.positions), q.want)
+	if err != nil {
+		return nil, false, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
+	}
+	if server.id == "" {
+		q.unusual = true
+		return nil, false, nil
+	}
+	q.server.id = server.id
+	q.server.standby = server.standby
+	if have < q.want {
+		behind = &laggard{name: q.names[0], version: int(q.versions[0]), have: have, idle: !owned}
+	}
+	return behind, true, nil
 }
 
 func farther(a, b *laggard) *laggard {

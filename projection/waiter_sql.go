@@ -50,6 +50,19 @@ SELECT ` + standby.ServerSQL + ` FROM {schema}.store s
    AND EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active' AND backfilled >= target)
    AND (SELECT min(position) <= $5 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) IS NOT TRUE`
 
+// waitUsualSQL is a cheap form of [waitProgressSQL] for the usual wait for a projection ($1, $2) that is not inline. It
+// returns a row if one checkpoint decides a wait for the positions from $4 to $5 of the epoch $3. The version must then be
+// active, run in one segment and have no key blocked up to $5, and there must have been no failover since $4.
+const waitUsualSQL = `
+SELECT ` + standby.ServerSQL + `, pg_is_in_recovery(), g.floor, g.expires_at > clock_timestamp()
+  FROM {schema}.store s, {schema}.segments_of($1, $2) g
+ WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND {schema}.wal_timeline() IN (0, s.timeline)
+   AND g.first_partition = 0 AND g.last_partition >= s.partitions - 1
+   AND EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = 'projection' AND state = 'running')
+   AND EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active')
+   AND (SELECT min(first_position) <= $5 FROM {schema}.parked WHERE consumer = $1 AND version = $2) IS NOT TRUE
+   AND (g.floor >= $5 OR NOT EXISTS (SELECT FROM {schema}.checkpoints WHERE consumer = $1 AND version = $2))`
+
 // waitHeadSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
 // because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
 // scan a table that was never analyzed.
