@@ -88,13 +88,13 @@ func newShards(urls string, log *slog.Logger, onArrival func()) (_ *daybook.Shar
 }
 
 // awaitMove waits for a condition while the tenant nomad moves. The timeout applies to each step of the move, because a
-// slow machine needs longer for all of them.
+// slow machine needs longer for all of them. As for the move itself, progress of the work that it waits for is a step.
 func awaitMove(t *testing.T, directory *pgxpool.Pool, description string, condition func() bool) {
 	t.Helper()
 	read := func(expression string) string {
 		return livetest.QueryValue[string](t, directory, "SELECT "+expression+" FROM daybook.placements p WHERE tenant = 'nomad'")
 	}
-	const stepSQL = "format('phase %L, %s events copied', phase, copied)"
+	const stepSQL = "format('phase %L, %s events copied, waiting for %L', phase, copied, waiting)"
 	began, seen := time.Now(), map[string]bool{}
 	for reached := false; !reached; {
 		step := read(stepSQL)
