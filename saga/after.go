@@ -14,10 +14,31 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// AfterOption is an option of [After]. Create one with [KeyedBy] or [Spread].
+// AfterOption is an option of [After]. Create one with [KeyedBy], [CountFrom] or [Spread].
 type AfterOption struct {
 	spread time.Duration
 	key    *untypedKey
+	from   *eventTime
+}
+
+// eventTime holds the argument of [CountFrom], without its type parameter.
+type eventTime struct {
+	event reflect.Type
+	of    eventReader[time.Time]
+}
+
+// afterEventTime describes a delay with [CountFrom] in diagrams and outlines.
+const afterEventTime = "after a time in the event"
+
+// CountFrom counts the delay from a time in the start event, such as the expiry of a hold:
+//
+//	saga.After("expire-hold", 0, events, release, captured,
+//		saga.CountFrom(func(e saga.Event[HoldPlaced]) time.Time { return e.Payload.ExpiresAt }))
+//
+// The delay may then be zero, or negative for a reminder before that time. The function must be pure. If it returns the
+// zero time, or the delay has already passed, the command is sent at once.
+func CountFrom[E any](at func(Event[E]) time.Time) AfterOption {
+	return AfterOption{from: &eventTime{event: reflect.TypeFor[E](), of: readEvent(at)}}
 }
 
 // KeyedBy gives each delayed command the key of its start event, so that several can wait for one target, such as the
@@ -42,8 +63,10 @@ type Cancel struct{ keys []AnyKey }
 //		saga.When(func(e saga.Event[OrderPlaced]) (string, CancelOrder) { return e.Stream.ID, CancelOrder{"not paid"} }),
 //		saga.Unless(payment))
 //
-// The delay counts from the time the event was recorded, by the store's clock. The instance key is the command's
-// target, unless you pass [KeyedBy]. Further start events for that key are dropped until the command has been executed.
+// The delay counts from the time the event was recorded, by the store's clock, unless you pass [CountFrom].
+// The instance key is the command's target, unless you pass [KeyedBy].
+//
+// Further start events for that key are dropped until the command has been executed.
 // The finding saga-start-dropped reports that. If an equal command is still waiting, the finding is the suspicion
 // saga-command-merged.
 //
@@ -54,11 +77,15 @@ type Cancel struct{ keys []AnyKey }
 // event of that type is appended.
 func After(name string, d time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel, options ...AfterOption) Definition {
 	var spread time.Duration
+	var from *eventTime
 	start := startPlan{source: flow.KeyFromTarget}
 	for _, o := range options {
-		if o.key != nil {
+		switch {
+		case o.key != nil:
 			start = startPlan{source: flow.KeyFromFunction, key: o.key}
-		} else {
+		case o.from != nil:
+			from = o.from
+		default:
 			spread = o.spread
 		}
 	}
@@ -68,15 +95,20 @@ func After(name string, d time.Duration, events *eventstore.Catalog, when Trigge
 	switch {
 	case when.multiple:
 		c.addError("", "use When", "a delayed command is one command, but WhenEach sends any number")
-	case d <= 0:
+	case from == nil && d <= 0:
 		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", d)
+	case from == nil:
+	case from.of == nil:
+		c.addError("", "pass a function", "CountFrom has no function")
+	case when.event != nil && from.event != when.event:
+		c.addError("", "use a function of the event of When", "CountFrom takes a %s, but the start event is %s", from.event, when.event)
 	}
 	checkDuration(c, "", "Spread", spread)
 	c.checkKey("", "KeyedBy", when.event, start.key)
 	if start.key != nil && when.event != nil && start.key.event != when.event {
 		c.addError("", "use a key of the event of When", "KeyedBy has a key of %s, but the start event is %s", start.key.event, when.event)
 	}
-	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: d, spread: spread, when: when}
+	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: d, from: from, spread: spread, when: when}
 	m.state = stateChain[delayed](c, nil)
 	if eventType, ok := m.typeName(when.event); ok {
 		m.starts[eventType] = start
@@ -103,6 +135,7 @@ func After(name string, d time.Duration, events *eventstore.Catalog, when Trigge
 
 const (
 	dueTimer = "due"
+	dueExtra = "due:" // the entry of Instance.Extra with the time that CountFrom has given
 	sendStep = "send" // the only step of a delayed command
 )
 
@@ -110,6 +143,7 @@ const (
 type afterMachine struct {
 	baseMachine
 	delay  time.Duration
+	from   *eventTime // or nil
 	spread time.Duration
 	when   Trigger
 }
@@ -174,11 +208,17 @@ func (m *afterMachine) prepare(ctx context.Context, prep flow.Preparer, ref flow
 }
 
 // repeatsCommand reports whether the input is a start event whose command is known to equal the instance's.
+// With [CountFrom], so must its time.
 func (m *afterMachine) repeatsCommand(r *recorder) bool {
 	next, err := m.prepare(r.ctx, r.prep, r.i.Ref, r.in)
 	waiting := r.i.Data.(delayed)
 	if err != nil || next.To != waiting.To || next.Type != waiting.Type {
 		return false
+	}
+	if m.from != nil {
+		if due, err := m.dueAt(r.in); err != nil || due.Format(time.RFC3339Nano) != r.i.Extra[dueExtra] {
+			return false
+		}
 	}
 	equal, err := personal.Equal(waiting.Data, next.Data)
 	return err == nil && equal
@@ -195,11 +235,31 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	i := newInstance(m.version, ref, in, d)
 	r := newRecorder(ctx, prep, i, in)
 	r.note("started", "", in.Event.Type)
-	r.setTimer(flow.Timer{
+	timer := flow.Timer{
 		Name: dueTimer, After: m.delay, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
 		Description: "sends " + describeCommand(d.Name, d.To),
-	})
+	}
+	if m.from != nil {
+		due, err := m.dueAt(in)
+		if err != nil {
+			return nil, flow.Effects{}, err
+		}
+		timer.After, timer.From = 0, due
+		i.Extra[dueExtra] = due.Format(time.RFC3339Nano)
+	}
+	r.setTimer(timer)
 	return i, r.fx, nil
+}
+
+// dueAt returns when the command of a start event is due by [CountFrom]. That is never before the event, so that the timer
+// waits for a cancelling event that was recorded with it.
+func (m *afterMachine) dueAt(in flow.Input) (time.Time, error) {
+	from, err := m.from.of(in.Payload, in.Event)
+	due := from.Add(m.delay)
+	if due.Before(in.Event.RecordedAt) {
+		due = in.Event.RecordedAt
+	}
+	return flow.Instant(due), err
 }
 
 func (m *afterMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {

@@ -24,7 +24,8 @@ type Invocation struct {
 	Key string
 	// Undoes is set for an undo. It is the Key of the call to compensate, or the command's ID if the step is a [Send].
 	Undoes string
-	// Item is the key of the item in a step with [Step.Each], for its call and its undo.
+	// Item is the key of the item in a step with [Step.Each], for its call and its undo. In another step of a [Child], it
+	// is the key of the child.
 	Item string
 }
 
@@ -110,18 +111,38 @@ func (c *validator) checkCall(step, field string, call *callSpec) {
 
 // bindCalls names the calls of a process, and returns their handlers.
 func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
-	bind := func(step, field, name string, call *callPlan, undoesCall bool) {
+	calls = m.bindStepCalls(c, m.root)
+	bind := func(field, name string, call *callPlan) {
 		if call != nil {
-			calls = append(calls, m.bindCall(c, step, field, name, call, undoesCall))
+			calls = append(calls, m.bindCall(c, "", field, name, call, false))
 		}
 	}
-	for _, s := range m.steps {
+	bind("Completed", string(flow.Completed), m.completed.call)
+	bind("Compensated", string(flow.Compensated), m.compensated.call)
+	bind("CancelRefused", flow.CancelRefusedStep, m.cancelRefused.call)
+	return calls
+}
+
+// bindStepCalls is bindCalls for the steps of a sequence, and of its children.
+func (m *processMachine) bindStepCalls(c *validator, q *sequence) (calls []flow.Call) {
+	bind := func(step, field, name string, call *callPlan, undoesCall bool) {
+		if call == nil {
+			return
+		}
+		bound := m.bindCall(c, m.pathOf(step), field, name, call, undoesCall)
+		bound.Step = step
+		if q.part != nil {
+			bound = q.part.adapt(bound)
+		}
+		calls = append(calls, bound)
+	}
+	for _, s := range q.steps {
 		bind(s.name, "Do", s.name, s.send.call, false)
 		bind(s.name, "Undo", s.name+".undo", s.undo.call, s.send.call != nil)
+		if s.child != nil {
+			calls = append(calls, m.bindStepCalls(c, s.child)...)
+		}
 	}
-	bind("", "Completed", string(flow.Completed), m.completed.call, false)
-	bind("", "Compensated", string(flow.Compensated), m.compensated.call, false)
-	bind("", "CancelRefused", flow.CancelRefusedStep, m.cancelRefused.call, false)
 	return calls
 }
 
@@ -223,12 +244,12 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 	}
 	call := flow.Call{Type: m.callType, Saga: name, Field: "f", Payload: stateChain[calledEvent](c, nil), Options: opts}
 	call.Takes = reflect.TypeFor[Event[E]]()
-	call.Argument = func(payload any) (event any, err error) {
+	call.Argument = func(payload any, item string) (event any, _ string, err error) {
 		err = m.callWithEvent(payload.(calledEvent), uuid.Nil, func(part flow.EventPart, _ Invocation) (err error) {
 			event, err = typedEvent[E](part.Payload, part.Event)
 			return err
 		})
-		return event, err
+		return event, item, err
 	}
 	call.Run = func(ctx context.Context, payload any, key, _ uuid.UUID, _ string) (flow.CallResult, error) {
 		return flow.CallResult{}, m.callWithEvent(payload.(calledEvent), key, func(part flow.EventPart, in Invocation) error {

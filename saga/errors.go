@@ -10,7 +10,7 @@ import (
 type DefinitionError struct {
 	Saga    string
 	Version int
-	Step    string // empty if the error does not concern a single step
+	Step    string // a path such as "seller/label" inside a child; empty if the error does not concern a single step
 	Reason  string
 	Remedy  string
 }

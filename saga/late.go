@@ -104,10 +104,7 @@ func (t *transition) dismissLate(name string) error {
 	t.clearStuck(name)
 	t.i.Steps = slices.DeleteFunc(t.i.Steps, func(s flow.Step) bool { return s.Name == name })
 	t.noteAction(name, "dismissed")
-	if t.i.State == flow.Compensating {
-		return t.undoNext()
-	}
-	return t.advance()
+	return t.resume()
 }
 
 // onLateReply handles the late reply to a flow's command or call. Only a reaction can build the undo of a command, so

@@ -26,10 +26,18 @@ func (m *baseMachine) outline(steps []flow.OutlineStep) flow.Outline {
 	return flow.Outline{Saga: m.name, Version: m.version, Kind: m.kind, StartsOn: slices.Sorted(maps.Keys(m.starts)), Steps: steps}
 }
 
-func (m *processMachine) outlineSteps() (steps []flow.OutlineStep) {
-	for _, e := range m.entries {
+func (m *processMachine) outlineSteps() []flow.OutlineStep {
+	steps := m.root.outlineSteps(0)
+	if m.completed.isSet() {
+		steps = append(steps, flow.OutlineStep{Name: "finish", Do: m.completed.name})
+	}
+	return steps
+}
+
+func (q *sequence) outlineSteps(depth int) (steps []flow.OutlineStep) {
+	for _, e := range q.entries {
 		for n, s := range e.steps {
-			step := flow.OutlineStep{Name: s.name, Do: s.actionLabel(s.send), Parallel: n > 0, Pivot: s.pivot, Notes: s.outlineNotes(e)}
+			step := flow.OutlineStep{Name: s.name, Do: s.actionLabel(s.send), Parallel: n > 0, Depth: depth, Pivot: s.pivot, Notes: s.outlineNotes(e)}
 			if s.kind == flow.KindWait {
 				step.Do = "wait"
 			}
@@ -37,10 +45,10 @@ func (m *processMachine) outlineSteps() (steps []flow.OutlineStep) {
 				step.Undo = s.actionLabel(s.undo)
 			}
 			steps = append(steps, step)
+			if s.child != nil {
+				steps = append(steps, s.child.outlineSteps(depth+1)...)
+			}
 		}
-	}
-	if m.completed.isSet() {
-		steps = append(steps, flow.OutlineStep{Name: "finish", Do: m.completed.name})
 	}
 	return steps
 }
@@ -55,7 +63,9 @@ func (s *stepPlan) outlineNotes(e *entryPlan) (notes []string) {
 	if answers := answerNames(s, succeeded); answers != "" {
 		notes = append(notes, "awaits "+answers)
 	}
-	if s.deadline > 0 {
+	if s.deadlineAt != nil {
+		notes = append(notes, "deadline from the state")
+	} else if s.deadline > 0 {
 		notes = append(notes, "deadline "+shortDuration(s.deadline))
 	}
 	if s.retry.Forever {
@@ -87,6 +97,9 @@ func (m *flowMachine) outlineSteps() (steps []flow.OutlineStep) {
 
 func (m *afterMachine) outlineSteps() []flow.OutlineStep {
 	wait := flow.OutlineStep{Name: "wait", Do: shortDuration(m.delay)}
+	if m.from != nil {
+		wait.Notes = append(wait.Notes, afterEventTime)
+	}
 	for _, eventType := range slices.Sorted(maps.Keys(m.keys)) {
 		wait.Notes = append(wait.Notes, "cancelled by "+eventType)
 	}

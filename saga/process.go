@@ -15,7 +15,8 @@ const (
 
 // Process is a saga that runs a list of steps in order. If a step is refused, misses its deadline or uses up its
 // attempts, the process compensates: it undoes the steps in reverse order of completion, each after the previous undo
-// is confirmed. A step whose outcome is unknown is undone too. See [Step.Optional] for steps that may be left out.
+// is confirmed. A step whose outcome is unknown is undone too. See [Step.Optional] for steps that may be left out,
+// and [Step.Steps] for branches.
 //
 // If a step succeeds after it was given up, its answer is applied to the state and the step is undone again, even if
 // the instance has ended. If the late success belongs to an attempt that another has replaced, one undo is sent for it.
@@ -30,8 +31,8 @@ type Process[S any] struct {
 	// and does not end in "-replies".
 	Name string
 	// Version numbers the definition, from 1. Raise it when you add, remove, rename or move steps, or change their
-	// answers or their Optional. Correcting a function needs no new version. Running instances keep the version that
-	// they started with.
+	// answers, their nesting or their Optional. Correcting a function needs no new version. Running instances keep the
+	// version that they started with.
 	Version int
 	// Events is the catalog of the event types that the saga reads.
 	Events *eventstore.Catalog
@@ -46,8 +47,9 @@ type Process[S any] struct {
 	// instance compensates. If the pivot is done or all steps are, it sends CancelRefused instead. While a pivot that
 	// cannot be undone is in progress, the request waits for its outcome. Further requests are only noted in the history.
 	CancelOn []Answer[S]
-	// CancelRefused is the command that answers a request that comes too late, for example by offering a return. CancelOn
-	// requires it. It is sent once, even if the instance has completed, and is retried like a final command.
+	// CancelRefused is the command that answers a request that comes too late, for example by offering a return. It is
+	// sent once, even if the instance has completed, and is retried like a final command. Leave it out if there is nobody
+	// to tell. The history and [Progress.CancelRefused] show such a request in either case.
 	CancelRefused Command[S]
 	// UndoRetry is the retry policy for undo commands, as [Step.Retry] is for steps. By default, the saga sends up to 5
 	// commands with a backoff from 1 s to 60 s, and the dispatcher retries each by its own policy.

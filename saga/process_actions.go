@@ -3,6 +3,7 @@ package saga
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,20 +21,18 @@ func (t *transition) onAction() error {
 	if t.i.State.Over() {
 		return t.actionError(a.Step, "the instance is "+string(t.i.State), "no action is needed")
 	}
-	var eligible func(*flow.Step) bool
+	var applies func(*transition, *flow.Step) bool
 	switch a.Name {
 	case flow.ActionRetry:
-		eligible = t.canRetry
+		applies = (*transition).canRetry
 	case flow.ActionAnswer:
-		eligible = t.canAnswer
+		applies = (*transition).canAnswer
 	case flow.ActionMark:
-		eligible = func(s *flow.Step) bool {
-			return t.m.declared(s.Name) != nil &&
-				(s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed)
-		}
+		applies = (*transition).canMark
 	default:
 		return t.actionError(a.Step, "unknown action", "use retry, answer, cancel or mark")
 	}
+	eligible := func(s *flow.Step) bool { return s.Kind != flow.KindChild && applies(t.viewOf(s.Name), s) }
 	if items := t.selectItems(eligible); len(items) > 0 {
 		return t.actOnItems(items, eligible)
 	}
@@ -41,12 +40,13 @@ func (t *transition) onAction() error {
 	if err != nil {
 		return err
 	}
-	return t.act(s)
+	return t.actAt(s.Name)
 }
 
-// selectItems returns the items that the action covers if it is meant for a whole step with Each. It is if it names that
-// step, or if it names none and only that step's items are eligible. A retry covers all eligible items. An answer or a
-// mark decides an outcome, so it covers only those that are stuck.
+// selectItems returns the steps that the action covers if it is meant for several: all that is inside the step, group or
+// child that it names, or one step in all children. If it names none, it is meant for several if only the items or
+// children of one declared step are eligible. A retry covers all that are eligible. An answer or a mark decides an
+// outcome, so it covers only those that are stuck.
 func (t *transition) selectItems(eligible func(*flow.Step) bool) (items []string) {
 	a := t.in.Action
 	chosen := a.Step
@@ -55,9 +55,8 @@ func (t *transition) selectItems(eligible func(*flow.Step) bool) (items []string
 		if !eligible(s) {
 			continue
 		}
-		step, item := flow.SplitItem(s.Name)
-		chosen = cmp.Or(chosen, step)
-		switch ofChosen := item != "" && step == chosen; {
+		chosen = cmp.Or(chosen, stepBase(s.Name))
+		switch ofChosen := t.m.nesting.Covers(chosen, s.Name); {
 		case !ofChosen && a.Step == "":
 			return nil
 		case ofChosen && (a.Name == flow.ActionRetry || isStuck(t.i, s)):
@@ -76,11 +75,15 @@ func (t *transition) actOnItems(items []string, eligible func(*flow.Step) bool) 
 		if !eligible(s) { // the action on an earlier item has changed the instance
 			continue
 		}
-		if err := t.act(s); err != nil {
+		if err := t.actAt(name); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (t *transition) actAt(name string) error {
+	return t.at(name, func(c *transition) error { return c.act(c.i.Step(name)) })
 }
 
 // act applies the action to a step that is eligible for it.
@@ -90,9 +93,9 @@ func (t *transition) act(s *flow.Step) error {
 		return t.dismissLate(s.Name)
 	}
 	if t.hasInvalidItems(s) {
-		return t.onInvalidItemsAction(t.m.each[s.Name], s)
+		return t.onInvalidItemsAction(t.seq.withEach(s.Name), s)
 	}
-	step := t.m.plan(s.Name) // nil for the final command
+	step := t.seq.plan(s.Name) // nil for the final command
 	switch {
 	case a.Name == flow.ActionRetry && step == nil:
 		return t.retryFinal(s)
@@ -139,7 +142,10 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 		return found, nil
 	}
 	s := t.i.Step(named)
+	inside := func(other flow.Step) bool { return t.m.nesting.Covers(named, other.Name) }
 	switch {
+	case (s == nil || s.Kind == flow.KindChild) && slices.ContainsFunc(t.i.Steps, inside):
+		return nil, t.actionError(named, "it stands for several steps, and none of them needs this action", remedy)
 	case s == nil:
 		return nil, t.actionError(named, "the step has not started", remedy)
 	case !eligible(s):
@@ -149,7 +155,7 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 }
 
 func (t *transition) canRetry(s *flow.Step) bool {
-	step := t.m.declared(s.Name)
+	step := t.seq.declared(s.Name)
 	if step == nil && !flow.IsFinalStep(s.Name) {
 		return t.hasInvalidItems(s)
 	}
@@ -171,16 +177,20 @@ func (t *transition) canAnswer(s *flow.Step) bool {
 	if flow.IsFinalStep(s.Name) {
 		return s.State != flow.Done
 	}
-	if t.m.declared(s.Name) == nil || t.i.State != flow.Running {
+	if t.seq.declared(s.Name) == nil || t.i.State != flow.Running {
 		return t.hasInvalidItems(s) || isLateReport(*s)
 	}
 	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(t.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
 }
 
+func (t *transition) canMark(s *flow.Step) bool {
+	return t.seq.declared(s.Name) != nil && undoing(s)
+}
+
 func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
-		if step.kind == flow.KindWait {
+		if step.does == flow.KindWait {
 			t.retryWait(step, s)
 			return nil
 		}

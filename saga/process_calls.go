@@ -19,6 +19,9 @@ func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, key
 		to, payload := plan.build(state, item)
 		return t.addCommand(c, to, payload)
 	}
+	if plan.narrow != nil {
+		state = plan.narrow(state)
+	}
 	sent, err := t.prepareCall(&c, plan.call, state, keyIntent, item)
 	if err == nil {
 		t.fx.Commands = append(t.fx.Commands, c)

@@ -12,7 +12,7 @@ func (t *transition) onCancel() error {
 		return t.actionError(step, reason, remedy)
 	}
 	t.noteAction("", "compensating all steps")
-	t.blame(flow.OutcomeCancelled, "")
+	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled})
 	return t.compensate("")
 }
 
@@ -50,8 +50,7 @@ func (t *transition) resolveCancel() error {
 		return nil
 	case t.m.tooLateToCancel(t.i):
 		delete(t.i.Extra, flow.CancelExtra)
-		t.i.Steps = append(t.i.Steps, flow.Step{Name: flow.CancelRefusedStep, BeganAt: t.now})
-		return t.sendFinal(t.i.Step(flow.CancelRefusedStep))
+		return t.refuseCancel()
 	case !t.m.Cancellable(t.i):
 		return nil
 	}
@@ -59,13 +58,25 @@ func (t *transition) resolveCancel() error {
 		return err
 	}
 	delete(t.i.Extra, flow.CancelExtra)
-	t.blame(flow.OutcomeCancelled, "")
+	t.blame(flow.Blame{Outcome: flow.OutcomeCancelled})
 	return t.compensate("")
+}
+
+// refuseCancel records that a request came too late, and sends CancelRefused if the process has one.
+func (t *transition) refuseCancel() error {
+	t.i.Steps = append(t.i.Steps, flow.Step{Name: flow.CancelRefusedStep, BeganAt: t.now})
+	s := t.i.Step(flow.CancelRefusedStep)
+	if t.m.cancelRefused.isSet() {
+		return t.sendFinal(s)
+	}
+	s.State, s.EndedAt = flow.Done, t.now
+	t.note("answered", s.Name, "the request came too late, and there is nobody to tell")
+	return nil
 }
 
 // pivotSucceededEarly reports whether the success of a pivot that cannot be undone has arrived before its step started.
 func (t *transition) pivotSucceededEarly() (bool, error) {
-	pivot := t.m.pivot
+	pivot := t.seq.pivot
 	if pivot == nil || pivot.canCompensate() {
 		return false, nil
 	}
@@ -87,10 +98,10 @@ func (m *processMachine) tooLateToCancel(i *flow.Instance) bool {
 	if i.State == flow.Completed || i.State == flow.Running && i.Reopened || isCompleting(i) {
 		return true
 	}
-	if m.pivot == nil {
+	if m.root.pivot == nil {
 		return false
 	}
-	s := i.Step(m.pivot.name)
+	s := i.Step(m.root.pivot.name)
 	return s != nil && (s.State == flow.Done || s.State == flow.Skipped)
 }
 
@@ -110,14 +121,14 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 	if i.State != flow.Running {
 		return "", "the instance is " + string(i.State), "nothing is left to cancel"
 	}
-	if isCompleting(i) || m.pivot == nil && (i.Reopened || i.Step(flow.CancelRefusedStep) != nil) {
+	if isCompleting(i) || m.root.pivot == nil && (i.Reopened || i.Step(flow.CancelRefusedStep) != nil) {
 		return "", "all steps are done", "wait for the instance to complete"
 	}
 	for n := range i.Steps {
 		s := &i.Steps[n]
-		step := m.declared(s.Name)
+		step := m.root.declared(s.Name)
 		if step != nil && (step.afterPivot || step.pivot && (s.State == flow.Done || s.State == flow.Skipped)) {
-			return "", fmt.Sprintf("the pivot %q is done, so the saga cannot compensate", m.pivot.name), "retry or answer the pending step"
+			return "", fmt.Sprintf("the pivot %q is done, so the saga cannot compensate", m.root.pivot.name), "retry or answer the pending step"
 		}
 		if step == nil || !step.pivot || step.canCompensate() {
 			continue

@@ -26,12 +26,15 @@ func (t *transition) compensate(first string) error {
 	}
 	scheduleUndo := func(s *flow.Step) {
 		s.State, s.Place = flow.Waiting, t.nextPlace()
-		t.cancelStepTimers(t.m.plan(s.Name), s)
+		t.cancelStepTimers(t.seq.plan(s.Name), s)
 		t.clearStuck(s.Name)
 	}
 	for n := range t.i.Steps {
 		s := &t.i.Steps[n]
-		step := t.m.plan(s.Name)
+		if s.Kind == flow.KindChild || !t.seq.owns(s.Name) {
+			continue
+		}
+		step := t.seq.plan(s.Name)
 		if step == nil && s.State == flow.Waiting {
 			s.State = flow.Undoing // a group has no commands of its own
 		}
@@ -56,13 +59,16 @@ func (t *transition) compensate(first string) error {
 			t.closeStep(step, s)
 		case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 			s.Again = false
-			if step.deadline > 0 {
+			if step.hasDeadline() {
 				t.cancelTimers(s.Name + deadlineTimer)
 			}
 		}
 	}
 	if s := t.i.Step(first); s != nil {
 		scheduleUndo(s)
+	}
+	if err := t.stopChildren(); err != nil {
+		return err
 	}
 	return t.undoNext()
 }
@@ -77,13 +83,13 @@ func (t *transition) nextPlace() int {
 }
 
 // undoNext undoes the most recently completed step, with all its items, unless an undo is in progress. It finishes the
-// instance when no step is left.
+// instance or child when no step is left.
 func (t *transition) undoNext() error {
 	for t.i.State == flow.Compensating {
 		var next *flow.Step
 		for n := range t.i.Steps {
 			s := &t.i.Steps[n]
-			if t.m.declared(s.Name) == nil || t.isLeftOut(s) {
+			if t.seq.declared(s.Name) == nil || t.isLeftOut(s) {
 				continue
 			}
 			switch s.State {
@@ -101,17 +107,30 @@ func (t *transition) undoNext() error {
 		if next == nil {
 			return t.finish(flow.Compensated)
 		}
-		step := t.m.plan(next.Name)
-		if step.undo.isSet() && step.item != "" {
-			return t.undoItems(step.group)
+		var err error
+		if step := t.seq.plan(next.Name); step.item != "" && (step.undo.isSet() || step.child != nil) || t.seq.hasChildIn(step.group) {
+			err = t.undoSiblings(step)
+		} else {
+			err = t.startUndo(step, next)
 		}
-		if step.undo.isSet() {
-			return t.sendUndo(step, next, true)
+		if err != nil {
+			return err
 		}
-		next.State, next.EndedAt = flow.Undone, t.now
-		t.closeStep(step, next)
-		t.note("undone", step.name, "nothing to undo: "+cmp.Or(step.nothingToUndo, "it has no Undo"))
 	}
+	return nil
+}
+
+// startUndo starts to undo a step or child that compensation has reached. Pointers to steps are invalid afterwards.
+func (t *transition) startUndo(step *stepPlan, s *flow.Step) error {
+	switch {
+	case step.child != nil:
+		return t.inChild(step, func(c *transition) error { return c.compensate("") })
+	case step.undo.isSet():
+		return t.sendUndo(step, s, true)
+	}
+	s.State, s.EndedAt = flow.Undone, t.now
+	t.closeStep(step, s)
+	t.note("undone", step.name, "nothing to undo: "+cmp.Or(step.nothingToUndo, "it has no Undo"))
 	return nil
 }
 
@@ -147,7 +166,7 @@ func (t *transition) sendUndoFrom(state any, step *stepPlan, s *flow.Step, resta
 	}
 	s.Sent = sent
 	t.closeDo(step.name, s.Undoes)
-	if step.deadline > 0 && (t.i.State != flow.Running || step.renewsDeadline() || step.afterPivot && !s.Again) {
+	if step.hasDeadline() && (t.i.State != flow.Running || step.renewsDeadline() || step.afterPivot && !s.Again) {
 		t.cancelTimers(step.name + deadlineTimer)
 	}
 	return nil

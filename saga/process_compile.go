@@ -26,25 +26,18 @@ func (p Process[S]) define() *definition {
 func (p *Process[S]) compile() *processMachine {
 	m := &processMachine{
 		baseMachine: newBaseMachine[S](p.Name, p.Version, "process", p.Events, p.Start),
-		byName:      map[string]*stepPlan{},
-		each:        map[string]*stepPlan{},
+		stepTree:    stepTree{steps: map[string]*stepPlan{}, nesting: flow.Nesting{}},
+		root:        newSequence(nil, nil),
 		byKey:       map[string]*stepPlan{},
 		cancelOn:    map[string]answerPlan{}, cancelRefused: compileCommand(p.CancelRefused),
 		completed: compileCommand(p.Completed), compensated: compileCommand(p.Compensated),
 		undoRetry: p.UndoRetry, undoDeadline: cmp.Or(p.UndoDeadline, defaultUndoDeadline),
 	}
-	for n := range p.Steps {
-		s := &p.Steps[n]
-		entry := &entryPlan{name: s.Name}
-		if s.Together == nil {
-			entry.steps = []*stepPlan{addStep(m, s, "")}
-		} else {
-			entry.group, entry.cond = true, untypedCondition(s.If)
-			for k := range s.Together {
-				entry.steps = append(entry.steps, addStep(m, &s.Together[k], s.Name))
-			}
-		}
-		m.entries = append(m.entries, entry)
+	compileSteps(m, m.root, p.Steps)
+	if slices.ContainsFunc(m.all, func(s *stepPlan) bool { return s.child != nil }) {
+		m.storedNesting = m.nesting.Encode(m.names)
+	} else {
+		m.nesting = nil
 	}
 	for _, a := range p.CancelOn {
 		if eventType, ok := m.typeName(a.event); ok && a.key != nil {
@@ -56,12 +49,53 @@ func (p *Process[S]) compile() *processMachine {
 	return m
 }
 
-func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
+// compileSteps adds a list of steps to q.
+func compileSteps[S any](m *processMachine, q *sequence, steps []Step[S]) {
+	var around flow.Enclosure
+	if q.parent != nil {
+		around = flow.Enclosure{Step: q.parent.name, PerItem: q.parent.kind == flow.KindEach}
+	}
+	for n := range steps {
+		s := &steps[n]
+		entry := &entryPlan{name: s.Name}
+		if s.Together == nil {
+			entry.steps = []*stepPlan{addStep(m, q, s, "", around)}
+		} else {
+			entry.group, entry.cond = true, untypedReader(s.If)
+			q.groups[s.Name] = true
+			m.addName(s.Name, around)
+			for k := range s.Together {
+				entry.steps = append(entry.steps, addStep(m, q, &s.Together[k], s.Name, flow.Enclosure{Step: s.Name}))
+			}
+		}
+		q.entries = append(q.entries, entry)
+	}
+}
+
+// addName records where a step or group is. It reports false if the name is taken, as in a list that contains itself.
+func (m *processMachine) addName(name string, around flow.Enclosure) bool {
+	if slices.Contains(m.names, name) {
+		return false
+	}
+	m.names = append(m.names, name)
+	if around.Step != "" {
+		m.nesting[name] = around
+	}
+	return true
+}
+
+// isAfterPivot reports whether a step that is added now can no longer be compensated. An optional child can compensate
+// wherever it is.
+func (q *sequence) isAfterPivot() bool {
+	return q.pivot != nil || q.parent != nil && q.parent.afterPivot && !q.parent.optional
+}
+
+func addStep[S any](m *processMachine, q *sequence, s *Step[S], group string, around flow.Enclosure) *stepPlan {
 	command, _ := s.command()
 	plan := &stepPlan{
-		name: s.Name, kind: command.kind, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
+		name: s.Name, kind: command.kind, does: command.kind, group: group, cond: untypedReader(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
 		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0, earlier: s.Earlier,
-		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
+		deadline: s.Deadline, deadlineAt: untypedReader(s.DeadlineAt), retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: q.isAfterPivot(),
 	}
 	if s.Optional {
 		plan.optional = true
@@ -71,26 +105,40 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 		plan.onRefusal = func(state any, _, code string) any { return fold(state.(S), code) }
 	}
 	if fold := s.OnItemRefusal; fold != nil {
-		plan.onRefusal = func(state any, item, code string) any { return fold(state.(S), item, code) }
+		plan.onRefusal = func(state any, item, code string) any {
+			if command.child != nil {
+				item = flow.UnescapeKey(item)
+			}
+			return fold(state.(S), item, code)
+		}
 	}
 	if fold := s.OnDeadline; fold != nil {
 		plan.onDeadline = func(state any) any { return fold(state.(S)) }
 	}
-	if each := s.Each; each != nil {
-		plan.kind, plan.items = flow.KindEach, func(state any) []string { return each(state.(S)) }
-		m.each[plan.name] = plan
-	} else {
-		m.byName[plan.name] = plan
+	if s.Steps != nil {
+		plan.kind, plan.does = flow.KindChild, flow.KindChild
+	}
+	if s.Each != nil {
+		plan.kind, plan.items = flow.KindEach, untypedReader(s.Each)
 	}
 	for _, list := range answerLists(s) {
 		for _, a := range list.answers {
 			m.addAnswer(plan, a.event, a.key, answerPlan{outcome: list.outcome, fold: untypedFold(a)})
 		}
 	}
-	m.steps = append(m.steps, plan)
+	q.add(plan.name, plan)
+	m.all = append(m.all, plan)
+	m.steps[plan.name] = plan
 	m.stepNames = append(m.stepNames, plan.name)
-	if s.Pivot {
-		m.pivot = plan
+	switch isNew := m.addName(plan.name, around); {
+	case !isNew:
+	case command.child != nil:
+		m.hasParts = true
+		plan.child = newSequence(plan, command.child.part)
+		command.child.compile(m, plan.child)
+	case s.Steps != nil:
+		plan.child = newSequence(plan, q.part)
+		compileSteps(m, plan.child, s.Steps)
 	}
 	return plan
 }
@@ -100,6 +148,7 @@ func (m *processMachine) addAnswer(plan *stepPlan, event reflect.Type, key *unty
 	if !ok {
 		return
 	}
+	a.key = key
 	plan.answers[eventType] = a
 	m.answers[eventType] = true
 	if key != nil {
@@ -123,11 +172,11 @@ func untypedFold[S any](a Answer[S]) func(any, any, *eventstore.RecordedEvent) (
 	return func(s, payload any, e *eventstore.RecordedEvent) (any, error) { return a.fold(s.(S), payload, e) }
 }
 
-func untypedCondition[S any](f func(S) bool) func(any) bool {
+func untypedReader[S, R any](f func(S) R) func(any) R {
 	if f == nil {
 		return nil
 	}
-	return func(s any) bool { return f(s.(S)) }
+	return func(s any) R { return f(s.(S)) }
 }
 
 func compileCommand[S any](c Command[S]) commandPlan {

@@ -14,7 +14,7 @@ func (m *processMachine) Copy(i *flow.Instance) (*flow.Instance, error) {
 		return nil, err
 	}
 	copied := *i
-	copied.Steps = append(make([]flow.Step, 0, len(i.Steps)+len(m.entries)), i.Steps...) // the copy starts further steps
+	copied.Steps = append(make([]flow.Step, 0, len(i.Steps)+len(m.root.entries)), i.Steps...) // the copy starts further steps
 	copied.Extra = maps.Clone(i.Extra)
 	copied.Data = state
 	return &copied, nil

@@ -24,7 +24,7 @@ const (
 	// settleTime is how long a refused item waits for the answers of the other items before the instance compensates.
 	settleTime = 10 * time.Second
 	// settleTimer is the suffix of the timer for settleTime, and settleExtra is the entry of Instance.Extra that names its
-	// step. Both are stored.
+	// step. The name of a child follows it for the steps of that child. Both are stored.
 	settleTimer = "/settle"
 	settleExtra = "settle:"
 )
@@ -46,7 +46,7 @@ func (s *stepPlan) forItem(item string) *stepPlan {
 	bound.name = flow.ItemStep(s.name, item)
 	bound.group = s.name
 	bound.item = item
-	bound.kind = ""
+	bound.kind = s.does
 	bound.items = nil
 	bound.cond = nil
 	return &bound
@@ -75,7 +75,7 @@ func (t *transition) enterEach(step *stepPlan) (bool, error) {
 	if s.State != flow.Waiting {
 		return s.State == flow.Done || s.State == flow.Skipped, nil
 	}
-	if t.i.Extra[settleExtra] != "" {
+	if t.i.Extra[t.settleKey()] != "" {
 		return false, nil
 	}
 	for item := range itemsOf(t.i, step.name) {
@@ -93,8 +93,8 @@ func (t *transition) enterEach(step *stepPlan) (bool, error) {
 // startItems chooses the items of a step and sends their commands. If the list is invalid, it sends none and makes the
 // instance stuck.
 func (t *transition) startItems(step *stepPlan) error {
-	items := step.items(t.i.Data)
-	if fault := checkItems(items, t.i.Data); fault != "" {
+	items, fault := t.listItems(step)
+	if fault != "" {
 		s := t.i.Step(step.name)
 		t.reportEnd(s, flow.StepFailed, fault)
 		s.State, s.Text = flow.Refused, "invalid_items: "+fault
@@ -107,11 +107,35 @@ func (t *transition) startItems(step *stepPlan) error {
 	t.i.Steps = slices.Grow(t.i.Steps, len(items))
 	t.fx.Commands = slices.Grow(t.fx.Commands, len(items))
 	for _, item := range items {
-		if err := t.startStep(step.forItem(item)); err != nil {
+		if err := t.startStep(step.forItem(item)); err != nil || t.i.State != flow.Running {
 			return err
 		}
 	}
+	t.dropEarlyStrays(step)
 	return nil
+}
+
+// listItems returns the items of a step in their stored form, or else the first fault of the list with its remedy.
+func (t *transition) listItems(step *stepPlan) (items []string, fault string) {
+	keys := step.items(t.i.Data)
+	if fault := checkItems(keys, t.i.Data); fault != "" {
+		return nil, fault
+	}
+	if step.child == nil {
+		return keys, t.checkSize(step, keys)
+	}
+	for _, key := range keys {
+		item := flow.EscapeKey(key)
+		if len(item) > maxItemKey {
+			return nil, fmt.Sprintf("Each returned the key %.40q, which has %d bytes once its colons and percent signs are escaped, more than %d: return a shorter ID",
+				key, len(item), maxItemKey)
+		}
+		if !t.hasPart(step.forItem(item)) {
+			return nil, fmt.Sprintf("Each returned the key %q, which the map of Child lacks: add its entry before the step starts", key)
+		}
+		items = append(items, item)
+	}
+	return items, t.checkSize(step, items)
 }
 
 // checkItems describes the first fault in the result of Each, with its remedy. It returns "" if there is none.
@@ -125,13 +149,11 @@ func checkItems(items []string, state any) string {
 	}
 	seen := make(map[string]bool, len(items))
 	for n, item := range items {
-		switch {
+		switch fault := checkItemKey(item); {
 		case item == "":
 			return fmt.Sprintf("Each returned an empty key at index %d: give every item a key", n)
-		case len(item) > maxItemKey:
-			return fmt.Sprintf("Each returned the key %.40q, which has %d bytes, more than %d: return a shorter ID", item, len(item), maxItemKey)
-		case !safetext.Valid(item) || strings.ContainsFunc(item, unicode.IsControl):
-			return fmt.Sprintf("Each returned the key %q, which is not printable UTF-8 text: encode it", item)
+		case fault != "":
+			return "Each returned " + fault
 		case seen[item]:
 			return fmt.Sprintf("Each returned the key %q twice: merge the items, or give each its own key", item)
 		}
@@ -140,23 +162,38 @@ func checkItems(items []string, state any) string {
 	return ""
 }
 
+// checkItemKey describes a key that no item can have, with its remedy. It returns "" for any other.
+func checkItemKey(item string) string {
+	switch {
+	case item == "":
+		return "an empty key: give every item a key"
+	case len(item) > maxItemKey:
+		return fmt.Sprintf("the key %.40q, which has %d bytes, more than %d: return a shorter ID", item, len(item), maxItemKey)
+	case !safetext.Valid(item) || strings.ContainsFunc(item, unicode.IsControl):
+		return fmt.Sprintf("the key %q, which is not printable UTF-8 text: encode it", item)
+	}
+	return ""
+}
+
+func (t *transition) settleKey() string { return settleExtra + t.seq.name }
+
 // onItemRefused lets the other items of the step answer before the instance compensates. An item whose outcome is known
 // needs one undo or none, where an item in flight may need two. The state also learns of every refusal.
 func (t *transition) onItemRefused(item *stepPlan) {
-	if t.i.Extra[settleExtra] == "" {
-		t.i.Extra[settleExtra] = item.group
-		t.setTimer(flow.Timer{Name: item.group + settleTimer, After: settleTime, Description: "stops waiting for the items of " + item.group + ", then compensates"})
+	if t.i.Extra[t.settleKey()] == "" {
+		t.i.Extra[t.settleKey()] = item.group
+		t.setTimer(flow.Timer{Name: item.group + settleTimer, After: settleTime, Description: "stops waiting for the items of " + item.group + ", then " + t.seq.givingUp})
 	}
 }
 
-// compensateIfSettled starts compensation if an item was refused, and no other item awaits its answer.
+// compensateIfSettled starts compensation if an item was refused, and no other item awaits the answer to its command.
 func (t *transition) compensateIfSettled() error {
-	step := t.i.Extra[settleExtra]
+	step := t.i.Extra[t.settleKey()]
 	if step == "" {
 		return nil
 	}
 	for item := range itemsOf(t.i, step) {
-		if item.State == flow.Waiting && !isStuck(t.i, item) {
+		if item.State == flow.Waiting && item.Kind != flow.KindWait && !isStuck(t.i, item) {
 			return nil
 		}
 	}
@@ -164,28 +201,15 @@ func (t *transition) compensateIfSettled() error {
 }
 
 func (t *transition) stopSettling() {
-	if step := t.i.Extra[settleExtra]; step != "" {
-		delete(t.i.Extra, settleExtra)
+	if step := t.i.Extra[t.settleKey()]; step != "" {
+		delete(t.i.Extra, t.settleKey())
 		t.cancelTimers(step + settleTimer)
 	}
 }
 
-// undoItems sends the undos of all items of the named step that may have had an effect.
-func (t *transition) undoItems(step string) error {
-	for item := range itemsOf(t.i, step) {
-		if item.State != flow.Done && item.State != flow.Waiting {
-			continue
-		}
-		if err := t.sendUndo(t.m.plan(item.Name), item, true); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // hasInvalidItems reports whether s is a step whose list of items has made the instance stuck.
 func (t *transition) hasInvalidItems(s *flow.Step) bool {
-	return t.m.each[s.Name] != nil && t.i.State == flow.Running && isStuck(t.i, s)
+	return t.seq.withEach(s.Name) != nil && t.i.State == flow.Running && isStuck(t.i, s)
 }
 
 // onInvalidItemsAction applies an operator's retry or answer to a step whose list of items is invalid.

@@ -75,6 +75,10 @@ func (k eventCopy) recorded() *eventstore.RecordedEvent {
 // onEarlyAnswer handles an answer for a step that has not started. A running instance stores it for later.
 func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType string) error {
 	if t.i.State == flow.Running {
+		if !t.mayStoreEarly(step) {
+			t.dropStray(step.name)
+			return nil
+		}
 		if before, ok := t.i.Extra[earlyExtra+step.name]; ok {
 			part, err := t.earlyAnswer(step, before)
 			if err != nil {
@@ -145,12 +149,10 @@ func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 	}
 	for _, part := range parts {
 		answer, ok := step.answers[part.Event.Type]
-		if ok && part.Split && t.m.byKey[part.Event.Type] == step {
-			keys, err := t.m.Keys(part.Event, part.Payload)
-			if err != nil {
+		if ok && part.Split && answer.key != nil {
+			if ok, err = t.isAddressed(part, step); err != nil {
 				return found, err
 			}
-			ok = slices.Contains(keys, tenancy.Trim(t.i.KeyTenant, t.i.Key))
 		}
 		if ok {
 			if found = part; answer.outcome == succeeded {
@@ -164,7 +166,21 @@ func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 	return found, err
 }
 
+// isAddressed reports whether the key of an event leads to this instance, and its item, if it has one, to the step.
+func (t *transition) isAddressed(part flow.EventPart, step *stepPlan) (bool, error) {
+	keys, err := t.m.Keys(part.Event, part.Payload)
+	if err != nil || !slices.Contains(keys, tenancy.Trim(t.i.KeyTenant, t.i.Key)) {
+		return false, err
+	}
+	name, hasItem, err := t.m.NamedItem(part)
+	return !hasItem || name == step.name, err
+}
+
+// dropEarly drops the early answers of a step that is skipped.
 func (t *transition) dropEarly(step *stepPlan, why string) {
+	if step.child != nil || step.kind == flow.KindEach {
+		t.dropEarlyStrays(step)
+	}
 	if _, ok := t.i.Extra[earlyExtra+step.name]; ok {
 		delete(t.i.Extra, earlyExtra+step.name)
 		t.note("ignored", step.name, "early answer dropped: "+why)
@@ -173,21 +189,23 @@ func (t *transition) dropEarly(step *stepPlan, why string) {
 
 // takeEarlySuccesses records the steps that have an early success as done, so that compensation undoes them.
 func (t *transition) takeEarlySuccesses() error {
-	for _, step := range t.m.steps {
-		if _, ok := t.i.Extra[earlyExtra+step.name]; !ok {
-			continue
-		}
-		eventType, outcome, err := t.takeEarly(step)
-		if err != nil {
+	for _, step := range t.seq.steps {
+		if err := t.takeEarlySuccess(step); err != nil {
 			return err
 		}
-		if outcome == succeeded {
-			t.note("answered", step.name, eventType+", which arrived before the step started")
-			t.appendDone(step)
-			if t.compensatesDespite(step) {
-				t.reportLatePivot(t.i.Step(step.name))
-			}
-		}
+	}
+	return t.takeEarlyItems()
+}
+
+func (t *transition) takeEarlySuccess(step *stepPlan) error {
+	eventType, outcome, err := t.takeEarly(step)
+	if err != nil || outcome != succeeded {
+		return err
+	}
+	t.note("answered", step.name, eventType+", which arrived before the step started")
+	t.appendDone(step)
+	if t.compensatesDespite(step) {
+		t.reportLatePivot(t.i.Step(step.name))
 	}
 	return nil
 }

@@ -8,6 +8,10 @@ import (
 
 // finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
 func (t *transition) finish(state flow.State) error {
+	if t.isChild() {
+		t.endChild(state)
+		return nil
+	}
 	name := string(state)
 	if s := t.i.Step(name); s != nil {
 		if s.State == flow.Done {
@@ -81,7 +85,7 @@ func (t *transition) completeFinal(s *flow.Step, text string) error {
 	}
 	for n := range t.i.Steps {
 		other := &t.i.Steps[n]
-		if t.m.declared(other.Name) != nil && t.i.State == flow.Compensating && needsUndo(other) {
+		if t.seq.declared(other.Name) != nil && t.i.State == flow.Compensating && needsUndo(other) {
 			return nil // a step that succeeded late must be undone before the instance ends
 		}
 	}
@@ -94,10 +98,14 @@ func needsUndo(s *flow.Step) bool {
 	return s.State != flow.Refused && s.State != flow.Skipped && s.State != flow.Undone
 }
 
-// end ends the instance, unless it has yet to refuse a cancellation or to undo a step that was left out, or reports a
-// late success.
+// hasLateWork reports whether the instance has yet to undo a step that was left out, or reports a late success.
+func (t *transition) hasLateWork() bool {
+	return t.undoesLeftOut() || slices.ContainsFunc(t.i.Steps, isLateReport)
+}
+
+// end ends the instance, unless it has late work, or has yet to refuse a cancellation.
 func (t *transition) end(state flow.State) {
-	if owesCancelRefusal(t.i) || t.undoesLeftOut() || slices.ContainsFunc(t.i.Steps, isLateReport) {
+	if owesCancelRefusal(t.i) || t.hasLateWork() {
 		return
 	}
 	t.i.State = state

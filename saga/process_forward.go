@@ -16,7 +16,7 @@ const (
 
 // advance starts the next steps of a running instance, or finishes it if all steps are done.
 func (t *transition) advance() error {
-	for _, entry := range t.m.entries {
+	for _, entry := range t.seq.entries {
 		if t.i.State != flow.Running {
 			return nil
 		}
@@ -28,7 +28,7 @@ func (t *transition) advance() error {
 	if t.i.State != flow.Running {
 		return nil
 	}
-	if t.undoesLeftOut() {
+	if !t.isChild() && t.undoesLeftOut() {
 		t.i.Extra[stepsDoneExtra] = "1"
 	}
 	return t.finish(flow.Completed)
@@ -36,7 +36,7 @@ func (t *transition) advance() error {
 
 // enter starts a step or group unless it has already started, and reports whether it is done.
 func (t *transition) enter(entry *entryPlan) (bool, error) {
-	if step := t.m.each[entry.name]; step != nil {
+	if step := t.seq.withEach(entry.name); step != nil {
 		return t.enterEach(step)
 	}
 	if entry.group && t.i.Step(entry.name) == nil {
@@ -91,6 +91,9 @@ func (t *transition) startStep(step *stepPlan) error {
 	if !t.begin(step) {
 		return nil
 	}
+	if step.child != nil {
+		return t.inChild(step, (*transition).advance)
+	}
 	s := &t.i.Steps[len(t.i.Steps)-1]
 	earlyType, answer, err := t.takeEarly(step)
 	if err != nil {
@@ -98,12 +101,14 @@ func (t *transition) startStep(step *stepPlan) error {
 	}
 	switch {
 	case earlyType != "":
-	case step.kind == flow.KindWait:
+	case step.does == flow.KindWait:
 		t.startWait(step)
 		return nil
 	case step.kind == flow.KindUntil:
 		t.startPause(step, s)
 		return nil
+	case t.startsTooLate(step):
+		return t.missAtStart(step, s)
 	default:
 		return t.sendDo(step, s, true)
 	}
@@ -152,26 +157,6 @@ func (t *transition) send(s *flow.Step, direction flow.Direction, command comman
 	return nil
 }
 
-func (t *transition) setDeadline(step *stepPlan) {
-	if step.deadline <= 0 {
-		return
-	}
-	does := "undoes " + step.name + ", then compensates"
-	switch {
-	case step.kind == flow.KindWait && step.optional:
-		does = "stops waiting for " + step.name + ", and leaves it out"
-	case step.optional:
-		does = "undoes " + step.name + ", and leaves it out"
-	case step.kind == flow.KindWait && step.afterPivot:
-		does = "reports that " + step.name + " has no answer"
-	case step.kind == flow.KindWait:
-		does = "stops waiting for " + step.name + ", then compensates"
-	case step.afterPivot:
-		does = "undoes " + step.name + ", then tries it again or reports it"
-	}
-	t.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Description: does})
-}
-
 func (t *transition) succeed(step *stepPlan, s *flow.Step, text string) error {
 	t.markDone(step, s, text)
 	return t.advance()
@@ -195,7 +180,7 @@ func (t *transition) closeStep(step *stepPlan, s *flow.Step) {
 }
 
 func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
-	if step.deadline > 0 {
+	if step.hasDeadline() {
 		t.cancelTimers(step.name + deadlineTimer)
 	}
 	if step.kind == flow.KindUntil {
@@ -242,7 +227,7 @@ func (t *transition) giveUp(step *stepPlan, s *flow.Step, result flow.Result, te
 		t.markStuck(step.name, flow.DeadLetter, text)
 		return nil
 	}
-	t.blame(result.Outcome(), step.name)
+	t.blame(flow.Blame{Outcome: result.Outcome(), Step: step.name, Code: t.codeOf(step, result, text)})
 	if step.item != "" {
 		t.onItemRefused(step)
 		return nil
@@ -318,7 +303,7 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 	}
 	t.reportEnd(s, t.failure(), text)
 	if !step.afterPivot {
-		t.blame(flow.OutcomeFault, step.name)
+		t.blame(flow.Blame{Outcome: flow.OutcomeFault, Step: step.name, Code: CodeFailed})
 		return t.compensate(step.name)
 	}
 	t.i.Extra[reasonExtra+step.name] = flow.DeadLetter

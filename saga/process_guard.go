@@ -8,45 +8,19 @@ import (
 
 // Guarded implements [flow.Guardable].
 func (m *processMachine) Guarded(guard flow.ReadGuard) flow.Machine {
-	copies := stepCopies{}
-	for _, step := range m.steps {
-		copies[step] = step.guarded(guard)
-	}
 	g := *m
-	g.steps = copies.ofList(m.steps)
-	g.byName = copies.ofIndex(m.byName)
-	g.each = copies.ofIndex(m.each)
-	g.byKey = copies.ofIndex(m.byKey)
-	g.pivot = copies[m.pivot]
+	g.root = m.root.guarded(guard)
 	g.completed = m.completed.guarded(guard, "Completed")
 	g.compensated = m.compensated.guarded(guard, "Compensated")
 	g.cancelRefused = m.cancelRefused.guarded(guard, "CancelRefused")
-	g.entries = nil
-	for _, original := range m.entries {
-		entry := *original
-		entry.cond = guardReader(guard, fmt.Sprintf("If of step %q", entry.name), entry.cond)
-		entry.steps = copies.ofList(entry.steps)
-		g.entries = append(g.entries, &entry)
-	}
 	return &g
 }
 
-// stepCopies maps each step of a machine to its copy.
-type stepCopies map[*stepPlan]*stepPlan
-
-func (c stepCopies) ofList(steps []*stepPlan) (copies []*stepPlan) {
-	for _, step := range steps {
-		copies = append(copies, c[step])
-	}
-	return copies
-}
-
-func (c stepCopies) ofIndex(steps map[string]*stepPlan) map[string]*stepPlan {
-	copies := map[string]*stepPlan{}
-	for name, step := range steps {
-		copies[name] = c[step]
-	}
-	return copies
+func (q *sequence) guarded(guard flow.ReadGuard) *sequence {
+	return q.copied(func(s stepPlan) *stepPlan { return s.guarded(guard) }, func(e entryPlan) *entryPlan {
+		e.cond = guardReader(guard, fmt.Sprintf("If of step %q", e.name), e.cond)
+		return &e
+	})
 }
 
 func (s *stepPlan) guarded(guard flow.ReadGuard) *stepPlan {
@@ -54,8 +28,12 @@ func (s *stepPlan) guarded(guard flow.ReadGuard) *stepPlan {
 	g := *s
 	g.cond = guardReader(guard, "If"+ofStep, s.cond)
 	g.items = guardReader(guard, "Each"+ofStep, s.items)
+	g.deadlineAt = guardReader(guard, "DeadlineAt"+ofStep, s.deadlineAt)
 	g.send = s.send.guarded(guard, "Do"+ofStep)
 	g.undo = s.undo.guarded(guard, "Undo"+ofStep)
+	if s.child != nil {
+		g.child = s.child.guarded(guard)
+	}
 	return &g
 }
 

@@ -13,7 +13,8 @@ import (
 // transition applies one input to an instance of a Process.
 type transition struct {
 	*recorder
-	m *processMachine
+	m   *processMachine
+	seq *sequence // the steps of the process, or of the child that the transition works on
 }
 
 func (t *transition) onEvent() error {
@@ -21,7 +22,10 @@ func (t *transition) onEvent() error {
 	if request, ok := t.m.cancelOn[e.Type]; ok && t.in.ByKey {
 		return t.onCancelEvent(request)
 	}
-	step, answer, ok := t.findAnswer(e.Type)
+	name, ok, err := t.findAnswered()
+	if err != nil {
+		return err
+	}
 	if !ok {
 		if _, starts := t.m.starts[e.Type]; starts {
 			t.ignore("", flow.RunningPrefix+e.Type)
@@ -30,6 +34,12 @@ func (t *transition) onEvent() error {
 		}
 		return nil
 	}
+	return t.deliverAnswer(name)
+}
+
+// onAnswer applies the input event to a step of this sequence.
+func (t *transition) onAnswer(step *stepPlan, answer answerPlan) error {
+	e := t.in.Event
 	s := t.i.Step(step.name)
 	if s == nil {
 		return t.onEarlyAnswer(step, answer, e.Type)
@@ -69,26 +79,6 @@ func (t *transition) onEvent() error {
 		return t.refuse(step, s, e.Type)
 	}
 	return t.fail(step, s, e.Type)
-}
-
-// findAnswer returns the step that an event answers. It prefers the step whose command caused the event to the step
-// that awaits the event by key.
-func (t *transition) findAnswer(eventType string) (*stepPlan, answerPlan, bool) {
-	if t.in.Origin.Direction == flow.Do {
-		if step := t.m.plan(t.in.Origin.Step); step != nil {
-			if answer, ok := step.answers[eventType]; ok {
-				return step, answer, true
-			}
-		}
-	}
-	if t.in.ByKey {
-		if step, ok := t.m.byKey[eventType]; ok {
-			// If a command caused the event, it belongs to another step.
-			t.in.Origin = flow.Origin{}
-			return step, step.answers[eventType], true
-		}
-	}
-	return nil, answerPlan{}, false
 }
 
 // AnsweredBy implements [flow.AnswerMatcher].
@@ -156,7 +146,7 @@ func (t *transition) onReply() error {
 	if o.Direction == flow.End {
 		return t.onFinalReply(text)
 	}
-	step := t.m.plan(o.Step)
+	step := t.seq.plan(o.Step)
 	s := t.i.Step(o.Step)
 	if step == nil || s == nil {
 		t.ignore(o.Step, "reply for a step that this version lacks: "+text)
@@ -211,20 +201,28 @@ func (t *transition) onExecuted(step *stepPlan, s *flow.Step) error {
 	return t.onSuccess(step, s, t.in.Origin.Intent, answerPlan{outcome: succeeded, fold: unchanged})
 }
 
+// splitTimer returns the step of a timer, and the suffix that says what it does. Both are empty if it has no step.
+func splitTimer(timer string) (step, suffix string) {
+	slash := strings.LastIndexByte(timer, '/')
+	if slash < 0 {
+		return "", ""
+	}
+	return timer[:slash], timer[slash:]
+}
+
 // onTimer handles a timer that has fired. It ignores a timer that does not match the step's current state.
 func (t *transition) onTimer() error {
-	slash := strings.LastIndexByte(t.in.Timer, '/')
-	if slash < 0 || t.i.State.Over() {
+	name, suffix := splitTimer(t.in.Timer)
+	if name == "" || t.i.State.Over() {
 		t.fx.Ignored++
 		return nil
 	}
-	name, suffix := t.in.Timer[:slash], t.in.Timer[slash:]
-	if suffix == settleTimer && t.i.Extra[settleExtra] == name {
+	if suffix == settleTimer && t.i.Extra[t.settleKey()] == name {
 		t.note("timer", name, fmt.Sprintf("items are still unanswered %v after a refusal", settleTime))
 		return t.compensate("")
 	}
-	s, step := t.i.Step(name), t.m.plan(name)
-	if step == nil && s != nil && suffix == flow.RetryTimer && s.State == flow.RetryLater {
+	s, step := t.i.Step(name), t.seq.plan(name)
+	if flow.IsFinalStep(name) && s != nil && suffix == flow.RetryTimer && s.State == flow.RetryLater {
 		return t.sendFinal(s)
 	}
 	if s == nil || step == nil {
@@ -251,7 +249,7 @@ func (t *transition) onTimer() error {
 
 // onDeadline handles a step's expired deadline, which makes its outcome unknown.
 func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
-	text := flow.DeadlinePrefix + step.deadline.String()
+	text := flow.DeadlinePrefix + step.deadlineLabel()
 	if step.optional {
 		return t.onOptionalDeadline(step, s, text)
 	}
@@ -271,7 +269,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 	}
 	t.recordDeadline(step, text)
 	s.Text = text
-	if step.kind == flow.KindWait {
+	if step.does == flow.KindWait {
 		return t.onWaitDeadline(step, s, text)
 	}
 	if !step.afterPivot {
@@ -302,5 +300,5 @@ func (t *transition) recordDeadline(step *stepPlan, text string) {
 
 func (m *processMachine) HasDeadline(s *flow.Step) bool {
 	step := m.declared(s.Name) // nil for the final command
-	return step != nil && (s.State == flow.Undoing || step.deadline > 0)
+	return step != nil && (s.State == flow.Undoing || step.hasDeadline())
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -15,12 +13,9 @@ import (
 
 type processMachine struct {
 	baseMachine
-	entries       []*entryPlan
-	steps         []*stepPlan          // in order, including the members of groups
-	byName        map[string]*stepPlan // the steps without Each
-	each          map[string]*stepPlan // the steps with Each
+	stepTree
+	root          *sequence
 	byKey         map[string]*stepPlan // the step that each event type answers by key
-	pivot         *stepPlan            // nil if there is none
 	completed     commandPlan
 	compensated   commandPlan
 	cancelOn      map[string]answerPlan // by event type
@@ -30,7 +25,7 @@ type processMachine struct {
 	undoDeadline  time.Duration
 }
 
-// entryPlan is a compiled element of Process.Steps: a single step or a group.
+// entryPlan is a compiled element of a list of steps: a single step or a group.
 type entryPlan struct {
 	name  string
 	group bool
@@ -41,9 +36,11 @@ type entryPlan struct {
 // stepPlan is a compiled [Step]. The progress of a step in one instance is a [flow.Step].
 type stepPlan struct {
 	name              string
-	kind              flow.StepKind
+	kind              flow.StepKind      // as it is stored
+	does              flow.StepKind      // the kind of its Do, and so of its items
+	child             *sequence          // its steps, or nil
 	group             string             // the name of its group, or of the step whose item it is
-	item              string             // the key of its item, if any
+	item              string             // the key of its item, if any; that of a child is escaped
 	items             func(any) []string // its Each, or nil
 	cond              func(any) bool     // its If, or nil
 	send, undo        commandPlan
@@ -53,29 +50,11 @@ type stepPlan struct {
 	earlier           EarlierAnswers
 	succeedsOnReply   bool // Succeeded is empty, so a successful reply completes the step
 	deadline          time.Duration
+	deadlineAt        func(any) time.Time // or nil
 	retry             Retry
 	nothingToUndo     string
 	pivot, afterPivot bool
 	optional          bool
-}
-
-// declared returns the declaration of a step in an instance's progress. All items of a step share one. It returns nil
-// for what has no command, answer or undo of its own: a group, and the entry of a step with Each. It also does so for a
-// final command.
-func (m *processMachine) declared(name string) *stepPlan {
-	if step, item := flow.SplitItem(name); item != "" {
-		return m.each[step]
-	}
-	return m.byName[name]
-}
-
-// plan is like declared, but gives each item its own plan.
-func (m *processMachine) plan(name string) *stepPlan {
-	step := m.declared(name)
-	if _, item := flow.SplitItem(name); step != nil && item != "" {
-		return step.forItem(item)
-	}
-	return step
 }
 
 // mayRetry reports whether the input allows another attempt of a step that has failed the given number of times.
@@ -88,6 +67,8 @@ type commandPlan struct {
 	build func(state any, item string) (to string, payload any)
 	call  *callPlan           // set instead of build for a Call
 	until func(any) time.Time // set instead for an Until
+	// narrow returns the state that a call stores. If it is nil, that is the whole state.
+	narrow func(any) any
 }
 
 func (c commandPlan) isSet() bool { return c.build != nil || c.call != nil }
@@ -103,6 +84,7 @@ const (
 
 type answerPlan struct {
 	outcome outcome
+	key     *untypedKey // nil if only the step's command can cause the event
 	fold    func(any, any, *eventstore.RecordedEvent) (any, error)
 }
 
@@ -111,12 +93,15 @@ func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m, seq: m.root}
 	if m.optional != "" {
 		i.Extra[flow.OptionalExtra] = m.optional
 	}
+	if m.storedNesting != "" {
+		i.Extra[flow.NestingExtra] = m.storedNesting
+	}
 	t.note("started", "", in.Event.Type)
-	if err := t.advance(); err != nil {
+	if err := cmp.Or(t.advance(), t.checkParts()); err != nil {
 		return nil, flow.Effects{}, err
 	}
 	t.updateStuck()
@@ -128,16 +113,17 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m, seq: m.root}
 	switch {
 	case in.Action != nil:
 		err = t.onAction()
 	case in.Event != nil:
 		err = t.onEvent()
 	case in.Reply != nil:
-		err = t.onReply()
+		err = t.at(in.Origin.Step, (*transition).onReply)
 	case in.Timer != "":
-		err = t.onTimer()
+		step, _ := splitTimer(in.Timer)
+		err = t.at(step, (*transition).onTimer)
 	default:
 		err = errors.New("saga: react: there is no input")
 	}
@@ -146,6 +132,9 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 	}
 	if err == nil {
 		err = t.resolveCancel()
+	}
+	if err == nil {
+		err = t.checkParts()
 	}
 	if err != nil {
 		return flow.Effects{}, err
@@ -163,9 +152,11 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 	if i.State.Over() {
 		return nil
 	}
+	if m.ChangedNesting(i.Extra) {
+		return mismatchError(i, "the children and their steps", i.Extra[flow.NestingExtra])
+	}
 	for _, s := range i.Steps {
-		known := m.declared(s.Name) != nil || flow.IsFinalStep(s.Name) || isLateReport(s) ||
-			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
+		known := m.declares(s.Name) || flow.IsFinalStep(s.Name) || isLateReport(s)
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
 		}
@@ -180,11 +171,11 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 	if step := m.ChangedOptional(i.Extra); step != "" {
 		return mismatchError(i, "the same Optional in step", step)
 	}
-	if !m.cancelRefused.isSet() && (i.Extra[flow.CancelExtra] != "" || owesCancelRefusal(i)) {
+	if !m.cancelRefused.isSet() && (i.Extra[flow.CancelExtra] != "" && len(m.cancelOn) == 0 || owesCancelRefusal(i)) {
 		return mismatchError(i, "field", "CancelRefused")
 	}
-	for key := range i.Extra {
-		if step, early := strings.CutPrefix(key, earlyExtra); early && !strings.HasPrefix(key, lateEventExtra) && m.declared(step) == nil {
+	for _, step := range earlySteps(i) {
+		if m.declared(step) == nil {
 			return mismatchError(i, "step", step)
 		}
 	}
@@ -193,71 +184,17 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 
 // HasKindOf reports whether a step is declared as the kind that it started as. App checks that at startup.
 func (m *processMachine) HasKindOf(s flow.Step) bool {
-	step := cmp.Or(m.byName[s.Name], m.each[s.Name])
-	if step == nil {
+	name, _, item := m.nesting.Split(s.Name)
+	switch step := m.steps[name]; {
+	case step == nil:
 		return s.Kind == ""
+	case item != "":
+		return step.does == s.Kind
+	default:
+		return step.kind == s.Kind
 	}
-	return step.kind == s.Kind
 }
 
 func mismatchError(i *flow.Instance, kind, name string) error {
 	return fmt.Errorf("saga: %s: version %d no longer has %s %q: restore it, and make the change under a higher Version", i.Ref, i.Version, kind, name)
-}
-
-func (m *processMachine) Awaits(i *flow.Instance) string {
-	if i.State.Over() {
-		return ""
-	}
-	const maxItems = 3 // the number of items to name
-	var waits []string
-	items := 0
-	for n := range i.Steps {
-		s := &i.Steps[n]
-		step := m.declared(s.Name)
-		final := step == nil && flow.IsFinalStep(s.Name)
-		switch {
-		case final && s.State == flow.Waiting:
-			waits = append(waits, "its final command, "+s.Sent+", to be executed")
-		case final && s.State == flow.RetryLater:
-			waits = append(waits, "the next attempt at its final command, "+s.Sent)
-		case final && s.State == flow.Refused:
-			waits = append(waits, "an operator to decide about its final command, "+s.Sent)
-		case step != nil && step.onlyWaits() && s.State == flow.Waiting:
-			waits = append(waits, describeOnlyWait(step, s))
-		case step != nil || isStuck(i, s):
-			text := describeWait(i, s)
-			if text != "" && step != nil && step.kind == flow.KindEach {
-				items++
-				if items > maxItems {
-					continue
-				}
-			}
-			if text != "" {
-				waits = append(waits, text)
-			}
-		}
-	}
-	if items > maxItems {
-		waits = append(waits, fmt.Sprintf("%d more of the items", items-maxItems))
-	}
-	return strings.Join(waits, "; ")
-}
-
-// describeWait describes what a step is waiting for, or returns "" if it is not waiting.
-func describeWait(i *flow.Instance, s *flow.Step) string {
-	switch {
-	case s.State == flow.Undoing, s.ReplacesUndo():
-		return s.Name + " to be undone (" + s.Sent + ")"
-	case s.State == flow.UndoLater:
-		return "the next attempt to undo " + s.Name
-	case isStuck(i, s):
-		return "an operator to decide about " + s.Name
-	case s.State == flow.RetryLater:
-		return "the next attempt of " + s.Name
-	case s.State == flow.Waiting && i.State == flow.Running && s.Call && !s.Carried:
-		return "the result of " + s.Name + " (" + s.Sent + ")"
-	case s.State == flow.Waiting && i.State == flow.Running:
-		return "an answer to " + s.Name + " (" + s.Sent + ")"
-	}
-	return ""
 }

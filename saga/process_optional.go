@@ -33,7 +33,7 @@ func (m *processMachine) ChangedOptional(extra map[string]string) string {
 	if extra[flow.OptionalExtra] == m.optional {
 		return ""
 	}
-	for _, step := range m.steps {
+	for _, step := range m.all {
 		if step.optional != flow.IsOptional(extra, step.name) {
 			return step.name
 		}
@@ -46,7 +46,7 @@ func (m *processMachine) ChangedOptional(extra map[string]string) string {
 func (s *stepPlan) canLeaveOut() bool { return s.optional && s.kind != flow.KindEach }
 
 // leavesOutFaults reports whether the step is left out when it is given up, as it would be at its deadline.
-func (s *stepPlan) leavesOutFaults() bool { return s.canLeaveOut() && s.deadline > 0 }
+func (s *stepPlan) leavesOutFaults() bool { return s.canLeaveOut() && s.hasDeadline() }
 
 // renewsDeadline reports whether each attempt of the step has a deadline of its own.
 func (s *stepPlan) renewsDeadline() bool { return s.afterPivot && !s.optional }
@@ -122,10 +122,15 @@ func (t *transition) leaveOutOverdue(step *stepPlan, s *flow.Step, text string) 
 			return err
 		}
 	}
+	t.foldOverdue(step)
+	return t.advance()
+}
+
+// foldOverdue tells the state of a step that is left out at its deadline, unless its OnDeadline has done so.
+func (t *transition) foldOverdue(step *stepPlan) {
 	if step.item != "" || step.onDeadline == nil {
 		t.foldRefusal(step, CodeDeadline)
 	}
-	return t.advance()
 }
 
 // undoOverdue undoes a step that has missed its deadline, unless it can have no effect.
@@ -149,22 +154,38 @@ func (t *transition) compensateIfAllLeftOut(step *stepPlan) error {
 	if !step.optional || step.afterPivot {
 		return nil
 	}
-	var outcome flow.Outcome
+	var cause flow.Blame
 	for item := range itemsOf(t.i, step.name) {
-		switch why, ok := flow.LeftOut(t.i.Extra, item.Name); {
-		case !ok:
+		if !t.isLeftOut(item) {
 			return nil
-		case why.TimedOut:
-			outcome = flow.OutcomeFault
-		case outcome == "":
-			outcome = flow.OutcomeRefusal
+		}
+		if cause.Outcome != flow.OutcomeFault {
+			cause = t.whyLeftOut(step, item)
 		}
 	}
-	if outcome == "" {
+	if cause.Outcome == "" {
 		return nil
 	}
-	t.blame(outcome, step.name)
+	cause.Step = step.name
+	t.blame(cause)
 	return t.compensate("")
+}
+
+// whyLeftOut returns the outcome and the code of an item that was left out.
+func (t *transition) whyLeftOut(step *stepPlan, item *flow.Step) flow.Blame {
+	if cause, isChild := flow.GaveUp(t.i.Extra, item.Name); isChild {
+		return cause
+	}
+	switch why, _ := flow.LeftOut(t.i.Extra, item.Name); {
+	case why.TimedOut && item.Intent > 0:
+		return flow.Blame{Outcome: flow.OutcomeFault, Code: CodeDeadline}
+	case why.TimedOut: // no command has gone unanswered
+		return flow.Blame{Outcome: flow.OutcomeRefusal, Code: CodeDeadline}
+	case step.answers[item.Text].outcome == refused: // the text is an event's type
+		return flow.Blame{Outcome: flow.OutcomeRefusal, Code: item.Text}
+	default:
+		return flow.Blame{Outcome: flow.OutcomeRefusal, Code: why.Code}
+	}
 }
 
 // awaitsLeftOut reports whether the undo of a step that was left out must end before next is undone. That is so if next
@@ -172,11 +193,18 @@ func (t *transition) compensateIfAllLeftOut(step *stepPlan) error {
 func (t *transition) awaitsLeftOut(next *flow.Step) bool {
 	for n := len(t.i.Steps) - 1; n >= 0 && &t.i.Steps[n] != next; n-- {
 		s := &t.i.Steps[n]
-		if undoing(s) && t.isLeftOut(s) && (next == nil || stepBase(next.Name) != stepBase(s.Name)) {
+		if undoing(s) && t.isLeftOut(s) && t.seq.owns(s.Name) && (next == nil || !t.areSiblings(next, s)) {
 			return true
 		}
 	}
 	return false
+}
+
+// areSiblings reports whether two steps are undone concurrently: the items of a step, or the members of a group with a
+// child.
+func (t *transition) areSiblings(a, b *flow.Step) bool {
+	group := t.seq.plan(a.Name).group
+	return stepBase(a.Name) == stepBase(b.Name) || t.seq.hasChildIn(group) && t.m.nesting.Parent(b.Name) == group
 }
 
 // onLeftOutSuccess undoes a step that has succeeded after it was left out. Later steps rely on its absence, so the answer

@@ -61,7 +61,7 @@ func (t *transition) undoRefused(step *stepPlan, s *flow.Step, text string) erro
 	case step.afterPivot:
 		return nil
 	}
-	t.blame(flow.OutcomeRefusal, s.Name)
+	t.blame(flow.Blame{Outcome: flow.OutcomeRefusal, Step: s.Name, Code: code})
 	if step.item != "" {
 		t.onItemRefused(step)
 		return nil

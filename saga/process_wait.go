@@ -43,7 +43,7 @@ const (
 func Until[S any](f func(S) time.Time) Command[S] { return Command[S]{kind: flow.KindUntil, until: f} }
 
 // onlyWaits reports whether the step is a [Wait] or an [Until].
-func (s *stepPlan) onlyWaits() bool { return s.kind == flow.KindWait || s.kind == flow.KindUntil }
+func (s *stepPlan) onlyWaits() bool { return s.does == flow.KindWait || s.does == flow.KindUntil }
 
 // AwaitsEvents implements [flow.EventAwaiter] for the deadline of a [Wait], and the end of a pause that can be cancelled.
 func (m *processMachine) AwaitsEvents(timer string) bool {
@@ -52,7 +52,7 @@ func (m *processMachine) AwaitsEvents(timer string) bool {
 		name = strings.TrimSuffix(timer, deadlineTimer)
 	}
 	step := m.declared(name)
-	return step != nil && (step.kind == flow.KindWait || pause && !step.afterPivot && len(m.cancelOn) > 0)
+	return step != nil && (step.does == flow.KindWait || pause && !step.afterPivot && len(m.cancelOn) > 0)
 }
 
 // startWait starts a step that waits for an event.

@@ -46,7 +46,7 @@ type StepProgress struct {
 	Name   string
 	Status Status
 	// Code is the code with which the handler or function has refused, such as the argument of bus.Refuse. It is empty
-	// for a Refused event.
+	// for a Refused event. A child that has given up has the code of its OnRefusal, unless it has missed a deadline.
 	Code string
 	// TimedOut reports that the step has missed its deadline, or is optional and was given up before it.
 	TimedOut bool
@@ -56,6 +56,9 @@ type StepProgress struct {
 	Until time.Time
 	// Items has the items of a step with Each once it has started, or the members of a Together group. The step is
 	// refused, failed or compensating as soon as one of them is. It is left out if all of them are.
+	//
+	// The Items of a child are its steps, in the order of the definition. A child is a step with Steps, or an item of a
+	// [Child].
 	//
 	// In a Flow, it has the commands of a name that has several, named by [Reply.Attempt]. The step describes the latest.
 	Items []StepProgress
@@ -114,7 +117,7 @@ func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progres
 	if process, ok := read.Machine.(*processMachine); ok {
 		p.CancelPending = i.Extra[flow.CancelExtra] != ""
 		p.CancelRefused = i.Step(flow.CancelRefusedStep) != nil
-		p.Steps = process.progress(i, read.Timers)
+		p.Steps = process.root.progress(i, read.Timers)
 	} else {
 		p.Steps = flowProgress(i)
 		p.Timers = read.Timers

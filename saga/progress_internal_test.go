@@ -9,7 +9,7 @@ import (
 // A step that an event has ended stores only the event's type, which may look like the text of a reply.
 func TestStepStatusFollowsTheListOfItsEvent(t *testing.T) {
 	t.Parallel()
-	m := &processMachine{byName: map[string]*stepPlan{
+	m := &sequence{byName: map[string]*stepPlan{
 		"pay": {answers: map[string]answerPlan{"expired": {outcome: refused}, "busy": {outcome: failed}}},
 	}}
 	for eventType, want := range map[string]Status{"expired": Refused, "busy": Failed} {

@@ -10,34 +10,75 @@ import (
 )
 
 // progress describes the steps of an instance. timers has the due times of its timers.
-func (m *processMachine) progress(i *flow.Instance, timers map[string]time.Time) []StepProgress {
+func (q *sequence) progress(i *flow.Instance, timers map[string]time.Time) []StepProgress {
 	var steps []StepProgress
-	for _, entry := range m.entries {
-		p := m.stepProgress(i, entry.name, timers)
+	for _, entry := range q.entries {
+		p := q.stepProgress(i, entry.name, timers)
 		if entry.group {
 			for _, member := range entry.steps {
-				item := m.stepProgress(i, member.name, timers)
+				item := q.stepProgress(i, member.name, timers)
 				if p.Status == Skipped {
-					item.Status = Skipped
+					skip(&item)
 				}
 				p.Items = append(p.Items, item)
 			}
 		}
 		for s := range itemsOf(i, entry.name) {
-			item := m.stepProgress(i, s.Name, timers)
-			_, item.Name = flow.SplitItem(s.Name)
+			item := q.stepProgress(i, s.Name, timers)
+			_, item.Name, _ = q.split(s.Name)
+			if s.Kind == flow.KindChild {
+				item.Name = flow.UnescapeKey(item.Name)
+			}
 			p.Items = append(p.Items, item)
 		}
-		p.Status = statusWithItems(p)
+		if q.declared(entry.name) == nil { // a child has a status of its own
+			p.Status = statusWithItems(p)
+		}
 		steps = append(steps, p)
 	}
 	return steps
 }
 
-func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[string]time.Time) StepProgress {
+// skip marks a step as skipped, with all that is inside it.
+func skip(p *StepProgress) {
+	p.Status = Skipped
+	for n := range p.Items {
+		skip(&p.Items[n])
+	}
+}
+
+// stepProgress describes a step, with its steps if it is a child.
+func (q *sequence) stepProgress(i *flow.Instance, name string, timers map[string]time.Time) StepProgress {
+	p := q.ownProgress(i, name, timers)
+	p.Name = stepBase(name)
+	step := q.plan(name)
+	if step == nil || step.child == nil {
+		return p
+	}
+	inside := *i
+	if s := i.Step(name); s != nil {
+		inside.State = childState(s)
+	}
+	p.Items = q.childOf(step).progress(&inside, timers)
+	switch cause, gaveUp := flow.GaveUp(i.Extra, name); {
+	case p.Status == Skipped:
+		skip(&p)
+	case !gaveUp || inside.State == flow.Running: // it may still wait for the other items of a step
+	case cause.Code == CodeDeadline:
+		p.TimedOut = true
+	case p.Status == LeftOut:
+	case cause.Outcome == flow.OutcomeRefusal:
+		p.Status, p.Code = Refused, cause.Code
+	default:
+		p.Status, p.Code = Failed, cause.Code
+	}
+	return p
+}
+
+func (q *sequence) ownProgress(i *flow.Instance, name string, timers map[string]time.Time) StepProgress {
 	s := i.Step(name)
 	if s == nil {
-		return StepProgress{Name: name, Status: NotStarted}
+		return StepProgress{Status: NotStarted}
 	}
 	p := storedProgress(s)
 	if why, ok := flow.LeftOut(i.Extra, name); ok {
@@ -46,7 +87,7 @@ func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[
 		p.TimedOut = why.TimedOut
 		return p
 	}
-	step := m.declared(name)
+	step := q.declared(name)
 	switch {
 	case s.Kind == flow.KindEach && s.State == flow.Refused: // its list of items is invalid
 		p.Status = Failed
@@ -64,7 +105,7 @@ func (m *processMachine) stepProgress(i *flow.Instance, name string, timers map[
 	case step.kind == flow.KindUntil:
 		p.Status = Waiting
 		p.Until = timers[name+untilTimer]
-	case step.kind == flow.KindWait:
+	case step.does == flow.KindWait:
 		p.Status = Waiting
 		p.Until = timers[name+deadlineTimer]
 		for eventType, answer := range step.answers {

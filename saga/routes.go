@@ -32,7 +32,7 @@ func (m *processMachine) routing() flow.Routing {
 			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierCounted}
 		case step.earlier == IgnoreEarlier:
 			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierIgnored}
-		case step.kind == flow.KindWait && step.answers[eventType].outcome == succeeded:
+		case step.does == flow.KindWait && step.answers[eventType].outcome == succeeded:
 			r.Awaited[eventType] = flow.Awaited{Step: step.name, Earlier: flow.EarlierGuessed}
 		}
 	}
@@ -44,7 +44,7 @@ func (m *baseMachine) Routes() []flow.Route { return m.routes }
 
 func (m *processMachine) collectRoutes() {
 	meanings := map[outcome]flow.Meaning{succeeded: flow.Succeeds, refused: flow.Refuses, failed: flow.Fails}
-	for _, step := range m.steps {
+	for _, step := range m.all {
 		for _, eventType := range slices.Sorted(maps.Keys(step.answers)) {
 			meaning := meanings[step.answers[eventType].outcome]
 			m.routes = append(m.routes, flow.Route{Step: step.name, Meaning: meaning, ByKey: m.byKey[eventType] == step, Type: eventType})
@@ -74,12 +74,16 @@ func (m *afterMachine) collectRoutes() {
 
 // CheckPending implements [flow.Router]. The timers of a process belong to its steps, which Mismatch checks.
 func (m *processMachine) CheckPending(i *flow.Instance, _ []string) error {
-	t := &transition{recorder: &recorder{i: i}, m: m}
-	for _, step := range m.steps {
-		if text, ok := i.Extra[earlyExtra+step.name]; ok && i.State == flow.Running {
-			if _, err := t.earlyAnswer(step, text); err != nil {
-				return err
-			}
+	t := &transition{recorder: &recorder{i: i}, m: m, seq: m.root}
+	for _, name := range earlySteps(i) {
+		declared := m.declared(name)
+		if declared == nil || i.State != flow.Running {
+			continue
+		}
+		step := *declared
+		step.name = name
+		if _, err := t.earlyAnswer(&step, i.Extra[earlyExtra+name]); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -18,7 +18,8 @@ type Step[S any] struct {
 	// must be pure.
 	If func(S) bool
 	// Each repeats the step for each item of a list, such as the lines of a basket. It returns their keys when the step
-	// starts, and must be pure. Do and Undo are then a [SendEach], or a [Call], which gets [Invocation.Item].
+	// starts, and must be pure. Do and Undo are then a [SendEach], or a [Call], which gets [Invocation.Item]. Do may also
+	// be a [Wait] or a [Child]. An answer finds its item by its cause, or by [ItemKeyOf].
 	//
 	// All items start at once. Each is stored as a step named "NAME:KEY", with its own answers, retries and deadline. The
 	// step is done when all items are, or if there are none. If an item is refused, the saga waits up to 10 s for the
@@ -45,9 +46,11 @@ type Step[S any] struct {
 	// was left out; only its Undo sees that answer. The instance ends when these undos are confirmed.
 	Optional bool
 	// Do performs the step. It is a [Call] of a function, a command created by [Send] or [SendEach], a [Wait] for an
-	// event, or a pause created by [Until].
+	// event, a pause created by [Until], or a [Child].
 	Do Command[S]
 	// Send is another name for Do. Set only one of them.
+	//
+	// Deprecated: Use Do.
 	Send Command[S]
 	// Succeeded lists the events that report success. If it is empty, the step succeeds when its command has been
 	// executed.
@@ -72,6 +75,10 @@ type Step[S any] struct {
 	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
 	// Undo, even if it is the pivot, unless it is a [Wait]. The default is no deadline.
 	Deadline time.Duration
+	// DeadlineAt is a Deadline that the state determines, such as the expiry of a hold. Set only one of them. It is called
+	// when the step starts, and must be pure. If the time is zero or has passed, the step misses its deadline at once, and
+	// its command is not sent. After the pivot, only a [Wait] or an optional step may have it.
+	DeadlineAt func(S) time.Time
 	// OnDeadline optionally returns the state after the step has missed its deadline, so that a later command can say
 	// why. It must be pure.
 	OnDeadline func(S) S
@@ -96,8 +103,23 @@ type Step[S any] struct {
 	Pivot bool
 	// Together makes this step a group of steps that start at the same time. The group is done when all its members
 	// are. It may set only Name and If besides. Members that are being undone for a retry when compensation starts are
-	// undone concurrently.
+	// undone concurrently. So are all members of a group that has a member with Steps.
 	Together []Step[S]
+	// Steps makes this step a child: a sequence of steps on the same state, in which every rule of a [Process] holds. Use
+	// it with If for a branch, with Optional for a fallback, and in Together for parallel sequences. The step may set only
+	// Name, If, Optional and OnRefusal besides. See [Child] for one sequence per item.
+	//
+	// A child that gives up undoes its own steps. Its OnRefusal is called at once, and only once. The code is that of the
+	// handler that has refused, the type name of a Refused event, [CodeDeadline], [CodeOperator] or [CodeFailed]. Some
+	// undos are built after that call, so it must keep what they need.
+	//
+	// An optional child is then left out, even after a fault. Its parent continues, but ends only after those undos. Any
+	// other child makes its parent compensate. A parent that compensates stops its running children at once, and also
+	// undoes those that are done.
+	//
+	// After its parent's pivot, an optional child can still compensate, and may have a pivot of its own. The steps of any
+	// other child there count as after the pivot.
+	Steps []Step[S]
 }
 
 // Retry is a retry policy with exponential backoff. The delay after the nth failure is uniform in [0, min(Cap,
@@ -138,21 +160,23 @@ func (r Retry) remaining(failed int) flow.Retry {
 }
 
 // Command builds a command from the saga's state at the time of sending. Create one with [Send], [SendEach] or
-// [Call]. Those of [Wait] and [Until] send nothing, like the zero value. It is immutable and safe for concurrent use.
+// [Call]. Those of [Wait], [Until] and [Child] send nothing themselves, like the zero value. It is immutable and safe for
+// concurrent use.
 type Command[S any] struct {
 	payload reflect.Type
 	build   func(state S, item string) (to string, payload any)
 	perItem bool          // set by SendEach
 	call    *callSpec     // set instead of payload and build by Call
-	kind    flow.StepKind // set instead by Wait and Until
+	kind    flow.StepKind // set instead by Wait, Until and Child
 	until   func(S) time.Time
+	child   *childSpec
 }
 
 // Send returns a Command that calls f, a pure function of the state and usually a method:
 //
 //	func (s State) pay() (string, TakePayment) { return s.Account, TakePayment{s.Order, s.Cents} }
 //
-//	Send: saga.Send(State.pay)
+//	Do: saga.Send(State.pay)
 //
 // The first result is the command's target on the bus. Commands with the same target are executed in order. It may be
 // empty if the payload identifies the target. The type C must be registered with the bus. A dispatcher retries the

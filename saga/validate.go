@@ -24,13 +24,22 @@ type validator struct {
 	catalog *eventstore.Catalog
 	errs    []error
 	sends   []flow.Send
+	within  string // the path of the child whose steps are being checked
 }
 
 // addError records a [*DefinitionError]. The reason is a format string for args.
 func (c *validator) addError(step, remedy, reason string, args ...any) {
 	c.errs = append(c.errs, &DefinitionError{
-		Saga: c.saga, Version: c.version, Step: step, Reason: fmt.Sprintf(reason, args...), Remedy: remedy,
+		Saga: c.saga, Version: c.version, Step: c.pathOf(step), Reason: fmt.Sprintf(reason, args...), Remedy: remedy,
 	})
+}
+
+// pathOf returns the path of a step of the list that is being checked, or for "" that of the list.
+func (c *validator) pathOf(step string) string {
+	if c.within == "" || step == "" {
+		return c.within + step
+	}
+	return c.within + pathSeparator + step
 }
 
 // definition completes parts and attaches the collected errors.
@@ -82,6 +91,9 @@ func (c *validator) checkEvent(step, field string, t reflect.Type) bool {
 func (c *validator) checkKey(step, field string, t reflect.Type, key *untypedKey) {
 	if key != nil && key.of == nil {
 		c.addError(step, "pass a function to KeyOf", "field %s: the key of %s has no function", field, t)
+	}
+	if key != nil && key.namesItem && step == "" {
+		c.addError(step, "use saga.KeyOf", "field %s: ItemKeyOf names an item, but %s concerns a whole instance", field, t)
 	}
 }
 
@@ -147,7 +159,11 @@ func stateChain[S any](c *validator, steps []eventstore.TypeOption) *upcast.Chai
 }
 
 func checkCommand[S any](c *validator, step, field string, command Command[S]) {
-	if command.kind != "" && field != "Do" && field != "Send" {
+	switch {
+	case command.kind == "" || field == "Do" || field == "Send":
+	case command.child != nil:
+		c.addError(step, "use saga.Send or saga.Call", "field %s: Child can only be the Do of a step", field)
+	default:
 		c.addError(step, "use saga.Send or saga.Call", "field %s: Wait and Until can only be the Do of a step", field)
 	}
 	if command.perItem && step == "" {
@@ -210,6 +226,10 @@ func groupByName(errs *service.ConfigErrors, definitions []Definition) (names []
 func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Parts, sender Sender) {
 	for n, v := range versions {
 		c := validator{saga: name, version: v.Version()}
+		pathOf := func(step string) string { return step }
+		if process, ok := v.Machine.(*processMachine); ok {
+			pathOf = process.pathOf
+		}
 		switch previous := versions[max(n-1, 0)]; {
 		case n == 0:
 		case previous.Reactor != nil || v.Reactor != nil || previous.Version() == v.Version():
@@ -221,13 +241,13 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 		if sender, ok := sender.(flow.CommandChecker); ok {
 			for _, s := range v.Sends {
 				if sender.Knows(s.Payload) != nil {
-					c.addError(s.Step, "register one first with daybook.Command or bus.Handle", "field %s sends %s, which has no handler", s.Field, s.Payload)
+					c.addError(pathOf(s.Step), "register one first with daybook.Command or bus.Handle", "field %s sends %s, which has no handler", s.Field, s.Payload)
 				}
 			}
 		}
 		for _, call := range v.Calls {
 			if sender, ok := sender.(flow.CallChecker); ok && !sender.HandlesCall(call.Type) {
-				c.addError(call.Step, "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)
+				c.addError(pathOf(call.Step), "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)
 			}
 		}
 		errs.Add(errors.Join(c.errs...))

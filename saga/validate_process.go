@@ -17,33 +17,52 @@ func checkProcess[S any](c *validator, p *Process[S]) {
 	checkCommand(c, "", "CancelRefused", p.CancelRefused)
 	checkRetry(c, "", "UndoRetry", p.UndoRetry)
 	checkDuration(c, "", "UndoDeadline", p.UndoDeadline)
-	if len(p.Steps) == 0 {
-		c.addError("", "declare a step", "field Steps is empty")
-	}
-	pivot := slices.IndexFunc(p.Steps, func(s Step[S]) bool { return s.Pivot })
-	if pivot < 0 {
-		pivot = len(p.Steps)
-	}
-	s := stepValidator[S]{validator: c, names: map[string]bool{}, byKey: map[reflect.Type]string{}, answers: map[reflect.Type]string{}, pivot: pivot}
-	for n := range p.Steps {
-		if step := &p.Steps[n]; step.Together != nil {
-			s.checkGroup(n, step)
-		} else {
-			s.checkStep(n, step)
-		}
-	}
-	s.checkCancel(p)
+	list := listValidator{validator: c, names: map[string]bool{}, byKey: map[reflect.Type]string{}, answers: map[reflect.Type]string{}, mayPivot: true}
+	checkSteps(list, p.Steps)
+	(&stepValidator[S]{list}).checkCancel(p)
 }
 
-type stepValidator[S any] struct {
+// checkSteps checks the steps of a process or child.
+func checkSteps[S any](list listValidator, steps []Step[S]) {
+	if len(steps) == 0 {
+		list.addError("", "declare a step", "field Steps is empty")
+	}
+	list.pivot = slices.IndexFunc(steps, func(s Step[S]) bool { return s.Pivot })
+	if list.pivot >= 0 && !list.mayPivot {
+		list.addError(steps[list.pivot].Name, "move the step out of the child, or make the child Optional and put it after its parent's pivot",
+			"field Pivot: only an optional child that its parent can no longer undo has a pivot of its own")
+	}
+	if list.pivot < 0 && !list.afterPivot {
+		list.pivot = len(steps)
+	}
+	c := &stepValidator[S]{list}
+	for n := range steps {
+		if step := &steps[n]; step.Together != nil {
+			c.checkGroup(n, step)
+		} else {
+			c.checkStep(n, step)
+		}
+	}
+}
+
+// listValidator checks one list of steps. All lists of a process share its maps.
+type listValidator struct {
 	*validator
 	names   map[string]bool
 	byKey   map[reflect.Type]string // the name of the step that each event type answers by key
 	answers map[reflect.Type]string // the name of a step that each event type answers in any way
-	pivot   int                     // its index in Process.Steps, or their number if there is none
+
+	pivot      int  // its index in the list; the number of steps if there is none, and -1 if it precedes the list
+	mayPivot   bool // the list may have a pivot
+	afterPivot bool // the pivot of a parent precedes the list
+	inChild    bool // the list is inside a Child
 }
 
-func (c *stepValidator[S]) checkName(step *Step[S]) {
+type stepValidator[S any] struct{ listValidator }
+
+// checkName reports false if the name is taken, as in a list that contains itself.
+func (c *stepValidator[S]) checkName(step *Step[S]) (isNew bool) {
+	isNew = !c.names[step.Name]
 	switch {
 	case !stepNamePattern.MatchString(step.Name):
 		c.addError(step.Name, "use 1 to 48 lowercase letters, digits and dashes", "field Name: %q is invalid", step.Name)
@@ -53,9 +72,10 @@ func (c *stepValidator[S]) checkName(step *Step[S]) {
 		c.addError(step.Name, "give each step a unique name", "field Name: %q is used twice", step.Name)
 	}
 	c.names[step.Name] = true
+	return isNew
 }
 
-// checkGroup checks a group of concurrent steps, which is at index n of Process.Steps.
+// checkGroup checks a group of concurrent steps, which is at index n of its list.
 func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 	c.checkName(g)
 	c.checkEarlier(g)
@@ -63,7 +83,8 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
 	if g.Do.isSet() || g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
-		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.OnDeadline != nil || g.Each != nil || g.Optional {
+		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil || g.OnItemRefusal != nil || g.OnDeadline != nil || g.Each != nil || g.Optional ||
+		g.Steps != nil || g.DeadlineAt != nil {
 		c.addError(g.Name, "set the other fields on its members", "a group may set only Name, If and Together")
 	}
 	if g.Pivot {
@@ -75,7 +96,7 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 			c.addError(member.Name, "put the step after the group "+g.Name, "field Pivot: the pivot is inside a group")
 		}
 		if member.Each != nil {
-			c.addError(member.Name, "put the step before or after the group "+g.Name, "field Each: its items are a group, and groups cannot be nested")
+			c.addError(member.Name, "put the step before or after the group "+g.Name+", or into the Steps of a member", "field Each: its items are a group, and groups cannot be nested")
 		}
 		if member.Together != nil {
 			c.checkName(member)
@@ -87,8 +108,14 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 }
 
 func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
-	c.checkName(step)
+	isNew := c.checkName(step)
 	command, field := step.command()
+	if step.Steps != nil || command.child != nil {
+		if isNew {
+			c.checkChild(n, step)
+		}
+		return
+	}
 	switch {
 	case !command.isSet():
 		c.addError(step.Name, "set it with saga.Send, or set Do with saga.Call", "field Send is empty")
@@ -102,12 +129,10 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 			"field %s is a Call and Undo is a Send, whose handler would not get the key that the provider saw", field)
 	}
 	checkRetry(c.validator, step.Name, "Retry", step.Retry)
-	checkDuration(c.validator, step.Name, "Deadline", step.Deadline)
-	if step.OnDeadline != nil && step.Deadline == 0 {
-		c.addError(step.Name, "set Deadline, or remove OnDeadline", "the step has OnDeadline and no Deadline")
-	}
+	c.checkDeadline(n, step)
 	c.checkAnswers(step)
 	c.checkEach(step)
+	c.checkItemKeys(step)
 	c.checkOptional(step)
 	c.checkEarlier(step)
 	if command.kind == flow.KindUntil {
@@ -120,6 +145,21 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	if n > c.pivot && step.Pivot {
 		c.addError(step.Name, "keep one pivot", "field Pivot: an earlier step is already the pivot")
+	}
+}
+
+func (s *Step[S]) hasDeadline() bool { return s.Deadline != 0 || s.DeadlineAt != nil }
+
+func (c *stepValidator[S]) checkDeadline(n int, step *Step[S]) {
+	checkDuration(c.validator, step.Name, "Deadline", step.Deadline)
+	switch command, _ := step.command(); {
+	case step.OnDeadline != nil && !step.hasDeadline():
+		c.addError(step.Name, "set Deadline, or remove OnDeadline", "the step has OnDeadline and no Deadline")
+	case step.DeadlineAt == nil:
+	case step.Deadline != 0:
+		c.addError(step.Name, "remove one of them", "the step has both Deadline and DeadlineAt")
+	case n > c.pivot && !step.Optional && command.kind != flow.KindWait:
+		c.addError(step.Name, "use Deadline, or make the step Optional", "field DeadlineAt: after the pivot, each attempt needs a deadline of its own")
 	}
 }
 
@@ -148,7 +188,7 @@ func (c *stepValidator[S]) checkEach(step *Step[S]) {
 		}
 		return
 	}
-	if command.kind != "" || command.payload != nil && !command.perItem {
+	if command.kind == flow.KindUntil || command.payload != nil && !command.perItem {
 		c.addError(step.Name, "use saga.SendEach or saga.Call", "field %s does not get the item of Each", field)
 	}
 	if step.Undo.payload != nil && !step.Undo.perItem {
@@ -160,25 +200,20 @@ func (c *stepValidator[S]) checkEach(step *Step[S]) {
 	if step.Pivot {
 		c.addError(step.Name, "make a single step the pivot", "field Pivot: the items of Each do not complete atomically, so they cannot be the pivot")
 	}
-	for _, list := range answerLists(step) {
-		if slices.ContainsFunc(list.answers, func(a Answer[S]) bool { return a.key != nil }) {
-			c.addError(step.Name, "use On, which matches the item whose command caused the event", "field %s: OnKey cannot tell which item of Each an event answers", list.field)
-		}
-	}
 }
 
-// checkWait checks a step that waits for an event, which is at index n of Process.Steps.
+// checkWait checks a step that waits for an event, which is at index n of its list.
 func (c *stepValidator[S]) checkWait(n int, step *Step[S]) {
 	if len(step.Succeeded) == 0 {
 		c.addError(step.Name, "list the event to wait for in Succeeded", "the step is a Wait and has no Succeeded")
 	}
-	if step.Deadline == 0 {
+	if !step.hasDeadline() {
 		c.addError(step.Name, "set Deadline to the longest time to wait", "the step is a Wait and has no Deadline, so the saga might never end")
 	}
 	if slices.ContainsFunc(slices.Concat(step.Succeeded, step.Refused), func(a Answer[S]) bool { return a.event != nil && a.key == nil }) {
 		c.addError(step.Name, "use OnKey", "the step is a Wait, so it has no command whose events On could match")
 	}
-	if len(step.Failed) > 0 || step.Retry != (Retry{}) || step.OnRefusal != nil && !step.Optional {
+	if len(step.Failed) > 0 || step.Retry != (Retry{}) || (step.OnRefusal != nil || step.OnItemRefusal != nil) && !step.Optional {
 		c.addError(step.Name, "remove Failed, Retry and OnRefusal", "the step is a Wait, so it has no command that could fail")
 	}
 	if n == c.pivot && !step.Undo.isSet() && step.NothingToUndo == "" {
@@ -200,17 +235,14 @@ func (c *stepValidator[S]) checkUntil(step *Step[S]) {
 	if command, field := step.command(); command.until == nil {
 		c.addError(step.Name, "pass a function to Until", "field %s: Until has no function", field)
 	}
-	if step.Undo.isSet() || len(step.Succeeded)+len(step.Refused)+len(step.Failed) > 0 || step.Deadline != 0 || step.Retry != (Retry{}) || step.OnRefusal != nil {
+	if step.Undo.isSet() || len(step.Succeeded)+len(step.Refused)+len(step.Failed) > 0 || step.hasDeadline() || step.Retry != (Retry{}) || step.OnRefusal != nil {
 		c.addError(step.Name, "remove the others; to wait for an event, use saga.Wait", "a step with Until may set only Name, If, Do, Pivot and NothingToUndo")
 	}
 }
 
-// checkCancel checks that every request to cancel gets an answer. Call it after checking the steps.
+// checkCancel checks the events that cancel. Call it after checking the steps.
 func (c *stepValidator[S]) checkCancel(p *Process[S]) {
-	switch {
-	case len(p.CancelOn) > 0 && !p.CancelRefused.isSet():
-		c.addError("", "set CancelRefused to a command that tells the requester", "field CancelOn: a request that comes too late would get no answer")
-	case len(p.CancelOn) == 0 && p.CancelRefused.isSet():
+	if len(p.CancelOn) == 0 && p.CancelRefused.isSet() {
 		c.addError("", "list the events that cancel in CancelOn, or remove CancelRefused", "field CancelRefused is set and CancelOn is empty")
 	}
 	seen := map[reflect.Type]bool{}
@@ -245,7 +277,7 @@ func (c *stepValidator[S]) checkCompensation(n int, step *Step[S]) {
 	if step.Undo.isSet() && step.NothingToUndo != "" {
 		c.addError(step.Name, "remove one of them", "the step has both Undo and NothingToUndo")
 	}
-	if command, _ := step.command(); step.Deadline > 0 && !step.Undo.isSet() && command.kind != flow.KindWait {
+	if command, _ := step.command(); (step.Deadline > 0 || step.DeadlineAt != nil) && !step.Undo.isSet() && command.kind != flow.KindWait {
 		remedy := "set Undo, or leave Deadline out"
 		if step.NothingToUndo != "" {
 			remedy = "set Undo in place of NothingToUndo, or leave Deadline out"

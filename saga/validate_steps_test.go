@@ -34,7 +34,6 @@ func TestUnsafeBasketDefinitionsAreRefused(t *testing.T) {
 		"OnDeadline and no Deadline":          func(p *process) { p.Steps[chargeStep].OnDeadline = func(b basket) basket { return b } },
 		"Until has no function":               func(p *process) { p.Steps[graceStep].Do = saga.Until[basket](nil) },
 		"a step with Until may set only":      func(p *process) { p.Steps[graceStep].Deadline = time.Hour },
-		"too late would get no answer":        func(p *process) { p.CancelRefused = saga.Command[basket]{} },
 		"CancelOn is empty":                   func(p *process) { p.CancelOn = nil },
 		"only if the saga's own command":      func(p *process) { p.CancelOn = basketAnswers{saga.On(countFold[basketWithdrawn])} },
 		`also answers step "review"`:          func(p *process) { p.CancelOn = byBasket[basketRejected]() },

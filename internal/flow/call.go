@@ -18,9 +18,10 @@ type Call struct {
 	Returns     reflect.Type  // the type of the function's result
 	Result      *upcast.Chain // nil if the result is discarded; see [StoredResult]
 	Options     any           // a []bus.TypeOption
-	// Argument converts a payload to the function's argument, whose type is Takes. Both are nil if it takes the payload.
+	// Argument converts a payload and the item of its target to what the function gets: an argument of the type Takes, and
+	// an item. Both fields are nil if the function gets them unchanged.
 	Takes    reflect.Type
-	Argument func(payload any) (any, error)
+	Argument func(payload any, item string) (any, string, error)
 	// Run calls the function. key and item are the parts of the command's target, and undoes is the ID of the command that
 	// it undoes, if any.
 	Run func(ctx context.Context, payload any, key, undoes uuid.UUID, item string) (CallResult, error)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
@@ -19,8 +21,15 @@ const (
 	TargetMissing   DropCause = "target"    // its delayed command has neither a key nor a target
 	AnswerEarly     DropCause = "early"     // it precedes the start of its key's run
 	AnswerUnmatched DropCause = "unmatched" // its key has no run
+	AnswerStray     DropCause = "item"      // its run has no such item or child
 	EffectLeft      DropCause = "effect"    // a flow may not have undone a command, whose name stands for the type
 )
+
+// Stray is an answer that a reaction has dropped with the cause [AnswerStray]. It may have been stored as an early answer.
+type Stray struct {
+	Type  string
+	Event uuid.UUID
+}
 
 // The codes of the findings that drops cause.
 const (
@@ -32,7 +41,9 @@ const (
 )
 
 // OfStart reports whether the dropped event is a start event.
-func (c DropCause) OfStart() bool { return c != AnswerEarly && c != AnswerUnmatched && c != EffectLeft }
+func (c DropCause) OfStart() bool {
+	return c != AnswerEarly && c != AnswerUnmatched && c != AnswerStray && c != EffectLeft
+}
 
 // IsSuspicion reports whether a correct program can have such drops: an answer may concern no instance, and one reminder
 // may serve for many events.
@@ -76,6 +87,11 @@ func (c DropCause) Finding(saga string, count int64, types ...string) finding.Fi
 		reason = "the start event was recorded later"
 		f.Remedy = "record the start event first, let it carry what is already known, or " + earlierRemedy +
 			", which holds for the first run of a key; `daybook saga answer` delivers an answer to a running instance"
+	case AnswerStray:
+		f.Code = CodeAnswerUnmatched
+		noun = "answer"
+		reason = "the instance had no such item, had skipped its step, or held too many early answers"
+		f.Remedy = `let saga.ItemKeyOf return an item as Each does, or the key "" for an event that concerns none; the instance's history has each answer`
 	default:
 		f.Code = CodeAnswerUnmatched
 		noun = "answer"

@@ -320,6 +320,8 @@ type Effects struct {
 	Unmatched string
 	// NotUndone names the commands of a flow that may have left an effect; see [EffectLeft].
 	NotUndone []string
+	// Strays lists the answers whose item or child the instance does not run; see [AnswerStray].
+	Strays []Stray
 	// Guesses lists what the reaction has decided without a declaration.
 	Guesses []GuessAt
 	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].

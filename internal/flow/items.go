@@ -10,6 +10,7 @@ const (
 	KindEach  StepKind = "each"  // it is followed by one step for each item; see [ItemStep]
 	KindWait  StepKind = "wait"  // it waits for an event
 	KindUntil StepKind = "until" // it waits for the time in Step.Until
+	KindChild StepKind = "child" // it has steps of its own; see [Nesting]
 )
 
 // itemSeparator precedes an item's key in the name of a step, and in the target of a call. Both are stored. Neither a

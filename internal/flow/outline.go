@@ -16,6 +16,7 @@ type OutlineStep struct {
 	Do       string   `json:"do,omitempty"`
 	Undo     string   `json:"undo,omitempty"`
 	Parallel bool     `json:"parallel,omitempty"` // it starts together with the previous step
+	Depth    int      `json:"depth,omitempty"`    // the number of children around it; it follows the innermost
 	Pivot    bool     `json:"pivot,omitempty"`
 	Notes    []string `json:"notes,omitempty"`
 }

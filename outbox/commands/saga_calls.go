@@ -49,12 +49,12 @@ func adaptReceiver(to *stage.Destination, call flow.Call) error {
 	}
 	name := to.Name
 	to.Name = func(target string, payload any) (_ string, err error) {
+		_, item := flow.SplitCallTarget(target)
 		if call.Argument != nil {
-			if payload, err = call.Argument(payload); err != nil {
+			if payload, item, err = call.Argument(payload, item); err != nil {
 				return "", err
 			}
 		}
-		_, item := flow.SplitCallTarget(target)
 		return name(item, payload)
 	}
 	return nil

@@ -26,8 +26,8 @@ const (
 	maxActor   = 200
 	maxReason  = 4000
 	maxPayload = 1 << 20
-	// maxName has room for flow.LateStep, the name of a step and the key of an item.
-	maxName = 256
+	// maxName has room for flow.LateStep, the name of a step, the key of a child and that of an item.
+	maxName = 512
 )
 
 // Operator applies actions to instances. Each action stores a [Plan] of at most 100,000 instances, which the saga's

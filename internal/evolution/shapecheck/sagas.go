@@ -16,6 +16,7 @@ type process interface {
 	StepNames() []string
 	HasKindOf(flow.Step) bool
 	ChangedOptional(extra map[string]string) string
+	ChangedNesting(extra map[string]string) bool
 }
 
 // ChangedSagas reports the definitions that differ from those with which a sample of their unfinished instances began.
@@ -61,6 +62,9 @@ func ChangedSagas(ctx context.Context, db pgsql.DB, schema string, all []flow.Pa
 func changedSteps(p process, calls []flow.Call, progress flow.Progress) string {
 	if len(progress.Plan) > 0 && !slices.Equal(progress.Plan, p.StepNames()) {
 		return fmt.Sprintf("began with the steps %q, but it now has %q", progress.Plan, p.StepNames())
+	}
+	if p.ChangedNesting(progress.Extra) {
+		return "began before steps were moved into or out of a child"
 	}
 	if step := p.ChangedOptional(progress.Extra); step != "" {
 		return fmt.Sprintf("began before the field Optional of step %q was changed", step)

@@ -223,6 +223,9 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 	for _, name := range fx.NotUndone {
 		t.drops = append(t.drops, drop{t.dropKind(flow.EffectLeft, name), inst.Key, inst.Header.StartedBy})
 	}
+	for _, stray := range fx.Strays {
+		t.drops = append(t.drops, drop{t.dropKind(flow.AnswerStray, stray.Type), inst.Key, stray.Event})
+	}
 	if fx.Unmatched != "" {
 		t.counts[Unmatched]++
 	}
