@@ -100,8 +100,8 @@ var Checkout = saga.Define(saga.Process[CheckoutState]{
 	Name: "checkout", Version: 1, Events: OrderEvents,
 	Start: saga.StartOn(func(e saga.Event[Placed]) CheckoutState { return CheckoutState{Order: e.Stream.ID} }),
 	Steps: []saga.Step[CheckoutState]{
-		{Name: "pay", Send: saga.Send(func(s CheckoutState) (string, Pay) { return s.Order, Pay{} }), Pivot: true},
-		{Name: "ship", Send: saga.Send(func(s CheckoutState) (string, Ship) { return s.Order, Ship{} })},
+		{Name: "pay", Do: saga.Send(func(s CheckoutState) (string, Pay) { return s.Order, Pay{} }), Pivot: true},
+		{Name: "ship", Do: saga.Send(func(s CheckoutState) (string, Ship) { return s.Order, Ship{} })},
 	},
 })
 

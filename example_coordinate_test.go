@@ -66,8 +66,8 @@ func ExampleApp_Sagas() {
 		Name: "booking", Version: 1, Events: OrderEvents,
 		Start: saga.StartOn(func(e saga.Event[Placed]) Trip { return Trip{Order: e.Stream.ID} }),
 		Steps: []saga.Step[Trip]{
-			{Name: "seat", Send: saga.Send(reserveSeat), Undo: saga.Send(releaseSeat)},
-			{Name: "room", Send: saga.Send(reserveRoom), Pivot: true}, // nothing is undone after this step succeeds
+			{Name: "seat", Do: saga.Send(reserveSeat), Undo: saga.Send(releaseSeat)},
+			{Name: "room", Do: saga.Send(reserveRoom), Pivot: true}, // nothing is undone after this step succeeds
 		},
 	})
 

@@ -81,7 +81,7 @@ func startLargeApp(ctx context.Context, e *env, name string) (app *daybook.App, 
 		send := saga.Send(func(t trip) (string, move) { return fmt.Sprint(t.ID, "-", i), move{Trip: t.ID} })
 		app.Sagas(saga.Define(saga.Process[trip]{
 			Name: fmt.Sprint("trip", i), Version: 1, Events: tripEvents, Start: saga.StartOn(beginTrip),
-			Steps: []saga.Step[trip]{{Name: "leg", Send: send, Undo: send, Deadline: time.Hour, Succeeded: []saga.Answer[trip]{saga.On(trip.moved)}}},
+			Steps: []saga.Step[trip]{{Name: "leg", Do: send, Undo: send, Deadline: time.Hour, Succeeded: []saga.Answer[trip]{saga.On(trip.moved)}}},
 		}))
 	}
 	if err := app.Migrate(ctx); err != nil {

@@ -71,8 +71,8 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 	})
 	step := saga.Step[order]{Deadline: time.Hour}
 	if setup.steps == localSteps {
-		step.Send = saga.Send(func(o order) (string, order) { return o.id(), o })
-		step.Undo, step.Succeeded = step.Send, []saga.Answer[order]{saga.On(watch.onEvent)}
+		step.Do = saga.Send(func(o order) (string, order) { return o.id(), o })
+		step.Undo, step.Succeeded = step.Do, []saga.Answer[order]{saga.On(watch.onEvent)}
 		watch.consumer, table = "saga-order", schema+".events WHERE type = 'fulfilment.step_done'"
 	} else {
 		write := func(ctx context.Context, o order, _ saga.Invocation) (int, error) {

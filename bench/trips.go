@@ -49,7 +49,7 @@ var tripSaga = saga.Define(saga.Process[trip]{
 func tripLegs() (steps []saga.Step[trip]) {
 	for i := range tripSteps {
 		steps = append(steps, saga.Step[trip]{
-			Name: fmt.Sprintf("leg-%d", i+1), Send: saga.Send(trip.move), Undo: saga.Send(trip.move), Deadline: time.Hour,
+			Name: fmt.Sprintf("leg-%d", i+1), Do: saga.Send(trip.move), Undo: saga.Send(trip.move), Deadline: time.Hour,
 			Succeeded: []saga.Answer[trip]{saga.On(trip.moved)},
 		})
 	}

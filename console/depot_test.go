@@ -82,14 +82,14 @@ func (d *depot) delivery(app *daybook.App) {
 		Events: deliveryEvents,
 		Start:  saga.StartOn(func(e saga.Event[parcelOrdered]) parcelState { return parcelState{e.Stream.ID, e.Payload.Content} }),
 		Steps: []saga.Step[parcelState]{
-			{Name: "pack", Send: send("pack"), Undo: send("unpack")},
+			{Name: "pack", Do: send("pack"), Undo: send("unpack")},
 			{ // never answered
-				Name: "customs", If: func(p parcelState) bool { return p.ID == "abroad" }, Send: send("declare"), Undo: send("withdraw"), Deadline: time.Hour,
+				Name: "customs", If: func(p parcelState) bool { return p.ID == "abroad" }, Do: send("declare"), Undo: send("withdraw"), Deadline: time.Hour,
 				Succeeded: []saga.Answer[parcelState]{saga.On(func(p parcelState, _ saga.Event[parcelCleared]) parcelState { return p })},
 			},
-			{Name: "pay", Send: send("pay"), Pivot: true},
-			{Name: "ship", Send: send("ship")},
-			{Name: "notify", Together: []saga.Step[parcelState]{{Name: "mail", Send: send("mail")}, {Name: "text", Send: send("text")}}},
+			{Name: "pay", Do: send("pay"), Pivot: true},
+			{Name: "ship", Do: send("ship")},
+			{Name: "notify", Together: []saga.Step[parcelState]{{Name: "mail", Do: send("mail")}, {Name: "text", Do: send("text")}}},
 		},
 	}))
 }

@@ -32,7 +32,7 @@ var (
 		Name: "reminder", Version: 1, Events: ticketEvents,
 		Start: saga.StartOn(func(e saga.Event[ticketOpened]) ticket { return ticket{e.Stream.ID} }),
 		Steps: []saga.Step[ticket]{{
-			Name: "close", Deadline: time.Hour, Send: sendReminder, Undo: sendReminder,
+			Name: "close", Deadline: time.Hour, Do: sendReminder, Undo: sendReminder,
 			Succeeded: []saga.Answer[ticket]{saga.On(func(s ticket, _ saga.Event[ticketClosed]) ticket { return s })},
 		}},
 	})

@@ -100,8 +100,8 @@ func TestRefuseStepAndMarkAnotherAsUndone(t *testing.T) {
 			Name: "delivery", Version: 1, Events: deliveryEvents,
 			Start: saga.StartOn(func(saga.Event[parcelOrdered]) parcelState { return parcelState{} }),
 			Steps: []saga.Step[parcelState]{
-				{Name: "pack", Send: send("pack"), Undo: send("unpack")},
-				{Name: "customs", Send: send("declare"), Undo: send("withdraw"), Deadline: time.Hour,
+				{Name: "pack", Do: send("pack"), Undo: send("unpack")},
+				{Name: "customs", Do: send("declare"), Undo: send("withdraw"), Deadline: time.Hour,
 					Succeeded: []saga.Answer[parcelState]{saga.On(func(p parcelState, _ saga.Event[parcelCleared]) parcelState { return p })}},
 			},
 		}))

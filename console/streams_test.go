@@ -140,8 +140,8 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 			Name: "billing", Version: 1, Events: tabEvents,
 			Start: saga.StartOn(func(e saga.Event[tabOpened]) state { return state{e.Stream.ID} }),
 			Steps: []saga.Step[state]{
-				{Name: "charge", Send: saga.Send(func(s state) (string, tabCharged) { return s.Tab, tabCharged{5} }), Pivot: true},
-				{Name: "print", Send: saga.Send(func(s state) (string, printTab) { return s.Tab, printTab{} }), Retry: saga.Retry{Attempts: 2, Base: time.Millisecond}},
+				{Name: "charge", Do: saga.Send(func(s state) (string, tabCharged) { return s.Tab, tabCharged{5} }), Pivot: true},
+				{Name: "print", Do: saga.Send(func(s state) (string, printTab) { return s.Tab, printTab{} }), Retry: saga.Retry{Attempts: 2, Base: time.Millisecond}},
 			},
 		}))
 	})

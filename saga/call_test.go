@@ -1,5 +1,7 @@
 package saga_test
 
+//lint:file-ignore SA1019 A step with both Do and the deprecated Send is invalid.
+
 import (
 	"context"
 	"errors"
@@ -313,7 +315,7 @@ func TestRepeatedCallIsUndoneWithItsKey(t *testing.T) {
 
 func TestExplicitRetryGovernsTheDispatcher(t *testing.T) {
 	t.Parallel()
-	p := saleProcess(saleStep{Name: "charge", Send: plainSend, Undo: plainSend, Retry: saga.Retry{Attempts: 10, Base: time.Millisecond}})
+	p := saleProcess(saleStep{Name: "charge", Do: plainSend, Undo: plainSend, Retry: saga.Retry{Attempts: 10, Base: time.Millisecond}})
 	p.UndoRetry = saga.Retry{Forever: true}
 	d := driveSale(t, p)
 	want := func(c flow.Command, retry flow.Retry) {
@@ -338,7 +340,7 @@ func TestExplicitRetryGovernsTheDispatcher(t *testing.T) {
 
 func TestSendChangedToCallIsAMismatch(t *testing.T) {
 	t.Parallel()
-	d := driveSale(t, saleProcess(saleStep{Name: "ship", Send: plainSend, Pivot: true}))
+	d := driveSale(t, saleProcess(saleStep{Name: "ship", Do: plainSend, Pivot: true}))
 	d.parts = driveSale(t, saleProcess(shipStep)).parts
 	if err := d.try(replyTo(d.sent[0], confirmed)); err == nil || !strings.Contains(err.Error(), "higher Version") {
 		t.Errorf("got %v, want an error that asks for a new version", err)

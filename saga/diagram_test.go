@@ -20,7 +20,7 @@ func TestDiagrams(t *testing.T) {
 		"group":    processWithGroup(),
 		"escaped": checkoutWith(func(p *saga.Process[shop]) {
 			p.Steps[0] = saga.Step[shop]{
-				Name: "ask", Send: saga.Send(func(shop) (string, odd[int]) { return "", odd[int]{} }),
+				Name: "ask", Do: saga.Send(func(shop) (string, odd[int]) { return "", odd[int]{} }),
 				NothingToUndo: "\"reads\" only;\n[see] #5 <b>`bold`</b> | \\ (x) {y} & ü",
 			}
 			p.Steps[3].If = func(shop) bool { return true }

@@ -22,12 +22,12 @@
 //		Start: saga.StartOn(newState),
 //		Steps: []saga.Step[State]{
 //			{
-//				Name: "take-payment", Send: saga.Send(State.pay), Undo: saga.Send(State.refund),
+//				Name: "take-payment", Do: saga.Send(State.pay), Undo: saga.Send(State.refund),
 //				Succeeded: []saga.Answer[State]{saga.On(State.paid)},
 //				Refused:   []saga.Answer[State]{saga.On(State.declined)},
 //				Deadline:  15 * time.Minute,
 //			},
-//			{Name: "hand-over", Send: saga.Send(State.handOver), Pivot: true},
+//			{Name: "hand-over", Do: saga.Send(State.handOver), Pivot: true},
 //		},
 //		Completed: saga.Send(State.confirm), Compensated: saga.Send(State.cancel),
 //	})

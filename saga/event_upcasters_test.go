@@ -99,8 +99,8 @@ func TestEarlyAndManualAnswersWithUpcasters(t *testing.T) {
 			Name: "refund", Version: 1, Events: events, Completed: send,
 			Start: saga.StartOn(func(saga.Event[finePaid]) amountState { return amountState{500} }),
 			Steps: []saga.Step[amountState]{
-				{Name: "ask", Send: send, NothingToUndo: "test"},
-				{Name: "waive", Send: send, NothingToUndo: "test", Succeeded: []saga.Answer[amountState]{saga.OnKey(waivedFine, charge)}},
+				{Name: "ask", Do: send, NothingToUndo: "test"},
+				{Name: "waive", Do: send, NothingToUndo: "test", Succeeded: []saga.Answer[amountState]{saga.OnKey(waivedFine, charge)}},
 			},
 		})
 	}

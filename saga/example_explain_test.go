@@ -40,8 +40,8 @@ var (
 		Name: "trip", Version: 1, Events: trips,
 		Start: saga.StartOn(func(e saga.Event[Booked]) Trip { return Trip{e.Stream.ID} }),
 		Steps: []saga.Step[Trip]{
-			{Name: "flight", Send: saga.Send(Trip.flight), Undo: saga.Send(Trip.cancelled)},
-			{Name: "hotel", Send: saga.Send(Trip.hotel), NothingToUndo: "an unused room costs nothing"},
+			{Name: "flight", Do: saga.Send(Trip.flight), Undo: saga.Send(Trip.cancelled)},
+			{Name: "hotel", Do: saga.Send(Trip.hotel), NothingToUndo: "an unused room costs nothing"},
 		},
 	})
 )

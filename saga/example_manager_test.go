@@ -46,7 +46,7 @@ var (
 // welcome completes when its command has been executed.
 var welcome = saga.Define(saga.Process[Membership]{
 	Name: "welcome", Version: 1, Events: memberEvents, Start: saga.StartOn(joined),
-	Steps: []saga.Step[Membership]{{Name: "print-card", Send: saga.Send(Membership.print), NothingToUndo: "an unused card is harmless"}},
+	Steps: []saga.Step[Membership]{{Name: "print-card", Do: saga.Send(Membership.print), NothingToUndo: "an unused card is harmless"}},
 })
 
 func memberBus(store *postgres.Store) *bus.Bus {

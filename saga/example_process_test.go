@@ -52,10 +52,10 @@ func ExampleDefine() {
 		Name: "journey", Version: 1, Events: journeyEvents, Start: saga.StartOn(plan),
 		Steps: []saga.Step[Journey]{
 			{
-				Name: "flight", Send: saga.Send(Journey.reserveSeat), Undo: saga.Send(Journey.releaseSeat),
+				Name: "flight", Do: saga.Send(Journey.reserveSeat), Undo: saga.Send(Journey.releaseSeat),
 				Succeeded: answers{saga.On(Journey.seated)}, Refused: answers{saga.On(Journey.full)}, Deadline: time.Hour,
 			},
-			{Name: "hotel", Send: saga.Send(Journey.reserveRoom), Succeeded: answers{saga.On(Journey.housed)}, Pivot: true},
+			{Name: "hotel", Do: saga.Send(Journey.reserveRoom), Succeeded: answers{saga.On(Journey.housed)}, Pivot: true},
 		},
 		Completed: saga.Send(Journey.confirm), Compensated: saga.Send(Journey.giveUp),
 	})
@@ -84,9 +84,9 @@ func ExampleDefinition_validate() {
 	invalid := saga.Define(saga.Process[Journey]{
 		Name: "journey", Version: 1, Events: journeyEvents, Start: saga.StartOn(plan),
 		Steps: []saga.Step[Journey]{
-			{Name: "flight", Send: saga.Send(Journey.reserveSeat), Deadline: time.Hour},
-			{Name: "hotel", Send: saga.Send(Journey.reserveRoom), Pivot: true},
-			{Name: "seat", Send: saga.Send(Journey.reserveSeat), Refused: []saga.Answer[Journey]{saga.On(Journey.full)}},
+			{Name: "flight", Do: saga.Send(Journey.reserveSeat), Deadline: time.Hour},
+			{Name: "hotel", Do: saga.Send(Journey.reserveRoom), Pivot: true},
+			{Name: "seat", Do: saga.Send(Journey.reserveSeat), Refused: []saga.Answer[Journey]{saga.On(Journey.full)}},
 		},
 	})
 	fmt.Println(invalid.Validate())

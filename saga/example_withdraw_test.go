@@ -18,7 +18,7 @@ func Example_withdraw() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		next := saga.Define(saga.Process[Membership]{
 			Name: "welcome", Version: 2, Events: memberEvents, Start: saga.StartOn(joined),
-			Steps: []saga.Step[Membership]{{Name: "print-card", Send: saga.Send(Membership.print), Pivot: true}},
+			Steps: []saga.Step[Membership]{{Name: "print-card", Do: saga.Send(Membership.print), Pivot: true}},
 		})
 		if err := saga.Install(ctx, pool, welcome, next); err != nil {
 			return err

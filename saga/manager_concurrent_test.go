@@ -95,12 +95,12 @@ func walk() Definition {
 		name := fmt.Sprint("step-", n)
 		p.Steps = append(p.Steps, Step[walked]{
 			Name: name,
-			Send: Send(func(s walked) (string, walkStep) { return s.Key, walkStep{name, "do"} }),
+			Do:   Send(func(s walked) (string, walkStep) { return s.Key, walkStep{name, "do"} }),
 			Undo: Send(func(s walked) (string, walkStep) { return s.Key, walkStep{name, "undo"} }),
 		})
 	}
 	p.Steps = append(p.Steps, Step[walked]{
-		Name: "step-5", NothingToUndo: "it is the last", Send: Send(func(s walked) (string, walkStep) { return s.Key, walkStep{"step-5", "do"} }),
+		Name: "step-5", NothingToUndo: "it is the last", Do: Send(func(s walked) (string, walkStep) { return s.Key, walkStep{"step-5", "do"} }),
 	})
 	return Define(p)
 }

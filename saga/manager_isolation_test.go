@@ -220,8 +220,8 @@ func TestBufferedAnswerByKey(t *testing.T) {
 			Name: "billing", Version: version, Events: scriptEvents,
 			Start: StartOn(func(e Event[opened]) billing { return billing{e.Stream.ID} }),
 			Steps: []Step[billing]{{Name: "both", Together: []Step[billing]{
-				{Name: "invoice", Send: Send(func(s billing) (string, bill) { return "a", bill(s) }), NothingToUndo: "a draft"},
-				{Name: "pay", Send: Send(func(s billing) (string, bill) { return "b", bill(s) }), NothingToUndo: "a request",
+				{Name: "invoice", Do: Send(func(s billing) (string, bill) { return "a", bill(s) }), NothingToUndo: "a draft"},
+				{Name: "pay", Do: Send(func(s billing) (string, bill) { return "b", bill(s) }), NothingToUndo: "a request",
 					Succeeded: []Answer[billing]{OnKey(key, func(s billing, _ Event[poked]) billing { return s })}},
 			}}},
 		})

@@ -168,7 +168,7 @@ func TestTimersCannotBeSkipped(t *testing.T) {
 			Name: "script", Version: version, Events: scriptEvents, Start: StartOn(func(Event[opened]) state { return state{} }),
 			Steps: []Step[state]{{
 				Name: "pay", Deadline: time.Hour,
-				Send:      Send(func(state) (string, state) { return "a", state{} }),
+				Do:        Send(func(state) (string, state) { return "a", state{} }),
 				Succeeded: []Answer[state]{On(func(s state, _ Event[answered]) state { return s })},
 				Undo: Send(func(state) (string, state) {
 					if broken.Load() {

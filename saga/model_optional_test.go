@@ -53,9 +53,9 @@ func (w *model) varyStep(s saga.Step[modelState]) saga.Step[modelState] {
 		return s
 	}
 	s.Each = func(modelState) []string { return modelItems }
-	s.Send = saga.SendEach(func(s modelState, _ string) (string, modelCommand) { return s.command() })
+	s.Do = saga.SendEach(func(s modelState, _ string) (string, modelCommand) { return s.command() })
 	if w.undoable(s) {
-		s.Undo = s.Send
+		s.Undo = s.Do
 	}
 	if s.Optional {
 		s.OnItemRefusal = func(s modelState, _, _ string) modelState { return s.refused() }

@@ -180,7 +180,7 @@ func (w *model) process() saga.Definition {
 }
 
 func (w *model) step(name string, k, pivot int) saga.Step[modelState] {
-	s := saga.Step[modelState]{Name: name, Send: saga.Send(modelState.command), Pivot: k == pivot}
+	s := saga.Step[modelState]{Name: name, Do: saga.Send(modelState.command), Pivot: k == pivot}
 	if s.Pivot {
 		w.pivot = name
 	}

@@ -161,7 +161,7 @@ func processWithGroup() saga.Definition {
 	return checkoutWith(func(p *saga.Process[shop]) {
 		member := func(name string) saga.Step[shop] {
 			return saga.Step[shop]{
-				Name: name, Send: saga.Send(shop.tell), Undo: saga.Send(shop.refund), Succeeded: answers{saga.On(unchanged[customerNotified])},
+				Name: name, Do: saga.Send(shop.tell), Undo: saga.Send(shop.refund), Succeeded: answers{saga.On(unchanged[customerNotified])},
 				Refused: answers{saga.On(unchanged[noCarrier])}, Failed: answers{saga.On(unchanged[paymentBusy])},
 				Retry: saga.Retry{Attempts: 2}, Deadline: time.Minute,
 			}

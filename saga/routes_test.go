@@ -28,7 +28,7 @@ func TestChangedRoutes(t *testing.T) {
 	define := func(succeeded, refused answers) flow.Parts {
 		parts, err := saga.Define(saga.Process[state]{
 			Name: "question", Version: 1, Events: events, Start: saga.StartOn(func(saga.Event[asked]) state { return state{} }),
-			Steps: []saga.Step[state]{{Name: "ask", Send: send, Undo: send, Deadline: time.Hour, Succeeded: succeeded, Refused: refused}},
+			Steps: []saga.Step[state]{{Name: "ask", Do: send, Undo: send, Deadline: time.Hour, Succeeded: succeeded, Refused: refused}},
 		}).Parts()
 		if err != nil {
 			t.Fatal(err)

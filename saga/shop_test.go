@@ -92,26 +92,26 @@ func checkout() saga.Process[shop] {
 		Start: saga.StartOn(begin),
 		Steps: steps{
 			{
-				Name: "reserve-stock", Send: saga.Send(shop.reserve), Undo: saga.Send(shop.release),
+				Name: "reserve-stock", Do: saga.Send(shop.reserve), Undo: saga.Send(shop.release),
 				Succeeded: answers{saga.On(shop.reserved)}, Refused: answers{saga.On(unchanged[stockRejected])},
 				Deadline: 30 * time.Second,
 			},
 			{
-				Name: "take-payment", Send: saga.Send(shop.pay), Undo: saga.Send(shop.refund),
+				Name: "take-payment", Do: saga.Send(shop.pay), Undo: saga.Send(shop.refund),
 				Succeeded: answers{saga.OnKey(payment, shop.paid)}, Refused: answers{saga.On(unchanged[paymentDeclined])},
 				Failed: answers{saga.On(shop.busy)}, Deadline: 15 * time.Minute,
 				Retry: saga.Retry{Attempts: 3, Base: time.Second, Cap: time.Minute},
 			},
 			{
-				Name: "hand-over", Send: saga.Send(shop.handOver), Succeeded: answers{saga.On(unchanged[shipped])},
+				Name: "hand-over", Do: saga.Send(shop.handOver), Succeeded: answers{saga.On(unchanged[shipped])},
 				Refused: answers{saga.On(unchanged[noCarrier])}, Pivot: true,
 			},
 			{Name: "tell", Together: steps{
 				{
-					Name: "invoice", Send: saga.Send(shop.invoice), Succeeded: answers{saga.On(unchanged[invoiced])},
+					Name: "invoice", Do: saga.Send(shop.invoice), Succeeded: answers{saga.On(unchanged[invoiced])},
 					Failed: answers{saga.On(unchanged[invoiceFailed])}, Retry: saga.Retry{Forever: true},
 				},
-				{Name: "mail", Send: saga.Send(shop.tell), Succeeded: answers{saga.On(unchanged[customerNotified])}, Retry: saga.Retry{Forever: true}},
+				{Name: "mail", Do: saga.Send(shop.tell), Succeeded: answers{saga.On(unchanged[customerNotified])}, Retry: saga.Retry{Forever: true}},
 			}},
 		},
 		Completed: saga.Send(shop.confirm), Compensated: saga.Send(shop.cancel),

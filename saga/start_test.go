@@ -30,7 +30,7 @@ func greeters(version int, declare func(Definition) Definition) []Definition {
 		declare(After("after", time.Microsecond, scriptEvents, when, Unless())),
 		declare(Define(Process[state]{
 			Name: "process", Version: version, Events: scriptEvents, Start: start,
-			Steps: []Step[state]{{Name: "greet", Pivot: true, Send: Send(func(state) (string, greet) { return "", greet{} })}},
+			Steps: []Step[state]{{Name: "greet", Pivot: true, Do: Send(func(state) (string, greet) { return "", greet{} })}},
 		})),
 		declare(Define(Flow[state]{
 			Name: "flow", Version: version, Events: scriptEvents, Start: start,

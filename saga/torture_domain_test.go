@@ -284,7 +284,7 @@ const longDeadline = time.Hour
 func papersStep(kind string) saga.Step[orderState] {
 	return saga.Step[orderState]{
 		Name: kind,
-		Send: saga.Send(func(r orderState) (string, issue) {
+		Do: saga.Send(func(r orderState) (string, issue) {
 			label := kind == "label"
 			return "", issue{Kind: kind, Order: r.Order, Busy: label && r.Of.Fate == fateBusyOnce, Denied: label && r.Of.Fate == fateRefused}
 		}),
@@ -300,7 +300,7 @@ var orderSaga = saga.Define(saga.Process[orderState]{
 	Steps: []saga.Step[orderState]{
 		{
 			Name: "goods",
-			Send: saga.Send(func(r orderState) (string, hold) {
+			Do: saga.Send(func(r orderState) (string, hold) {
 				return "", hold{r.Of.Goods, r.Order, r.Of.Pieces, r.Of.Fate == fateSoldOut}
 			}),
 			Undo:      saga.Send(func(r orderState) (string, free) { return "", free{r.Of.Goods, r.Order} }),
@@ -309,7 +309,7 @@ var orderSaga = saga.Define(saga.Process[orderState]{
 		},
 		{
 			Name: "money",
-			Send: saga.Send(func(r orderState) (string, pay) {
+			Do: saga.Send(func(r orderState) (string, pay) {
 				return "", pay{r.Of.Purse, r.Order, r.Of.Cents, r.Of.Fate == fateDeclined}
 			}),
 			Undo:      saga.Send(func(r orderState) (string, repay) { return "", repay{r.Of.Purse, r.Order} }),
@@ -319,14 +319,14 @@ var orderSaga = saga.Define(saga.Process[orderState]{
 		},
 		{ // the paper is issued, but never signed
 			Name: "consent", If: func(r orderState) bool { return r.Of.Fate == fateUnanswered },
-			Send:      saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "consent", Order: r.Order} }),
+			Do:        saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "consent", Order: r.Order} }),
 			Undo:      saga.Send(func(r orderState) (string, void) { return "", void{"consent", r.Order} }),
 			Succeeded: []saga.Answer[orderState]{saga.On(answer[signed])}, Deadline: time.Second,
 		},
 		{Name: "papers", Together: []saga.Step[orderState]{papersStep("label"), papersStep("invoice")}},
 		{
 			Name: "parcel", Pivot: true,
-			Send: saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "parcel", Order: r.Order} }),
+			Do: saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "parcel", Order: r.Order} }),
 		},
 	},
 	Completed:   saga.Send(func(r orderState) (string, settle) { return "", settle{r.Order, "completed"} }),

@@ -39,8 +39,8 @@ func TestNewManagerReportsMissingHandlers(t *testing.T) {
 	walk := Define(Process[walker]{
 		Name: "walk", Version: 3, Events: scriptEvents, Start: StartOn(func(Event[opened]) walker { return walker{} }),
 		Steps: []Step[walker]{
-			{Name: "go", Send: Send(func(walker) (string, doStep) { return "", doStep{} }), Undo: Send(func(walker) (string, undoStep) { return "", undoStep{} })},
-			{Name: "both", Together: []Step[walker]{{Name: "again", Send: Send(func(walker) (string, doStep) { return "", doStep{} }), NothingToUndo: "no"}}},
+			{Name: "go", Do: Send(func(walker) (string, doStep) { return "", doStep{} }), Undo: Send(func(walker) (string, undoStep) { return "", undoStep{} })},
+			{Name: "both", Together: []Step[walker]{{Name: "again", Do: Send(func(walker) (string, doStep) { return "", doStep{} }), NothingToUndo: "no"}}},
 		},
 		Completed: Send(func(walker) (string, reportEnd) { return "", reportEnd{} }),
 	})

@@ -118,7 +118,7 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	switch {
 	case !command.isSet():
-		c.addError(step.Name, "set it with saga.Send, or set Do with saga.Call", "field Send is empty")
+		c.addError(step.Name, "set it with saga.Send or saga.Call", "field Do is empty")
 	case step.Do.isSet() && step.Send.isSet():
 		c.addError(step.Name, "remove one of them", "the step has both Do and Send")
 	}

@@ -44,8 +44,8 @@ func TestValidateProcess(t *testing.T) {
 		{"Reserve", func(p *process) { p.Steps[0].Name = "Reserve" }, []string{`"Reserve" is invalid`}},
 		{"completed", func(p *process) { p.Steps[0].Name = "completed" }, []string{"reserved for the final command"}},
 		{"hand-over", func(p *process) { p.Steps[0].Name = "hand-over" }, []string{"is used twice"}},
-		{"reserve-stock", func(p *process) { p.Steps[0].Send = none }, []string{"field Send is empty", "saga.Send"}},
-		{"reserve-stock", func(p *process) { p.Steps[0].Send = saga.Send[shop, foreign](nil) }, []string{"Send has no function"}},
+		{"reserve-stock", func(p *process) { p.Steps[0].Do = none }, []string{"field Do is empty", "saga.Send"}},
+		{"reserve-stock", func(p *process) { p.Steps[0].Do = saga.Send[shop, foreign](nil) }, []string{"Send has no function"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Undo, p.Steps[0].Deadline = none, 0 }, []string{"neither Undo nor NothingToUndo", "make it the Pivot"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].NothingToUndo = "no" }, []string{"both Undo and NothingToUndo"}},
 		{"hand-over", func(p *process) { p.Steps[2].Deadline = time.Hour }, []string{"Deadline and no Undo", "set Undo, or leave Deadline out"}},
@@ -60,7 +60,7 @@ func TestValidateProcess(t *testing.T) {
 		{"hand-over", func(p *process) { p.Steps[1].Pivot = true; p.Steps[2].Refused = nil }, []string{"an earlier step is already the pivot"}},
 		{"invoice", func(p *process) { p.Steps[2].Pivot = false; p.Steps[2].NothingToUndo = "no"; pivotInGroup(p, true) }, []string{"inside a group", "after the group tell"}},
 		{"tell", func(p *process) { p.Steps[3].Together = steps{} }, []string{"Together is empty"}},
-		{"tell", func(p *process) { p.Steps[3].Send = p.Steps[0].Send }, []string{"may set only Name, If and Together"}},
+		{"tell", func(p *process) { p.Steps[3].Do = p.Steps[0].Do }, []string{"may set only Name, If and Together"}},
 		{"tell", func(p *process) { p.Steps[3].Pivot, p.Steps[2].Pivot, p.Steps[2].NothingToUndo = true, false, "no" }, []string{"does not complete atomically"}},
 		{"mail", func(p *process) { p.Steps[3].Together[1] = saga.Step[shop]{Name: "mail", Together: steps{}} }, []string{"groups cannot be nested"}},
 
@@ -143,7 +143,7 @@ func stateOf[S any]() saga.Definition {
 		Name: "s", Version: 1, Events: shopEvents,
 		Start: saga.StartOn(func(saga.Event[orderPlaced]) S { var s S; return s }),
 		Steps: []saga.Step[S]{{
-			Name: "a", NothingToUndo: "no", Send: saga.Send(func(S) (string, tell) { return "", tell{} }),
+			Name: "a", NothingToUndo: "no", Do: saga.Send(func(S) (string, tell) { return "", tell{} }),
 		}},
 	})
 }
@@ -196,7 +196,7 @@ func TestValidateVersions(t *testing.T) {
 	f.Name, f.Version = "checkout", 2
 	other := saga.Process[parcel]{
 		Name: "checkout", Version: 2, Events: shopEvents, Start: saga.StartOn(startParcel),
-		Steps: []saga.Step[parcel]{{Name: "a", NothingToUndo: "no", Send: saga.Send(func(parcel) (string, tell) { return "", tell{} })}},
+		Steps: []saga.Step[parcel]{{Name: "a", NothingToUndo: "no", Do: saga.Send(func(parcel) (string, tell) { return "", tell{} })}},
 	}
 	for text, d := range map[string]saga.Definition{
 		`define "checkout" version 2: its kind is "flow", but the kind of version 1 is "process": give one of them another name`: saga.Define(f),

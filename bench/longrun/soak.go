@@ -157,7 +157,7 @@ func newSoak(pool *pgxpool.Pool, retention time.Duration) *soak {
 	s.Sagas(saga.Define(saga.Process[sale]{
 		Name: "fulfilment", Version: 1, Events: saleEvents, Start: saga.StartOn(func(e saga.Event[saleOpened]) sale { return sale(e.Payload) }),
 		Steps: []saga.Step[sale]{
-			{Name: "reserve", Send: reserve, Undo: reserve, Succeeded: []saga.Answer[sale]{reserved}, Deadline: time.Hour},
+			{Name: "reserve", Do: reserve, Undo: reserve, Succeeded: []saga.Answer[sale]{reserved}, Deadline: time.Hour},
 			{Name: "ship", Do: saga.Call(s.ship, nil), Undo: saga.Call(s.ship, nil), Deadline: time.Hour},
 		},
 	}))

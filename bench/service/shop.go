@@ -144,13 +144,13 @@ func (s *site) registerSagas() {
 		saga.Define(saga.Process[order]{
 			Name: "fulfilment", Version: 1, Events: orderEvents, Start: onOrder,
 			Steps: []saga.Step[order]{
-				{Name: "reserve", Send: sendReserve, Undo: sendReserve, Deadline: time.Hour},
+				{Name: "reserve", Do: sendReserve, Undo: sendReserve, Deadline: time.Hour},
 				{Name: "ship", Do: countCall[order](&s.calls), Undo: countCall[order](&s.calls), Deadline: time.Hour},
 			},
 		}),
 		saga.Define(saga.Process[order]{
 			Name: "billing", Version: 1, Events: orderEvents, Start: onOrder,
-			Steps: []saga.Step[order]{{Name: "bill", Send: sendBill, Undo: sendBill, Deadline: time.Hour}},
+			Steps: []saga.Step[order]{{Name: "bill", Do: sendBill, Undo: sendBill, Deadline: time.Hour}},
 		}),
 		saga.Define(saga.Process[welcome]{
 			Name: "welcome", Version: 1, Events: privateEvents,

@@ -159,7 +159,7 @@ func (h *neighbourhood) newApp() {
 				Name: "amend", If: func(order) bool { return false }, Do: saga.Wait[order](), Deadline: time.Hour, NothingToUndo: "it only waits",
 				Succeeded: []saga.Answer[order]{saga.OnKey(byFile, func(o order, _ saga.Event[filed]) order { return o })},
 			},
-			{Name: "note", Send: saga.Send(func(o order) (string, addNote) { return o.ID, note }), NothingToUndo: "a note is harmless"},
+			{Name: "note", Do: saga.Send(func(o order) (string, addNote) { return o.ID, note }), NothingToUndo: "a note is harmless"},
 			{Name: "charge", Do: call(false), Pivot: true},
 			{Name: "ship", Do: call(true)},
 		},

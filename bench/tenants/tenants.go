@@ -103,7 +103,7 @@ func register(app *daybook.App) *aggregate.Repository[int, noted] {
 	app.Sagas(saga.Define(saga.Process[addNote]{
 		Name: "share", Version: 1, Events: eventstore.NewCatalog(eventstore.TypeOf[shared]("notebook.shared")),
 		Start: saga.StartOn(func(saga.Event[shared]) addNote { return note }),
-		Steps: []saga.Step[addNote]{{Name: "copy", Send: saga.Send(func(c addNote) (string, addNote) { return "copy", c }), Pivot: true}},
+		Steps: []saga.Step[addNote]{{Name: "copy", Do: saga.Send(func(c addNote) (string, addNote) { return "copy", c }), Pivot: true}},
 	}))
 	return notebooks
 }

@@ -75,8 +75,8 @@ func deliveriesVersion(version int) saga.Definition {
 		Name: "delivery", Version: version, Events: parcelEvents,
 		Start: saga.StartOn(func(e saga.Event[parcelOrdered]) delivery { return delivery{Parcel: e.Stream.ID} }),
 		Steps: []saga.Step[delivery]{
-			{Name: "book", Send: saga.Send(delivery.book), Undo: saga.Send(delivery.unbook), Pivot: true},
-			{Name: "ship", Send: saga.Send(delivery.ship)},
+			{Name: "book", Do: saga.Send(delivery.book), Undo: saga.Send(delivery.unbook), Pivot: true},
+			{Name: "ship", Do: saga.Send(delivery.ship)},
 		},
 	})
 }

@@ -63,19 +63,19 @@ func (b *faults) definitions() []saga.Definition {
 		saga.Define(saga.Process[errandStep]{
 			Name: "errand", Version: 1, Events: errandEvents, Start: start, UndoRetry: retry, UndoDeadline: time.Hour,
 			Steps: []saga.Step[errandStep]{
-				{Name: "first", Send: saga.Send(e.sends("first")), Undo: saga.Send(func(s errandStep) (string, doErrand) {
+				{Name: "first", Do: saga.Send(e.sends("first")), Undo: saga.Send(func(s errandStep) (string, doErrand) {
 					b.panicIn(s.Mode, "timer")
 					return "", doErrand{"undo", s.Mode}
 				}), Succeeded: []saga.Answer[errandStep]{confirmed}, Deadline: time.Hour},
-				{Name: "pay", Send: saga.Send(e.sends("pay")), Pivot: true},
-				{Name: "ship", Send: saga.Send(e.sends("ship")), Retry: retry},
+				{Name: "pay", Do: saga.Send(e.sends("pay")), Pivot: true},
+				{Name: "ship", Do: saga.Send(e.sends("ship")), Retry: retry},
 			},
 			Completed: saga.Send(e.sends("completed")), Compensated: saga.Send(e.sends("compensated")),
 		}),
 		saga.Define(saga.Process[errandStep]{
 			Name: "walk", Version: 1, Events: errandEvents, Start: start, UndoDeadline: 50 * time.Millisecond,
 			Steps: []saga.Step[errandStep]{{
-				Name: "go", Send: saga.Send(e.sends("go")), Undo: saga.Send(e.sends("back")), Succeeded: []saga.Answer[errandStep]{confirmed},
+				Name: "go", Do: saga.Send(e.sends("go")), Undo: saga.Send(e.sends("back")), Succeeded: []saga.Answer[errandStep]{confirmed},
 			}},
 		}),
 		saga.Define(saga.Flow[errandStep]{

@@ -52,7 +52,7 @@ var (
 		Name: "collect", Version: 1, Events: events,
 		Start: saga.StartOn(func(e saga.Event[*finepb.Issued]) collection { return collection{e.Stream.ID} }),
 		Steps: []saga.Step[collection]{{
-			Name: "pay", Send: saga.Send(func(c collection) (string, pay) { return c.Fine, pay{} }), NothingToUndo: "last step",
+			Name: "pay", Do: saga.Send(func(c collection) (string, pay) { return c.Fine, pay{} }), NothingToUndo: "last step",
 			Succeeded: []saga.Answer[collection]{saga.On(func(c collection, _ saga.Event[*emptypb.Empty]) collection { return c })},
 		}},
 	})

@@ -112,7 +112,7 @@ func (s shop) checkout(version int) saga.Definition {
 		Name: "checkout", Version: version, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) Checkout { return Checkout{e.Stream.ID} }),
 		Steps: []saga.Step[Checkout]{
-			{Name: "pay", Send: saga.Send(func(c Checkout) (string, apptest.Pay) { return c.Order, apptest.Pay{} }), Pivot: true},
+			{Name: "pay", Do: saga.Send(func(c Checkout) (string, apptest.Pay) { return c.Order, apptest.Pay{} }), Pivot: true},
 			{Name: "ship", Do: saga.Call(bookCarrier, nil), Retry: saga.Retry{Forever: true}},
 		},
 	})

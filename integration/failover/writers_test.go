@@ -65,8 +65,8 @@ func registerShop(app *daybook.App) {
 		Name: "sale", Version: 1, Events: shopEvents,
 		Start: saga.StartOn(func(e saga.Event[placed]) order { return order(e.Payload) }),
 		Steps: []saga.Step[order]{
-			{Name: "bill", Send: saga.Send(func(o order) (string, bill) { return book(o), bill(o) }), Pivot: true},
-			{Name: "ship", Send: saga.Send(func(o order) (string, ship) { return book(o), ship(o) })},
+			{Name: "bill", Do: saga.Send(func(o order) (string, bill) { return book(o), bill(o) }), Pivot: true},
+			{Name: "ship", Do: saga.Send(func(o order) (string, ship) { return book(o), ship(o) })},
 		},
 	}))
 }

@@ -248,7 +248,7 @@ func testSagas(s service) {
 		Start: saga.StartOn(func(e saga.Event[ordered]) reserve { return reserve{e.Stream.ID, 3} }),
 		Steps: []saga.Step[reserve]{{
 			Name: "reserve", Deadline: time.Hour,
-			Send:      saga.Send(func(r reserve) (string, reserve) { return "", r }),
+			Do:        saga.Send(func(r reserve) (string, reserve) { return "", r }),
 			Undo:      saga.Send(func(r reserve) (string, reserve) { return "", reserve{r.Order, -r.Items} }),
 			Succeeded: []saga.Answer[reserve]{saga.OnKey(orderID, func(r reserve, _ saga.Event[delivered]) reserve { return r })},
 		}},

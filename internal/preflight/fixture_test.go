@@ -79,7 +79,7 @@ func withCheckout(version int, step string) option {
 	definition := saga.Define(saga.Process[total]{
 		Name: "checkout", Version: version, Events: events,
 		Start: saga.StartOn(func(saga.Event[placed]) total { return total{} }),
-		Steps: []saga.Step[total]{{Name: step, Send: saga.Send(func(total) (string, pay) { return "1", pay{} }), NothingToUndo: "test"}},
+		Steps: []saga.Step[total]{{Name: step, Do: saga.Send(func(total) (string, pay) { return "1", pay{} }), NothingToUndo: "test"}},
 	})
 	return func(r *Release) { r.Program.Sagas = append(r.Program.Sagas, definition) }
 }

@@ -45,7 +45,7 @@ func TestMisspelledEventNamesAreReported(t *testing.T) {
 		}})
 		w.Sagas = append(w.Sagas, saga.Define(saga.Process[state]{
 			Name: "typo", Version: 1, Events: placedAs(event), Start: saga.StartOn(func(saga.Event[placed]) state { return state{} }),
-			Steps: []saga.Step[state]{{Name: "pay", Send: saga.Send(func(state) (string, pay) { return "1", pay{} }), NothingToUndo: "test"}},
+			Steps: []saga.Step[state]{{Name: "pay", Do: saga.Send(func(state) (string, pay) { return "1", pay{} }), NothingToUndo: "test"}},
 		}))
 		return w.Validate()
 	}

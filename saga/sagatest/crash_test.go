@@ -89,7 +89,7 @@ func (j journey) full(saga.Event[full]) journey     { return j }
 func bookStep(item string) saga.Step[journey] {
 	return saga.Step[journey]{
 		Name:      item,
-		Send:      saga.Send(func(j journey) (string, book) { return "", book{item, j.ID, j.Full} }),
+		Do:        saga.Send(func(j journey) (string, book) { return "", book{item, j.ID, j.Full} }),
 		Undo:      saga.Send(func(j journey) (string, release) { return "", release{item, j.ID} }),
 		Succeeded: []saga.Answer[journey]{saga.On(journey.booked)}, Refused: []saga.Answer[journey]{saga.On(journey.full)},
 		Deadline: time.Hour,

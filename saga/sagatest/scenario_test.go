@@ -48,12 +48,12 @@ func defineTalk(change func(*saga.Process[talk])) saga.Definition {
 		Start: saga.StartOn(func(saga.Event[asked]) talk { return talk{} }),
 		Steps: []saga.Step[talk]{
 			{
-				Name: "first", Send: saga.Send(func(s talk) (string, ask) { return "ada", ask{s.Text} }), Deadline: time.Minute,
+				Name: "first", Do: saga.Send(func(s talk) (string, ask) { return "ada", ask{s.Text} }), Deadline: time.Minute,
 				Undo:      saga.Send(func(talk) (string, forget) { return "ada", forget{} }),
 				Succeeded: []saga.Answer[talk]{saga.On(func(s talk, e saga.Event[given]) talk { s.Text = e.Payload.Text; return s })},
 			},
 			{
-				Name: "second", Send: saga.Send(func(s talk) (string, ask) { return "bob", ask{s.Text} }),
+				Name: "second", Do: saga.Send(func(s talk) (string, ask) { return "bob", ask{s.Text} }),
 				Undo: saga.Send(func(talk) (string, forget) { return "bob", forget{} }),
 				Succeeded: []saga.Answer[talk]{saga.OnKey(saga.KeyOf(func(e saga.Event[seen]) string { return e.Payload.Key }),
 					func(s talk, _ saga.Event[seen]) talk { return s })},
@@ -175,10 +175,10 @@ func TestScenarioFailureMessages(t *testing.T) {
 			p.Start = saga.StartOn(func(saga.Event[asked]) talk { return talk{Lossy: "long"} })
 		}), func(s scenario) { s.When(asked{}) }, []string{"the state changes when it is stored", "long"}},
 		"not pure": {change(func(s *saga.Step[talk]) {
-			s.Send = saga.Send(func(talk) (string, ask) { counter++; return "", ask{fmt.Sprint(counter)} })
+			s.Do = saga.Send(func(talk) (string, ask) { counter++; return "", ask{fmt.Sprint(counter)} })
 		}), func(s scenario) { s.When(asked{}) }, []string{"the reaction is not pure", "-first +second"}},
 		"command is lossy": {change(func(s *saga.Step[talk]) {
-			s.Send = saga.Send(func(talk) (string, lossy) { return "", lossy{"long"} })
+			s.Do = saga.Send(func(talk) (string, lossy) { return "", lossy{"long"} })
 		}), func(s scenario) { s.When(asked{}) }, []string{"prepare sagatest_test.lossy", "changes when it is stored"}},
 	} {
 		if test.d == nil {

@@ -26,7 +26,7 @@ func version1() saga.Process[State] {
 	p.Version = 1
 	p.Steps[1] = saga.Step[State]{
 		Name:      "take-payment",
-		Send:      saga.Send(State.pay),
+		Do:        saga.Send(State.pay),
 		Undo:      saga.Send(State.refund),
 		Succeeded: answersV2{saga.OnKey(paid, State.paid)},
 		Refused:   answersV2{saga.On(func(s State, _ saga.Event[payment.Declined]) State { return s.declined("") })},

@@ -75,8 +75,8 @@ var Booking = saga.Define(saga.Process[Trip]{
 		return Trip{e.Stream.ID, e.Payload.Seat, e.Payload.Room}
 	}),
 	Steps: []saga.Step[Trip]{
-		{Name: "seat", Send: saga.Send(Trip.reserveSeat), Undo: saga.Send(Trip.releaseSeat), Deadline: time.Hour},
-		{Name: "room", Send: saga.Send(Trip.reserveRoom), Pivot: true},
+		{Name: "seat", Do: saga.Send(Trip.reserveSeat), Undo: saga.Send(Trip.releaseSeat), Deadline: time.Hour},
+		{Name: "room", Do: saga.Send(Trip.reserveRoom), Pivot: true},
 	},
 })
 
@@ -127,7 +127,7 @@ func TestStepWaitsForAWebhook(t *testing.T) {
 	// region webhook
 	trip := saga.KeyOf(func(e saga.Event[Paid]) string { return e.Payload.Trip })
 	pay := saga.Step[Trip]{
-		Name: "pay", Send: saga.Send(Trip.charge), Pivot: true,
+		Name: "pay", Do: saga.Send(Trip.charge), Pivot: true,
 		Succeeded: []saga.Answer[Trip]{saga.OnKey(trip, func(t Trip, _ saga.Event[Paid]) Trip { return t })},
 	}
 	// endregion

@@ -27,8 +27,8 @@ func TestNewInstancesUseTheHighestVersion(t *testing.T) {
 				return Trip{e.Stream.ID, e.Payload.Seat, e.Payload.Room}
 			}),
 			Steps: []saga.Step[Trip]{
-				{Name: "room", Send: saga.Send(Trip.reserveRoom), Undo: saga.Send(releaseRoom)},
-				{Name: "seat", Send: saga.Send(Trip.reserveSeat), Pivot: true},
+				{Name: "room", Do: saga.Send(Trip.reserveRoom), Undo: saga.Send(releaseRoom)},
+				{Name: "seat", Do: saga.Send(Trip.reserveSeat), Pivot: true},
 			},
 		})
 		app.Sagas(Booking, bookingV2) // version 1 stays until its instances have ended

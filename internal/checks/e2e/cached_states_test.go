@@ -35,7 +35,7 @@ func TestLocalStepsBuildOnAnUnexportedState(t *testing.T) {
 	lend := func(name string) saga.Step[Rental] {
 		return saga.Step[Rental]{
 			Name: name, Deadline: time.Hour,
-			Send:      saga.Send(func(r Rental) (string, Lend) { return "north", Lend{r.ID} }),
+			Do:        saga.Send(func(r Rental) (string, Lend) { return "north", Lend{r.ID} }),
 			Undo:      saga.Send(func(r Rental) (string, Lend) { return "south", Lend{r.ID} }),
 			Succeeded: []saga.Answer[Rental]{saga.On(func(r Rental, _ saga.Event[Lent]) Rental { return r })},
 		}

@@ -60,7 +60,7 @@ func TestWaitIdleTreatsAStepRetryAsATimer(t *testing.T) {
 	began := time.Now()
 	const delay = 20 * time.Minute
 	step := saga.Step[signup]{Name: "admit", Pivot: true, Retry: saga.Retry{Attempts: 5, Base: time.Minute}}
-	step.Send = saga.Send(func(signup) (string, admit) { return "desk", admit{} })
+	step.Do = saga.Send(func(signup) (string, admit) { return "desk", admit{} })
 	cfg := daybook.Config{Clock: func() time.Time { return began.Add(time.Duration(elapsed.Load())) }}
 	app := startSignupWith(t, cfg, signupSaga(step), func(app *daybook.App) {
 		daybook.Handle(app, "admit", func(context.Context, string, admit) (bus.Reply, error) {

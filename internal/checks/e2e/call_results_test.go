@@ -29,7 +29,7 @@ func startCharging(t *testing.T, pool *pgxpool.Pool, calls *atomic.Int32) *daybo
 			Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{Order: e.Stream.ID} }),
 			Steps: []saga.Step[state]{
 				{Name: "charge", Do: saga.Call(charge, func(s state, receipt string) state { return state{s.Order, receipt} }), Pivot: true},
-				{Name: "ship", Send: saga.Send(func(s state) (string, apptest.Ship) { return "parcel" + s.Receipt, apptest.Ship{} })},
+				{Name: "ship", Do: saga.Send(func(s state) (string, apptest.Ship) { return "parcel" + s.Receipt, apptest.Ship{} })},
 			},
 		}))
 	}))

@@ -40,7 +40,7 @@ func registerProvider(app *daybook.App, call func(ctx context.Context) error) {
 			Name: "notify", Version: 1, Events: apptest.Events,
 			Start: saga.StartOn(func(saga.Event[apptest.Placed]) notifyProvider { return notifyProvider{"saga"} }),
 			Steps: []saga.Step[notifyProvider]{
-				{Name: "notify", Send: saga.Send(func(s notifyProvider) (string, notifyProvider) { return s.Sender, s }), Pivot: true},
+				{Name: "notify", Do: saga.Send(func(s notifyProvider) (string, notifyProvider) { return s.Sender, s }), Pivot: true},
 			},
 		}))
 }

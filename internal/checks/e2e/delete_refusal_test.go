@@ -33,7 +33,7 @@ func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
 	app.Sagas(saga.Define(saga.Process[Filed]{
 		Name: "review", Version: 1, Events: filings,
 		Start: saga.StartOn(func(e saga.Event[Filed]) Filed { return e.Payload }),
-		Steps: []saga.Step[Filed]{{Name: "ask", Send: saga.Send(jot("ask ")), Undo: saga.Send(jot("undo ")), Deadline: time.Hour,
+		Steps: []saga.Step[Filed]{{Name: "ask", Do: saga.Send(jot("ask ")), Undo: saga.Send(jot("undo ")), Deadline: time.Hour,
 			Succeeded: []saga.Answer[Filed]{saga.OnKey(never, func(f Filed, _ saga.Event[Reviewed]) Filed { return f })}}},
 	}))
 	apptest.Start(t, app.App)

@@ -389,6 +389,6 @@ func registerInvites[I any](app cardApp, invite func(Enrolled) I) {
 	app.Sagas(saga.Define(saga.Process[I]{
 		Name: "invites", Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) I { return invite(e.Payload) }),
-		Steps: []saga.Step[I]{{Name: "invite", Send: saga.Send(func(s I) (string, I) { return "desk", s }), Pivot: true}},
+		Steps: []saga.Step[I]{{Name: "invite", Do: saga.Send(func(s I) (string, I) { return "desk", s }), Pivot: true}},
 	}))
 }

@@ -47,8 +47,8 @@ func registerWelcome(app cardApp) {
 		Name: "welcome", Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) Enrolled { return e.Payload }),
 		Steps: []saga.Step[Enrolled]{
-			{Name: "lookup", Send: saga.Send(func(s Enrolled) (string, Lookup) { return "desk", Lookup(s) }), Pivot: true},
-			{Name: "greet", Send: saga.Send(func(s Enrolled) (string, Greet) { return "desk", Greet(s) })},
+			{Name: "lookup", Do: saga.Send(func(s Enrolled) (string, Lookup) { return "desk", Lookup(s) }), Pivot: true},
+			{Name: "greet", Do: saga.Send(func(s Enrolled) (string, Greet) { return "desk", Greet(s) })},
 		},
 	}))
 }

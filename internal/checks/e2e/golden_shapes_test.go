@@ -75,7 +75,7 @@ func goldenUses[T any](steps ...eventstore.TypeOption) map[string]goldenCheck {
 		"saga": goldenApp(apptest.WithSagas(saga.Define(saga.Process[T]{
 			Name: "refund", Version: 1, Events: apptest.Events, StateUpcasters: steps,
 			Start: saga.StartOn(func(saga.Event[apptest.Placed]) (s T) { return s }),
-			Steps: []saga.Step[T]{{Name: "pay", Send: saga.Send(func(T) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
+			Steps: []saga.Step[T]{{Name: "pay", Do: saga.Send(func(T) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
 		}))),
 	}
 }

@@ -139,7 +139,7 @@ func TestImportRepeatsNoEffectThroughABroker(t *testing.T) {
 		Name: "delivery", Version: 1, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
 		Steps: []saga.Step[state]{{
-			Name: "pay", Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
+			Name: "pay", Do: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
 			Succeeded: []saga.Answer[state]{saga.OnKey(shipped, func(s state, _ saga.Event[apptest.Shipped]) state { return s })},
 		}},
 	})

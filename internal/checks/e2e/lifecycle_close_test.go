@@ -120,7 +120,7 @@ func TestSagasAndCallersTransactionsCloseStreams(t *testing.T) {
 			Name: "shut", Version: 1, Events: tillEvents,
 			Start: saga.StartOn(func(e saga.Event[tillPaid]) Rental { return Rental{ID: e.Stream.ID} }),
 			Steps: []saga.Step[Rental]{{
-				Name: "shut", NothingToUndo: "it is the only step", Send: saga.Send(func(s Rental) (string, tillShut) { return s.ID, tillShut{} }),
+				Name: "shut", NothingToUndo: "it is the only step", Do: saga.Send(func(s Rental) (string, tillShut) { return s.ID, tillShut{} }),
 			}},
 		}))
 	})

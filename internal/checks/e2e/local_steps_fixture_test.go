@@ -117,7 +117,7 @@ func newRentals(t *testing.T, cfg daybook.Config, more ...func(*daybook.App)) *r
 	lend := func(name string, depot func(Rental) string) saga.Step[Rental] {
 		return saga.Step[Rental]{
 			Name: name, Deadline: time.Hour,
-			Send:      saga.Send(func(r Rental) (string, Lend) { return depot(r), Lend{r.ID} }),
+			Do:        saga.Send(func(r Rental) (string, Lend) { return depot(r), Lend{r.ID} }),
 			Undo:      saga.Send(func(r Rental) (string, Return) { return depot(r), Return{r.ID} }),
 			Succeeded: []saga.Answer[Rental]{saga.On(Rental.lent)},
 			Refused:   []saga.Answer[Rental]{saga.On(func(r Rental, _ saga.Event[SoldOut]) Rental { return r })},

@@ -384,7 +384,7 @@ func TestSagaWithPersonalFieldsHasNoLocalSteps(t *testing.T) {
 	app := daybooktest.Start(t, cfg, apptest.WithSagas(saga.Define(saga.Process[state]{
 		Name: "mail", Version: 1, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID, "ann@example.com"} }),
-		Steps: []saga.Step[state]{{Name: "pay", Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), Pivot: true}},
+		Steps: []saga.Step[state]{{Name: "pay", Do: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), Pivot: true}},
 	})))
 	apptest.PlaceOrder(t, app.App, "1")
 	app.Settle(t)

@@ -44,7 +44,7 @@ func TestUnrelatedPrivacyTagsAreRefusedOnlyByApp(t *testing.T) {
 	bus.TypeOf[command]("note") // panics if the bus rejects the type
 	notes := saga.Define(saga.Process[state]{
 		Name: "notes", Version: 1, Events: events, Start: saga.StartOn(func(e saga.Event[event]) state { return state(e.Payload) }),
-		Steps: []saga.Step[state]{{Name: "note", Send: saga.Send(func(s state) (string, command) { return "desk", command(s) }), Pivot: true}},
+		Steps: []saga.Step[state]{{Name: "note", Do: saga.Send(func(s state) (string, command) { return "desk", command(s) }), Pivot: true}},
 	})
 	livetest.Check(t, notes.Validate())
 

@@ -52,7 +52,7 @@ var (
 
 func greetingSaga[S any](begin func(memberJoined) S, greet func(S) greetMember) saga.Definition {
 	step := func(name string) saga.Step[S] {
-		return saga.Step[S]{Name: name, Send: saga.Send(func(s S) (string, greetMember) { return name, greet(s) }), NothingToUndo: "test"}
+		return saga.Step[S]{Name: name, Do: saga.Send(func(s S) (string, greetMember) { return name, greet(s) }), NothingToUndo: "test"}
 	}
 	return saga.Define(saga.Process[S]{
 		Name: "welcome", Version: 1, Events: joinEvents, Steps: []saga.Step[S]{step("first"), step("second")},

@@ -34,7 +34,7 @@ func payUntilShippedIn(version int, step string) saga.Definition {
 		Name: "checkout", Version: version, Events: apptest.Events,
 		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID} }),
 		Steps: []saga.Step[state]{{
-			Name: step, Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
+			Name: step, Do: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), NothingToUndo: "test",
 			Succeeded: []saga.Answer[state]{saga.OnKey(
 				saga.KeyOf(func(e saga.Event[apptest.Shipped]) string { return e.Stream.ID }), func(s state, _ saga.Event[apptest.Shipped]) state { return s })},
 		}},

@@ -76,7 +76,7 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 			}
 			for s := range steps {
 				send := saga.Send(func(t Trip) (string, work) { return t.Order, work{} })
-				p.Steps = append(p.Steps, saga.Step[Trip]{Name: fmt.Sprint("s", s), Pivot: s == 0, Send: send})
+				p.Steps = append(p.Steps, saga.Step[Trip]{Name: fmt.Sprint("s", s), Pivot: s == 0, Do: send})
 			}
 			app.Sagas(saga.Define(p))
 		}

@@ -37,7 +37,7 @@ func TestRedrivenSagaStartReceivesLaterEvents(t *testing.T) {
 				Steps: []saga.Step[state]{
 					{
 						Name: "pay", Pivot: true,
-						Send:      saga.Send(func(state) (string, apptest.Ship) { return "request", apptest.Ship{} }),
+						Do:        saga.Send(func(state) (string, apptest.Ship) { return "request", apptest.Ship{} }),
 						Succeeded: []saga.Answer[state]{saga.OnKey(payment, func(s state, _ saga.Event[apptest.Paid]) state { return s })},
 					},
 				},

@@ -80,7 +80,7 @@ func TestServerValuesAndRepeatedRequests(t *testing.T) {
 			Name: "visit", Version: 1, Events: apptest.Events,
 			Start: saga.StartOn(func(saga.Event[apptest.Placed]) struct{} { return struct{}{} }),
 			Steps: []saga.Step[struct{}]{
-				{Name: "visit", Send: saga.Send(func(struct{}) (string, taggedVisit) { return "saga", taggedVisit{} }), NothingToUndo: "test"},
+				{Name: "visit", Do: saga.Send(func(struct{}) (string, taggedVisit) { return "saga", taggedVisit{} }), NothingToUndo: "test"},
 			},
 		}))
 	})

@@ -329,7 +329,7 @@ func withRefundSaga[S any](steps ...eventstore.TypeOption) func(*daybook.App) {
 	return apptest.WithSagas(saga.Define(saga.Process[S]{
 		Name: "refund", Version: 1, Events: apptest.Events, StateUpcasters: steps,
 		Start: saga.StartOn(func(saga.Event[apptest.Placed]) (state S) { return state }),
-		Steps: []saga.Step[S]{{Name: "pay", Send: saga.Send(func(S) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
+		Steps: []saga.Step[S]{{Name: "pay", Do: saga.Send(func(S) (string, apptest.Pay) { return "1", apptest.Pay{} }), NothingToUndo: "test"}},
 	}))
 }
 

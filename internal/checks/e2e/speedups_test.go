@@ -166,7 +166,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 		"personal fields in a saga": {
 			choose: func(c *shopChoices) {
 				c.Privacy = keys
-				c.saga = payerSaga(saga.Step[payerState]{Send: saga.Send(func(s payerState) (string, apptest.Pay) { return s.Order, apptest.Pay{} })})
+				c.saga = payerSaga(saga.Step[payerState]{Do: saga.Send(func(s payerState) (string, apptest.Pay) { return s.Order, apptest.Pay{} })})
 			},
 			want:   lines{ability.LocalSteps: "subject=saga checkout .*e2e_test.payerState"},
 			remedy: func(c *shopChoices) { c.saga = apptest.CheckoutSaga("checkout", 2) },

@@ -40,10 +40,10 @@ var nickSaga = saga.Define(saga.Process[nickProcess]{
 	Steps: []saga.Step[nickProcess]{
 		{
 			Name: "first",
-			Send: saga.Send(func(nickProcess) (string, chooseNick) { return "saga", chooseNick{"started"} }),
+			Do:   saga.Send(func(nickProcess) (string, chooseNick) { return "saga", chooseNick{"started"} }),
 			Undo: saga.Send(func(nickProcess) (string, chooseNick) { return "saga", chooseNick{"undone"} }),
 		},
-		{Name: "second", Pivot: true, Send: saga.Send(func(p nickProcess) (string, chooseNick) { return p.Order, chooseNick{"ada"} })},
+		{Name: "second", Pivot: true, Do: saga.Send(func(p nickProcess) (string, chooseNick) { return p.Order, chooseNick{"ada"} })},
 	},
 })
 

@@ -253,7 +253,7 @@ func (app erasureApp) addSaga() {
 			return erasureWelcome{e.Payload.Person, e.Payload.secret()}
 		}),
 		Steps: []saga.Step[erasureWelcome]{
-			{Name: "greet", Pivot: true, Send: saga.Send(func(s erasureWelcome) (string, erasureWelcome) { return s.Person, s })},
+			{Name: "greet", Pivot: true, Do: saga.Send(func(s erasureWelcome) (string, erasureWelcome) { return s.Person, s })},
 		},
 	}))
 }

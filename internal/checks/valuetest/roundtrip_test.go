@@ -199,7 +199,7 @@ func roundTripView[T any](f *fixture, v T) (got T, err error) {
 func roundTripSaga[T any](f *fixture, v T) (got T, err error) {
 	parts, err := saga.Define(saga.Process[T]{
 		Name: "value", Version: 1, Events: ticks, Start: saga.StartOn(func(saga.Event[tick]) T { return v }),
-		Steps: []saga.Step[T]{{Name: "tick", NothingToUndo: "no effect", Send: saga.Send(func(T) (string, tick) { return "a", tick{} })}},
+		Steps: []saga.Step[T]{{Name: "tick", NothingToUndo: "no effect", Do: saga.Send(func(T) (string, tick) { return "a", tick{} })}},
 	}).Parts()
 	if err != nil {
 		return got, err

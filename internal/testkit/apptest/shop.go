@@ -80,8 +80,8 @@ func CheckoutSaga(name string, version int) saga.Definition {
 		Name: name, Version: version, Events: Events,
 		Start: saga.StartOn(func(e saga.Event[Placed]) state { return state{e.Stream.ID} }),
 		Steps: []saga.Step[state]{
-			{Name: "pay", Send: saga.Send(func(s state) (string, Pay) { return s.Order, Pay{} }), NothingToUndo: "test"},
-			{Name: "ship", Send: saga.Send(func(s state) (string, Ship) { return s.Order, Ship{} }), NothingToUndo: "test"},
+			{Name: "pay", Do: saga.Send(func(s state) (string, Pay) { return s.Order, Pay{} }), NothingToUndo: "test"},
+			{Name: "ship", Do: saga.Send(func(s state) (string, Ship) { return s.Order, Ship{} }), NothingToUndo: "test"},
 		},
 	})
 }

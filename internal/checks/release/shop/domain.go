@@ -1,5 +1,7 @@
 package main
 
+//lint:file-ignore SA1019 This program is built with earlier releases too, and shows that Step.Send keeps working.
+
 import (
 	"context"
 	"time"
