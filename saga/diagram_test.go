@@ -18,6 +18,9 @@ func TestDiagrams(t *testing.T) {
 	for name, d := range map[string]saga.Definition{
 		"checkout": checkoutDefinition,
 		"group":    processWithGroup(),
+		"children": marketWith(func(p *marketProcess) {
+			p.Steps = append(p.Steps, saga.Step[marketOrder]{Name: "gift", Optional: true, Steps: marketSteps{marketStep("wrap"), expiringStep(0)}})
+		}),
 		"escaped": checkoutWith(func(p *saga.Process[shop]) {
 			p.Steps[0] = saga.Step[shop]{
 				Name: "ask", Do: saga.Send(func(shop) (string, odd[int]) { return "", odd[int]{} }),

@@ -143,3 +143,19 @@ func TestCancellationIsAlwaysAnswered(t *testing.T) {
 }
 
 var basketTimers = []string{"reserve/settle", "reserve:b/deadline", "review/deadline", "grace/until"}
+
+func TestALateCancellationNeedsNoCommand(t *testing.T) {
+	t.Parallel()
+	m := marketMachine(t, marketWith(nil))
+	i, fx := beginMarket(t, m, marketPlaced{})
+	charged := flow.Input{Reply: &flow.Reply{State: flow.ReplyDone}, Origin: flow.Origin{Step: fx.Commands[0].Step, Direction: flow.Do, Intent: 1}}
+	for _, in := range []flow.Input{treeEvent("market.withdrawn", marketWithdrawn{}), charged} { // the request waits for the pivot
+		var err error
+		if fx, err = m.React(t.Context(), treePreparer{}, i, in); err != nil || len(fx.Commands) > 0 {
+			t.Fatalf("got %+v, %v, want no command", fx.Commands, err)
+		}
+	}
+	if i.State != flow.Completed || i.Step(flow.CancelRefusedStep) == nil {
+		t.Errorf("got a %s instance with the steps %+v, want it completed with the request on record", i.State, i.Steps)
+	}
+}

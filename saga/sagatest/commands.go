@@ -130,6 +130,7 @@ func (s *Scenario) requireExecutable(method string, c *sentCommand) {
 //	"charge"         a step, or the name of a flow's command; among several, the latest that awaits its result
 //	"reserve:sku-1"  one item of a step with Each
 //	"reserve"        each item of that step whose command awaits its result, in order
+//	"label:acme"     a step of one child; "label" is that step in all children, and "seller:acme" all steps of the child
 //	"charge#1"       the first command of a step, even if it has been replaced or is being undone
 //	"charge.undo#1"  its first undo
 //	"completed"      a final command: also "compensated" and "cancel_refused"

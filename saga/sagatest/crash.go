@@ -35,7 +35,11 @@ type Crashes struct {
 	Start func(ctx context.Context, w World) error
 	// Answers holds, by the name of a [saga.Wait] step, a function that appends an event that ends the wait. It may be
 	// called at any time after Start, and twice. A wait without one needs its event from Start or from a handler.
+	// A wait of an item or child is named as in "accept:acme".
 	Answers map[string]func(ctx context.Context, w World) error
+	// Silent names the waits that nobody answers in time, in any run. The clock skips to their deadlines once all other
+	// steps are at rest.
+	Silent []string
 	// Cancel, if set, appends an event of the saga's CancelOn. It may be called at any time after Start, and twice. If
 	// your aggregate turns the request down and appends nothing, return its error marked with bus.Refuse.
 	Cancel func(ctx context.Context, w World) error
@@ -73,8 +77,11 @@ type State = flow.State
 // The instance must always end, in the same state and with the same effects as without faults. The exception is an
 // expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
 // must then have been undone. A cancelled [saga.Process] must be compensated in that way too, or else complete and
-// execute CancelRefused exactly once. An optional step or item that misses its deadline must have been undone too, and
+// execute its CancelRefused exactly once. An optional step or item that misses its deadline must have been undone too, and
 // only Crashes.Check judges the other effects of that run.
+//
+// A child that is left out, for whatever reason, must have been undone. If a parent stops a running child, the effects
+// depend on how far that child had come. They must then have been undone, but need not be the same.
 //
 // By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. Of a step with
 // Each, only the first and the last item get faults of their own, and cancellations surround at most five commands of
@@ -107,8 +114,11 @@ func planRuns(t testing.TB, def saga.Definition, s Crashes) (result, []disturban
 	if t.Failed() {
 		return want, nil
 	}
-	if s.Cancel == nil && declares(baseline.parts, "", "CancelRefused") {
+	if s.Cancel == nil && slices.ContainsFunc(baseline.parts.Machine.(flow.Router).Routes(), cancels) {
 		t.Log("the saga has CancelOn: set Crashes.Cancel to test cancellations")
+	}
+	if hasStoppedChild(want.progress) {
+		t.Log("the saga stops a running child, so the effects of runs are not compared: set Crashes.Check to test them")
 	}
 	t.Logf("without faults the saga is %s, with %d effects and %d crash points", want.state, len(want.effects), baseline.totalVisits())
 
@@ -131,6 +141,8 @@ func planRuns(t testing.TB, def saga.Definition, s Crashes) (result, []disturban
 	}
 	return want, all
 }
+
+func cancels(r flow.Route) bool { return r.Meaning == flow.Cancels }
 
 const baselineName = "no faults"
 

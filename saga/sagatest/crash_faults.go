@@ -236,9 +236,10 @@ func (r *crashRun) delayCommand(ctx context.Context, c *bus.Command) {
 	case belongsTo(r.fault.lateStep) && !r.fault.withhold:
 		r.expireDeadline(ctx, r.fault.lateStep)
 		// Wait for any undo. The undo of another step may come first, and is not executed until this command has
-		// finished.
+		// finished. That of another child may even precede the deadline.
 		r.poll(ctx, runTimeout, func() bool {
-			return r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'undo'") > 0
+			return r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'undo'") > 0 &&
+				(r.readProgress().Extra[flow.NestingExtra] == "" || !r.hasTimer(r.fault.lateStep+deadlineTimer))
 		})
 	}
 }

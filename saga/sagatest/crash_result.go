@@ -21,10 +21,11 @@ type result struct {
 	effects       []string
 	notUndone     []string // steps that were executed and not undone
 	timedOut      []string // optional steps that were left out at their deadline
-	kept          []string // their commands that were executed and not undone
+	kept          []string // their commands, and those of children that were left out, that were executed and not undone
+	progress      flow.Progress
 	isProcess     bool
 	cancelled     bool  // Crashes.Cancel has appended its event
-	cancelRefused int64 // how often CancelRefused was executed
+	cancelRefused int64 // how often CancelRefused was executed, or without one, a request was noted as too late
 }
 
 // checkAgainst compares a run under the faults d with the run without faults. If a deadline expired or the instance was
@@ -34,7 +35,9 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 	if t.Failed() || got.cancelled && !got.isProcess { // only Crashes.Check knows what a flow owes its canceller
 		return
 	}
-	if got.state == flow.Compensated && (got.cancelled || d.expiresDeadline()) {
+	// How far a child has come when it is stopped is a matter of chance.
+	raced := hasStoppedChild(got.progress) || hasStoppedChild(want.progress)
+	if got.state == flow.Compensated && (got.cancelled || d.expiresDeadline() || raced && want.state == flow.Compensated) {
 		if len(got.notUndone) > 0 {
 			t.Errorf("the saga is compensated, but these steps were not undone: %s", strings.Join(got.notUndone, ", "))
 		}
@@ -46,7 +49,8 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 	if len(got.kept) > 0 {
 		t.Errorf("these steps were left out, but not undone: %s", strings.Join(got.kept, ", "))
 	}
-	if d.expiresDeadline() && !slices.Equal(got.timedOut, want.timedOut) { // only Crashes.Check knows what later steps do then
+	leftOutLate := !slices.Equal(got.timedOut, want.timedOut) || inLeftOutChild(got.progress, d.lateStep+d.waitStep)
+	if d.expiresDeadline() && leftOutLate { // only Crashes.Check knows what later steps do then
 		return
 	}
 	if got.state != want.state {
@@ -59,7 +63,7 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 		}
 		return
 	}
-	if diff := gocmp.Diff(want.effects, got.effects); diff != "" {
+	if diff := gocmp.Diff(want.effects, got.effects); diff != "" && !raced {
 		t.Errorf("effects differ from the run without faults (-want +got):\n%s", diff)
 	}
 }
@@ -76,14 +80,20 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 	r.must("read the effects", err)
 	got.effects = subtract(got.effects, r.secondAnswer)
 	got.isProcess = r.parts.Machine.Kind() == "process"
-	progress := r.readProgress()
-	got.timedOut = timedOutSteps(progress)
-	got.notUndone = r.notUndone(ctx, func(step string) bool { return !got.isProcess || declares(r.parts, declaredName(step), "Undo") })
-	if len(got.timedOut) > 0 {
-		got.kept = r.notUndone(ctx, func(step string) bool { return slices.Contains(got.timedOut, step) })
+	got.progress = r.readProgress()
+	got.timedOut = timedOutSteps(got.progress)
+	hasUndo := func(step string) bool { return !got.isProcess || declares(r.parts, declaredName(step), "Undo") }
+	got.notUndone = r.notUndone(ctx, hasUndo)
+	if got.progress.Extra[flow.OptionalExtra] != "" {
+		got.kept = r.notUndone(ctx, func(step string) bool {
+			return slices.Contains(got.timedOut, step) || hasUndo(step) && inLeftOutChild(got.progress, step)
+		})
 	}
 	got.cancelled = r.cancelled.Load()
 	got.cancelRefused = r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE step = $1 AND state = 'done'", flow.CancelRefusedStep)
+	if !declares(r.parts, "", "CancelRefused") {
+		got.cancelRefused = r.queryInt("SELECT count(*) FROM daybook.saga_history WHERE step = $1", flow.CancelRefusedStep)
+	}
 	if r.scenario.Check != nil {
 		if err := r.scenario.Check(ctx, r.world, got.state); err != nil {
 			r.t.Errorf("sagatest: Check: %v\n%s", err, r.report())

@@ -34,7 +34,11 @@ func during(step string) moment { return moment{"during " + step, 1} }
 func waitDisturbances(baseline *crashRun) (all []disturbance) {
 	for _, step := range baseline.waits {
 		faults := []waitFault{killWaiting}
-		if step.Kind == flow.KindWait && baseline.scenario.Answers[step.Name] != nil {
+		switch {
+		case step.Kind != flow.KindWait || baseline.scenario.Answers[step.Name] == nil:
+		case slices.Contains(baseline.scenario.Silent, step.Name):
+			faults = append(faults, answerLate)
+		default:
 			faults = append(faults, answerEarly, answerTwice, answerLate, answerNever)
 		}
 		for _, fault := range faults {
@@ -87,7 +91,8 @@ func (r *crashRun) startWithEarlyEvent(ctx context.Context) {
 func (r *crashRun) serveWaits(ctx context.Context) {
 	served := map[string]bool{}
 	r.poll(ctx, runTimeout, func() bool {
-		for _, step := range r.readProgress().Steps {
+		progress := r.readProgress()
+		for _, step := range progress.Steps {
 			if step.State != flow.Waiting || step.Kind != flow.KindWait && step.Kind != flow.KindUntil || served[step.Name] {
 				continue
 			}
@@ -95,11 +100,32 @@ func (r *crashRun) serveWaits(ctx context.Context) {
 			if r.awaitsCommand() && (step.Kind == flow.KindUntil || r.fault.waitStep == step.Name) {
 				continue
 			}
+			if r.skipsTime(step) && r.hasActiveSibling(progress) {
+				continue
+			}
 			served[step.Name] = true
 			r.waits = append(r.waits, step)
 			r.serveWait(ctx, step)
 		}
 		return r.t.Failed() || r.queryInt("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") > 0
+	})
+}
+
+// skipsTime reports whether the run ends a wait by advancing the clock.
+func (r *crashRun) skipsTime(step flow.Step) bool {
+	return step.Kind == flow.KindUntil || slices.Contains(r.scenario.Silent, step.Name) ||
+		r.fault.waitStep == step.Name && r.fault.expiresDeadline()
+}
+
+// hasActiveSibling reports whether advancing the clock could expire the deadline of a step that is about to end. Only a
+// scenario with children or silent waits has to wait for those.
+func (r *crashRun) hasActiveSibling(p flow.Progress) bool {
+	if p.Extra[flow.NestingExtra] == "" && len(r.scenario.Silent) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(p.Steps, func(s flow.Step) bool {
+		answered := s.Kind == flow.KindWait && r.scenario.Answers[s.Name] != nil && !r.skipsTime(s)
+		return s.State == flow.Waiting && answered || s.State == flow.Waiting && s.Intent > 0 && !s.Carried || s.State == flow.RetryLater
 	})
 }
 
@@ -140,7 +166,7 @@ func (r *crashRun) serveWait(ctx context.Context, step flow.Step) {
 	case fault == answerEarly:
 	case fault == answerTwice:
 		r.answerTwice(ctx, step.Name)
-	case fault == answerLate, fault == answerNever:
+	case r.skipsTime(step):
 		r.advanceClock(step.Name + deadlineTimer)
 		r.poll(ctx, runTimeout, func() bool { return !r.hasTimer(step.Name + deadlineTimer) })
 		if r.queryInt(stuckOnceSQL) > 0 { // after the pivot, only the event ends the wait

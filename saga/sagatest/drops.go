@@ -6,9 +6,9 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// FailOnDrops makes the scenario fail if the saga drops a start event, a delayed command, or an answer that precedes its
-// start. By default it only logs them, because a saga may drop events on purpose. A delayed command that equals the
-// waiting one is always only logged.
+// FailOnDrops makes the scenario fail if the saga drops a start event, a delayed command, an answer that precedes its
+// start, or one for an item that it does not run. By default it only logs them, because a saga may drop events on purpose.
+// A delayed command that equals the waiting one is always only logged.
 func (s *Scenario) FailOnDrops() *Scenario {
 	s.failOnDrops = true
 	return s
@@ -22,6 +22,15 @@ func (s *Scenario) reportDrop(method string, cause flow.DropCause, in flow.Input
 		s.fatalf(format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
 	}
 	s.t.Logf("sagatest: "+format, method, f.Cause, f.Remedy, s.startPayload, in.Payload)
+}
+
+func (s *Scenario) reportStray(method string, stray flow.Stray) {
+	s.t.Helper()
+	f := flow.AnswerStray.Finding(s.def.Name(), 1, stray.Type)
+	if s.failOnDrops {
+		s.fatalf("%s: %s: %s", method, f.Cause, f.Remedy)
+	}
+	s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
 }
 
 // keepPreceding keeps an event that is delivered before the first start. Only the answer of a Wait can count.
@@ -62,4 +71,6 @@ func (s *Scenario) deliverPreceding(method string) {
 			s.reportDrop(method, flow.AnswerEarly, e.Input)
 		}
 	}
+	s.preceding = nil
+	s.fireElapsed(method)
 }

@@ -22,21 +22,31 @@ func declaredName(step string) string {
 	return name
 }
 
-// stepsNamed returns the steps that a name stands for: the items of a step with Each, or else the step itself.
+// stepsNamed returns the steps that a name stands for: the items of a step with Each, the steps inside a child, one step
+// in all children, or else the step itself.
 func (s *Scenario) stepsNamed(name string) (steps []string) {
 	if !s.hasItems(name) {
 		return []string{name}
 	}
+	nesting := flow.NestingOf(s.instance.Extra)
 	for _, p := range s.instance.Steps {
-		if p.Name != name && declaredName(p.Name) == name {
+		if p.Kind != flow.KindEach && p.Kind != flow.KindChild && nesting.Covers(name, p.Name) {
 			steps = append(steps, p.Name)
 		}
 	}
 	return steps
 }
 
+// hasItems reports whether a name stands for other steps.
 func (s *Scenario) hasItems(name string) bool {
-	return s.instance != nil && s.instance.Step(name) != nil && s.instance.Step(name).Kind == flow.KindEach
+	if s.instance == nil {
+		return false
+	}
+	if p := s.instance.Step(name); p != nil && p.Kind == flow.KindEach {
+		return true
+	}
+	nesting := flow.NestingOf(s.instance.Extra)
+	return nesting != nil && slices.ContainsFunc(s.instance.Steps, func(p flow.Step) bool { return nesting.Covers(name, p.Name) })
 }
 
 // commandsNamed returns the commands whose result a When method delivers for a name; see [Scenario.WhenReply].

@@ -7,7 +7,7 @@ import (
 )
 
 // ThenLeftOut checks that exactly these optional steps and items have been left out so far, in any order. An item is
-// named as in "reserve:sku-1".
+// named as in "reserve:sku-1", and a child as in "seller:acme".
 func (s *Scenario) ThenLeftOut(steps ...string) *Scenario {
 	s.t.Helper()
 	s.requireInstance("ThenLeftOut")
@@ -32,4 +32,23 @@ func timedOutSteps(p flow.Progress) (steps []string) {
 		}
 	}
 	return steps
+}
+
+// inLeftOutChild reports whether a stored step is inside a child that was left out.
+func inLeftOutChild(p flow.Progress, step string) bool {
+	nesting := flow.NestingOf(p.Extra)
+	for around := nesting.Parent(step); around != ""; around = nesting.Parent(around) {
+		if _, ok := flow.LeftOut(p.Extra, around); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// hasStoppedChild reports whether a parent has stopped a child that was still running.
+func hasStoppedChild(p flow.Progress) bool {
+	return slices.ContainsFunc(p.Steps, func(s flow.Step) bool {
+		_, gaveUp := flow.GaveUp(p.Extra, s.Name)
+		return s.Kind == flow.KindChild && s.State == flow.Undone && s.Place == 0 && !gaveUp
+	})
 }

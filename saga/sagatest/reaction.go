@@ -56,7 +56,13 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
 		s.reportDrop(method, flow.StartDropCause(s.parts.Machine, fx), in)
 	}
+	for _, stray := range fx.Strays {
+		s.reportStray(method, stray)
+	}
 	s.endElapsedPauses(method, fx.Timers)
+	if len(s.preceding) == 0 { // otherwise those events come first
+		s.fireElapsed(method)
+	}
 	return nil
 }
 
@@ -70,6 +76,18 @@ func (s *Scenario) endElapsedPauses(method string, set []flow.Timer) {
 			s.react(method, flow.Input{Now: s.now, Timer: t.Name})
 		}
 	}
+}
+
+// fireElapsed fires the timers that a DeadlineAt or a [saga.CountFrom] has set for a time that has passed.
+func (s *Scenario) fireElapsed(method string) {
+	s.t.Helper()
+	for _, name := range s.elapsed {
+		if due, pending := s.timers[name]; pending && !due.After(s.now) {
+			delete(s.timers, name)
+			s.react(method, flow.Input{Now: s.now, Timer: name})
+		}
+	}
+	s.elapsed = nil
 }
 
 // checkCopies fails the test if a personal value could not be erased from the state or a command.
@@ -121,6 +139,10 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 	for _, t := range fx.Timers {
 		from := cmp.Or(t.From, s.now)
 		s.timers[t.Name], s.timerActions[t.Name] = from.Add(t.After+t.Spread), t.Description
+		kind := s.parts.Machine.Kind()
+		if t.After == 0 && (kind == "process" && strings.HasSuffix(t.Name, deadlineTimer) || kind == "after" && !t.From.IsZero()) {
+			s.elapsed = append(s.elapsed, t.Name)
+		}
 	}
 }
 

@@ -39,6 +39,7 @@ type Scenario struct {
 	startEvent   *eventstore.RecordedEvent // of the instance
 	startPayload any
 	preceding    []routedEvent // the answers that were delivered before the first start
+	elapsed      []string      // the new timers whose time may have passed
 	failOnDrops  bool
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method

@@ -52,7 +52,8 @@ func (s *Scenario) ThenNothing() *Scenario {
 
 // ThenCompensates checks that exactly these steps are compensated, in this order. It confirms each undo command, so
 // that the saga sends the next. Omit the steps that have no Undo. The name of a step with Each stands for all its
-// items that are undone. To check which those are, name them in their order: "reserve:sku-1", "reserve:sku-3".
+// items that are undone. To check which those are, name them in their order: "reserve:sku-1", "reserve:sku-3". The name of a child, or
+// of a step with children, stands for all steps inside it.
 func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 	s.t.Helper()
 	s.requireWhen("ThenCompensates")

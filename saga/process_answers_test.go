@@ -1,0 +1,114 @@
+package saga_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/sagatest"
+)
+
+// askSellers replaces the children by a plain step with Each, which waits for every seller.
+func askSellers(p *marketProcess) {
+	p.Steps[0] = saga.Step[marketOrder]{
+		Name: "accept", Each: marketOrder.sellers, Do: saga.Wait[marketOrder](), Deadline: time.Hour, Earlier: saga.CountEarlier,
+		Undo:      saga.SendEach(func(_ marketOrder, seller string) (string, marketDismiss) { return seller, marketDismiss{seller} }),
+		Succeeded: []saga.Answer[marketOrder]{saga.OnKey(acceptedBy, keepState[marketOrder, marketAccepted])},
+		Refused:   []saga.Answer[marketOrder]{saga.OnKey(declinedBy, keepState[marketOrder, marketDeclined])},
+	}
+}
+
+// bothKinds runs a test with children and with a plain Each, each after the step "check".
+func bothKinds(t *testing.T, test func(*testing.T, saga.Definition)) {
+	t.Run("children", func(t *testing.T) { test(t, marketWith(afterCheck)) })
+	t.Run("items", func(t *testing.T) {
+		test(t, marketWith(func(p *marketProcess) {
+			askSellers(p)
+			afterCheck(p)
+		}))
+	})
+}
+
+func TestAnAnswerNamesItsItem(t *testing.T) {
+	t.Parallel()
+	def := marketWith(askSellers)
+	placeMarketOrder(t, def, "a", "b:c").When(marketAccepted{"b:c"}).When(marketAccepted{"b:c"}).ThenAwaits("an answer to accept:a").
+		When(marketAccepted{"a"}).ThenSends(marketCharge{[]string{"a", "b:c"}})
+	// A refusal does not wait for an item that only waits.
+	placeMarketOrder(t, def, "a", "b", "c").When(marketAccepted{"a"}).When(marketDeclined{"b"}).ThenCompensates("accept:a").ThenCompensated()
+}
+
+func TestAnEarlyAnswerReachesItsChild(t *testing.T) {
+	t.Parallel()
+	placeMarketOrder(t, marketWith(afterCheck), "a", "b").ThenSends(marketReserve{"check"}).When(marketAccepted{"b"}).
+		WhenReply("check", saga.ReplyDone).ThenSends(marketReserve{"a"}, marketReserve{"b"}).
+		WhenReply("reserve", saga.ReplyDone).ThenSends(sagatest.Call("label:b"))
+}
+
+func TestASuccessIsUndoneAlthoughItsItemNeverStarted(t *testing.T) {
+	t.Parallel()
+	bothKinds(t, func(t *testing.T, def saga.Definition) {
+		placeMarketOrder(t, def, "a", "b").ThenSends(marketReserve{"check"}).When(marketAccepted{"a"}).When(marketAccepted{"nobody"}).
+			WhenHandlerReturns("check", errSoldOut).ThenCompensates("accept:a").ThenCompensated().
+			When(marketAccepted{"nobody"}).ThenNothing().
+			When(marketAccepted{"b"}).ThenCompensates("accept:b").ThenCompensated()
+	})
+}
+
+func TestStrayAnswersAreCountedAndBounded(t *testing.T) {
+	t.Parallel()
+	bothKinds(t, func(t *testing.T, def saga.Definition) {
+		m := marketMachine(t, def)
+		i, begun := beginMarket(t, m, marketPlaced{Lines: map[string][]string{"a": nil}})
+		strays := func(in flow.Input) int {
+			t.Helper()
+			fx, err := m.React(t.Context(), treePreparer{}, i, in)
+			if err != nil || i.Stuck.Reason != "" {
+				t.Fatalf("got %v and %+v, want the instance to go on", err, i.Stuck)
+			}
+			return len(fx.Strays)
+		}
+		accept := func(seller string) int { return strays(treeEvent("market.accepted", marketAccepted{seller})) }
+		for _, seller := range []string{"", "a\x00", "\xff", strings.Repeat("x", 201)} {
+			if got := accept(seller); got != 1 {
+				t.Errorf("%q: got %d strays, want 1", seller, got)
+			}
+		}
+		dropped := 0
+		for n := range 250 {
+			dropped += accept(fmt.Sprint("nobody-", n))
+		}
+		check := begun.Commands[0]
+		atStart := strays(flow.Input{Reply: &flow.Reply{State: flow.ReplyDone}, Origin: flow.Origin{Step: check.Step, Direction: flow.Do, Intent: 1}})
+		if later := accept("nobody"); dropped != 50 || atStart != 200 || later != 1 {
+			t.Errorf("got %d, %d and %d strays, want 50 beyond the limit, 200 when the step starts, and 1 later", dropped, atStart, later)
+		}
+		if got := accept("a"); got != 0 || i.Step("accept:a").State != flow.Done {
+			t.Errorf("got %d strays and the steps %+v, want accept:a done", got, i.Steps)
+		}
+	})
+}
+
+func TestAPersonalItemIsNotStored(t *testing.T) {
+	t.Parallel()
+	type signedBy struct {
+		User  string `privacy:"subject"`
+		Email string `privacy:"personal"`
+	}
+	m := marketMachine(t, marketWith(func(p *marketProcess) {
+		askSellers(p)
+		byEmail := saga.ItemKeyOf(func(e saga.Event[signedBy]) (string, string) { return "1", e.Payload.Email })
+		p.Events = eventstore.Join(marketEvents, eventstore.NewCatalog(eventstore.TypeOf[signedBy]("signed")))
+		p.Steps[0].Succeeded = []saga.Answer[marketOrder]{saga.OnKey(byEmail, keepState[marketOrder, signedBy])}
+		afterCheck(p)
+	}))
+	i, _ := beginMarket(t, m, marketPlaced{})
+	fx, err := m.React(t.Context(), treePreparer{}, i, treeEvent("signed", signedBy{"7", "quill@example.org"}))
+	if stored := fmt.Sprint(i.Extra, fx.History); err != nil || len(fx.Strays) != 1 || strings.Contains(stored, "quill") {
+		t.Errorf("got %v, %d strays and %s, want one stray and no trace of its item", err, len(fx.Strays), stored)
+	}
+}
