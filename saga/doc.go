@@ -40,9 +40,12 @@
 //
 //	{Name: "charge", Do: saga.Call(payments.Charge, State.charged), Undo: saga.Call(payments.Refund, nil)}
 //
-// There are other kinds of definition. A [Flow] is a state machine, for loops and branches. [After] sends a delayed
-// command that an event can cancel. [NewReactor] sends commands in reaction to events, and [CallOn] calls a function.
-// Neither has state.
+// A step can be a child: a sequence of steps that runs inside the instance, and is compensated with it. [Step.Steps]
+// declares a branch, a fallback or one of several parallel sequences. [Child] runs a sequence for each item, such as each
+// seller of an order, and [ItemKeyOf] takes an event to one of those children.
+//
+// There are other kinds of definition. [NewReactor] sends commands in reaction to events, and [CallOn] calls a function.
+// Neither has state. [After] sends a delayed command that an event can cancel. A [Flow] is a state machine, for loops.
 //
 // # Running with App
 //
@@ -74,6 +77,7 @@
 //   - The events of one partition key reach an instance in log order, one at a time.
 //   - A resent command has the same ID and payload, so handlers can deduplicate it. See [Send].
 //   - Steps are compensated one at a time, in reverse order of completion, including steps whose outcome is unknown.
+//     The items of a step, and children that run side by side, are compensated concurrently.
 //   - An instance keeps the version of the definition that it started with.
 //
 // # Further reading
