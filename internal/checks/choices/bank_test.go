@@ -41,6 +41,7 @@ type program struct {
 	unexportedState bool
 	snapshots       bool
 	earlier         saga.EarlierAnswers // if it is set, a payout waits for its approval
+	children        bool                // a payout has a child for each payee
 	broker          *apptest.Recorder   // receives all events
 	addedPartitions int                 // between the opening of the accounts and the workload
 }
@@ -116,6 +117,11 @@ type (
 	payroll struct {
 		Payees []string
 		Cents  int64
+		Wages  map[string]wage // the states of the children, by payee
+	}
+	wage struct {
+		Payee string
+		Cents int64
 	}
 )
 
@@ -158,7 +164,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		registerAccounts(b, accounts, func(a account) account { return a })
 		stateFolds = projection.StateOf(accounts)
 	}
-	registerPayroll(b.app, b.earlier)
+	registerPayroll(b.app, b.earlier, b.children)
 	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
@@ -234,7 +240,7 @@ type approval struct{}
 
 var payrollEvents = eventstore.NewCatalog(eventstore.TypeOf[payroll]("payroll.ordered"), eventstore.TypeOf[approval]("approval.given"))
 
-func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers) {
+func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers, children bool) {
 	payrolls := daybook.Aggregate(app, aggregate.Define("payroll", func(n int, _ any) int { return n + 1 }, payrollEvents))
 	daybook.Command(app, "payroll.order", payrolls, func(c payroll, _ int) ([]any, error) {
 		switch earlier {
@@ -256,13 +262,44 @@ func registerPayroll(app *daybook.App, earlier saga.EarlierAnswers) {
 			Succeeded: []saga.Answer[payroll]{saga.OnKey(byStream, func(p payroll, _ saga.Event[approval]) payroll { return p })},
 		})
 	}
+	if children {
+		process.Start = saga.StartOn(splitPayroll)
+		process.Steps = append(process.Steps, payInChildren())
+	} else {
+		process.Steps = append(process.Steps, payInTurn()...)
+	}
+	app.Sagas(saga.Define(process))
+}
+
+func payInTurn() (steps []saga.Step[payroll]) {
 	for n := range payees {
-		process.Steps = append(process.Steps, saga.Step[payroll]{
+		steps = append(steps, saga.Step[payroll]{
 			Name: fmt.Sprint("pay-", n), NothingToUndo: "no deposit is refused",
 			Do: saga.Send(func(p payroll) (string, deposit) { return p.Payees[n], deposit{p.Cents} }),
 		})
 	}
-	app.Sagas(saga.Define(process))
+	return steps
+}
+
+func splitPayroll(e saga.Event[payroll]) payroll {
+	p := e.Payload
+	p.Wages = map[string]wage{}
+	for _, payee := range p.Payees {
+		p.Wages[payee] = wage{payee, p.Cents}
+	}
+	return p
+}
+
+// payInChildren has both kinds of children: a sequence, and in it one child for each payee.
+func payInChildren() saga.Step[payroll] {
+	pay := []saga.Step[wage]{{
+		Name: "pay", NothingToUndo: "no deposit is refused",
+		Do: saga.Send(func(w wage) (string, deposit) { return w.Payee, deposit{w.Cents} }),
+	}}
+	return saga.Step[payroll]{Name: "wages", Steps: []saga.Step[payroll]{{
+		Name: "payee", Each: func(p payroll) []string { return p.Payees },
+		Do: saga.Child(func(p *payroll) *map[string]wage { return &p.Wages }, pay),
+	}}}
 }
 
 func branches() projection.Definition {

@@ -66,6 +66,7 @@ var choices = []choice{
 	{name: "receivers", apply: func(p *program) { p.receivers = true }},
 	{name: "earlier answers count", apply: func(p *program) { p.earlier = saga.CountEarlier }},
 	{name: "earlier answers are ignored", overrides: "earlier answers count", apply: func(p *program) { p.earlier = saga.IgnoreEarlier }},
+	{name: "children", apply: func(p *program) { p.children = true }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
 	{name: "many partitions", apply: func(p *program) { p.addedPartitions = 24 }},
 	{name: "short view interval", apply: func(p *program) { p.Store.ViewInterval = 20 * time.Millisecond }},
