@@ -80,8 +80,12 @@ func (r Route) IsOpen(i *Instance) bool {
 	case r.Meaning == Prevents:
 		return len(i.Steps) == 0
 	}
-	s := i.Step(r.Step)
-	return s == nil || s.State == Waiting || s.State == RetryLater || s.Again || i.Extra[StuckExtra+s.Name] != ""
+	nesting := NestingOf(i.Extra)
+	return slices.ContainsFunc(nesting.StoredNames(i, r.Step), func(name string) bool {
+		s := i.Step(name) // that of a step with items waits as long as any item does
+		isOpen := s == nil || s.State == Waiting || s.State == RetryLater || s.Again || i.Extra[StuckExtra+s.Name] != ""
+		return isOpen && nesting.GoesOn(i, name)
+	})
 }
 
 func (r Route) String() string {

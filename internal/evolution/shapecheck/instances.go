@@ -27,14 +27,16 @@ const InputsSQL = `
 SELECT input, body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2 AND run = $3 AND input > $4 ORDER BY input LIMIT 16`
 
 // DeliveriesSQL selects the latest events of the types $4 that have reached an instance of saga $1 in version $2, together
-// with that instance's start event. It omits the events that the instance's own commands caused, which need no key. $3 is
-// a tenant or empty. OFFSET 0 sorts the history first, so that events are read only until the limit is reached.
+// with that instance's start event, and with the steps of the event's history entries. It omits the events that the
+// instance's own commands caused, which need no key. $3 is a tenant or empty. OFFSET 0 sorts the history first, so that
+// events are read only until the limit is reached.
 var DeliveriesSQL = `
-SELECT d.key, d.event, d.position, d.started_by, d.began
-  FROM (SELECT DISTINCT h.position, h.event, s.key, s.started_by, s.began
+SELECT d.key, d.event, d.position, d.started_by, d.began, d.steps
+  FROM (SELECT h.position, h.event, s.key, s.started_by, s.began, array_agg(h.step) AS steps
           FROM {schema}.sagas s JOIN {schema}.saga_history h USING (saga, key, run)
          WHERE s.saga = $1 AND s.version = $2 AND $3::text IN ('', s.tenant) AND h.position > 0 AND h.event <> s.started_by
            AND h.kind NOT IN ('ignored', 'stuck')
+         GROUP BY h.position, h.event, s.key, s.started_by, s.began
          ORDER BY h.position DESC OFFSET 0) d
  WHERE ` + eventlog.AtSQL(`e.type = ANY ($4::text[]) AND (
          SELECT true FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = d.key AND c.command::text = e.causation_id LIMIT 1) IS NULL`, "d.position") + `

@@ -33,7 +33,8 @@ const (
 	notCompared verdict = iota
 	sameKey
 	otherKey
-	noKey // the function ignores the event, or fails
+	noKey     // the function ignores the event, or fails
+	otherItem // the key is the same, but the event no longer names the item or child that it has answered
 )
 
 // delivery is an event that has reached the instance with a key.
@@ -41,6 +42,7 @@ type delivery struct {
 	key      string
 	event    uuid.UUID
 	position int64
+	steps    []string // those that the history names for the event
 }
 
 // keyFunc returns the keys of an event. declared is false if the definition has no function for its type.
@@ -64,8 +66,23 @@ func (s *sagaResult) eventKeys(part flow.EventPart) ([]string, bool, error) {
 	return append(keys, starts...), true, err
 }
 
-// compareKey reports whether e still leads to the instance with a stored key.
-func compareKey(m flow.Machine, keysOf keyFunc, e *eventstore.RecordedEvent, key string) (v verdict, err error) {
+// keepsItem reports whether an event still names one of the steps that the history has for it. So does an event that
+// names no item, or has answered none.
+func keepsItem(m flow.Machine, part flow.EventPart, steps []string) bool {
+	router, isProcess := m.(flow.ItemRouter)
+	hadItem := slices.ContainsFunc(steps, func(name string) bool {
+		_, item := flow.SplitItem(name)
+		return item != ""
+	})
+	if !isProcess || !hadItem {
+		return true
+	}
+	name, hasItem, err := router.NamedItem(part)
+	return !hasItem || err == nil && name != "" && slices.Contains(steps, name)
+}
+
+// compareKey reports whether e still leads to the instance, and to the item or child, that it has reached.
+func compareKey(m flow.Machine, keysOf keyFunc, e *eventstore.RecordedEvent, d delivery) (v verdict, err error) {
 	defer func() {
 		if recover() != nil {
 			v = noKey
@@ -82,9 +99,12 @@ func compareKey(m flow.Machine, keysOf keyFunc, e *eventstore.RecordedEvent, key
 	}
 	for _, part := range parts {
 		switch keys, declared, err := keysOf(part); {
-		case err == nil && slices.Contains(keys, tenancy.Trim(tenancy.Of(&e.EventData), key)):
-			return sameKey, nil
-		case len(keys) > 0:
+		case err == nil && slices.Contains(keys, tenancy.Trim(tenancy.Of(&e.EventData), d.key)):
+			if keepsItem(m, part, d.steps) {
+				return sameKey, nil
+			}
+			v = otherItem
+		case len(keys) > 0 && v != otherItem:
 			v = otherKey
 		case declared && v == notCompared:
 			v = noKey
@@ -113,7 +133,7 @@ func (r *run) compareKeys(ctx context.Context, m flow.Machine, keysOf keyFunc, d
 				if deliveries[n].event != e.ID {
 					continue
 				}
-				if verdicts[n], err = compareKey(m, keysOf, &e, deliveries[n].key); err != nil {
+				if verdicts[n], err = compareKey(m, keysOf, &e, deliveries[n]); err != nil {
 					return nil, err
 				}
 			}
@@ -125,14 +145,14 @@ func (r *run) compareKeys(ctx context.Context, m flow.Machine, keysOf keyFunc, d
 }
 
 // compareType runs the key functions of an event type on the events that instances have received, including those that
-// have ended. It returns notCompared, sameKey or otherKey.
+// have ended. It returns notCompared, sameKey, otherKey or otherItem.
 func (r *run) compareType(ctx context.Context, s *sagaResult, eventType string) (result verdict, _ error) {
 	var events, starts []delivery
 	var event, start delivery
 	types := s.definition.StoredTypes([]string{eventType})
 	err := pgx.BeginTxFunc(ctx, r.Pool, pgsql.SnapshotTx(), func(tx pgx.Tx) error {
 		rows, _ := tx.Query(ctx, pgsql.Expand(shapecheck.DeliveriesSQL, r.Schema), s.machine.Name(), s.machine.Version(), r.Tenant, types, sampledDeliveries)
-		_, err := pgx.ForEachRow(rows, []any{&event.key, &event.event, &event.position, &start.event, &start.position}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&event.key, &event.event, &event.position, &start.event, &start.position, &event.steps}, func() error {
 			start.key = event.key
 			events = append(events, event)
 			starts = append(starts, start)
@@ -152,6 +172,8 @@ func (r *run) compareType(ctx context.Context, s *sagaResult, eventType string) 
 		switch {
 		case v == sameKey:
 			result = sameKey
+		case v == otherItem:
+			return otherItem, nil
 		case v != notCompared && ofStarts[n] != otherKey: // otherwise all keys were changed together, perhaps long ago
 			return otherKey, nil
 		}
@@ -180,6 +202,8 @@ func (r *run) whyUnreachable(ctx context.Context, s *sagaResult, i *flow.Instanc
 			return fmt.Sprintf("their start events no longer have these keys, so %q may not reach them", route.Type), nil
 		case v == otherKey:
 			return fmt.Sprintf("the key of %q has changed: a stored event no longer leads to the instance that received it", route.Type), nil
+		case v == otherItem:
+			return fmt.Sprintf("the item of %q has changed: a stored event no longer leads to the item or child that received it", route.Type), nil
 		}
 	}
 	switch {

@@ -141,7 +141,7 @@ func (r *run) checkInstances(ctx context.Context, s *sagaResult, instances []sto
 	}
 	starts := make([]delivery, len(instances))
 	for n, i := range instances {
-		starts[n] = delivery{i.Key, i.StartedBy, cmp.Or(i.began, r.movedStarts[eventID{i.Tenant, i.StartedBy}])}
+		starts[n] = delivery{key: i.Key, event: i.StartedBy, position: cmp.Or(i.began, r.movedStarts[eventID{i.Tenant, i.StartedBy}])}
 	}
 	verdicts, err := r.compareKeys(ctx, s.machine, s.startKeys, starts)
 	if err != nil {
