@@ -114,12 +114,23 @@ func (r *reader) readPassed(ctx context.Context, saga, tenant, outcome string) (
 	f := fate{outcome: passedStep}
 	var stored []byte
 	_, err = pgx.ForEachRow(r.query(ctx, runningSQL, saga, maxUnfinished, tenant, maxPeers), []any{&f.started, &f.began, &stored}, func() error {
-		if slices.ContainsFunc(stepsOf(stored), func(s flow.Step) bool { return s.Name == name && (s.State == flow.Done || s.State == flow.Skipped) }) {
+		if hasPassed(stored, name) {
 			passed = append(passed, f)
 		}
 		return nil
 	})
 	return passed, err
+}
+
+// hasPassed reports whether the stored progress is past a declared step. If that is in a saga.Child, one child is enough.
+func hasPassed(stored []byte, step string) bool {
+	var progress flow.Progress
+	_ = json.Unmarshal(stored, &progress) // as in stepsOf
+	nesting := flow.NestingOf(progress.Extra)
+	return slices.ContainsFunc(progress.Steps, func(s flow.Step) bool {
+		declared, _, item := nesting.Split(s.Name)
+		return declared == step && item == "" && (s.State == flow.Done || s.State == flow.Skipped)
+	})
 }
 
 const runningSQL = `

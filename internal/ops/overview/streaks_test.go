@@ -12,6 +12,8 @@ import (
 // The rows of instances, as (state, progress, seconds from the start to the end or the latest change).
 const (
 	paidOrder     = `'completed', '{}', 5`
+	labelledOrder = `'running', '{"steps":[{"name":"label:acme","state":"done"}],"extra":{"nesting:":"seller:label"}}', 5`
+	unlabelled    = `'compensated', '{"steps":[],"extra":{"outcome:":"refusal label"}}', 1`
 	shippingOrder = `'running', '{"steps":[{"name":"pay","state":"done"}]}', 5`
 	waitingOrder  = `'running', '{"steps":[{"name":"pay","state":"waiting"}]}', 0`
 	expiredOrder  = `'compensated', '{"steps":[{"name":"pay","text":"no outcome within 15m0s"}],"extra":{"outcome:":"refusal pay"}}', 900`
@@ -65,6 +67,7 @@ func TestSagaThatHasStoppedCompleting(t *testing.T) {
 		"a new saga":                   {history: history{all(2, 40, 30, paidOrder), all(300, 30, 1, declinedOrder)}},
 		"a saga that rarely completes": {history: history{orders(600, 900, 60, expiredOrder, 12, paidOrder), all(300, 60, 15, expiredOrder)}},
 		"orders ship once a day":       {history: history{good, orders(600, 900, 1, shippingOrder, 10, declinedOrder)}},
+		"children are past the step":   {history: history{good, orders(600, 900, 1, labelledOrder, 10, unlabelled)}},
 		"approvals wait for Monday":    {history: history{good, orders(600, 900, 1, waitingOrder, 10, declinedOrder)}},
 		"repaired":                     {history: history{good, all(38, 30, 15, expiredOrder), all(1, 9, 8, paidOrder), all(2, 8, 1, declinedOrder)}},
 		"repaired, and not yet sent":   {history: history{good, all(45, 30, 9, declinedOrder), all(1, 9, 8, shippingOrder)}},
