@@ -142,7 +142,7 @@ func (r *inspection) awaitedCommands() []CommandInfo {
 				all = append(all, c)
 			}
 		case s.IsSibling() && c.Where == WhereDone: // a release without siblings delivers the success, and leaves the step waiting
-		case s.State == flow.Waiting && c.Direction == string(flow.Do) && c.Intent == s.Intent && r.row.state == string(flow.Running),
+		case s.State == flow.Waiting && c.Direction == string(flow.Do) && c.Intent == s.Intent && r.row.state == string(flow.Running) && !r.isInStoppedChild(s.Name),
 			s.State == flow.Waiting && c.Direction == string(flow.End) && c.Intent == s.Intent,
 			s.State == flow.Undoing && c.Direction == string(flow.Undo) && c.Intent == s.UndoIntent:
 			all = append(all, c)
@@ -236,7 +236,7 @@ func (r *inspection) beforePivot() bool {
 
 // addSteps sorts the instance's steps into the lists of e by their state.
 func (r *inspection) addSteps(e *Explanation) {
-	e.Order = slices.Clone(r.progress.Plan)
+	e.Order = r.stepsIn("")
 	places := map[string]int{} // of the steps that have started
 	for _, s := range r.progress.Steps {
 		if s.HandedToUndo() {
@@ -252,9 +252,7 @@ func (r *inspection) addSteps(e *Explanation) {
 			Kind: string(s.Kind), LeftOut: r.whyLeftOut(s.Name),
 			Tried: r.countAttempts(s, flow.Do), UndoTried: r.countAttempts(s, flow.Undo),
 		}
-		if r.isItem(s.Name) {
-			info.Of, info.Item = flow.SplitItem(s.Name)
-		}
+		r.place(&info)
 		if s.State == flow.Waiting && (s.Kind == flow.KindWait || s.Kind == flow.KindUntil) {
 			info.Until = r.waitEnd(s)
 		}
@@ -288,7 +286,7 @@ func (r *inspection) addSteps(e *Explanation) {
 	case r.progress.Plan != nil:
 		e.ToCome = []string{}
 		for _, name := range r.progress.Plan {
-			if _, started := places[name]; !started {
+			if r.isToCome(name) {
 				e.ToCome = append(e.ToCome, name)
 			}
 		}

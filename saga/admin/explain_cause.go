@@ -12,6 +12,9 @@ import (
 // The cause of an undone step comes from the history, because a failed undo replaces the step's text. A process records
 // a missed deadline or a cancellation only while it is running, so either one is the cause.
 func (r *inspection) compensationCause(e Explanation) string {
+	if child := r.blamedChild(); child != "" {
+		return formatCause("child "+child, "gave up", r.whyGaveUp(child))
+	}
 	if step := r.emptiedStep(); step != "" {
 		return formatCause("all items of "+step, "were left out", "")
 	}
@@ -22,7 +25,7 @@ func (r *inspection) compensationCause(e Explanation) string {
 			text = formatCause("an event", "cancelled it", h.Text)
 		case h.Kind == "action" && h.Text == flow.ActionCancel+": "+flow.EndedByHandText:
 			return formatCause("an operator", "ended it without undoing anything", h.Reason)
-		case flow.IsMissedDeadline(h.Kind, h.Text) && r.whyLeftOut(h.Step) == "":
+		case flow.IsMissedDeadline(h.Kind, h.Text) && !r.isDispensable(h.Step):
 			return formatCause(h.Step, "missed its deadline", h.Text)
 		case h.Kind == "action" && h.Text == flow.ActionCancel+": compensating all steps":
 			return formatCause("an operator", "cancelled it", h.Reason)
@@ -30,7 +33,7 @@ func (r *inspection) compensationCause(e Explanation) string {
 	}
 	items := 0
 	for _, s := range e.Other {
-		if s.State != string(flow.Refused) || flow.IsFinalStep(s.Name) || s.LeftOut != "" {
+		if s.State != string(flow.Refused) || flow.IsFinalStep(s.Name) || r.isDispensable(s.Name) {
 			continue
 		}
 		if s.Item != "" {
@@ -55,7 +58,7 @@ func (r *inspection) compensationCause(e Explanation) string {
 	}
 	for _, h := range slices.Backward(r.history) { // a step was given up with an unknown outcome, and is undone too
 		s := r.step(h.Step)
-		if flow.IsStepFailure(h.Kind, h.Text) && s != nil && s.Attempts > 0 && !flow.IsFinalStep(s.Name) && r.whyLeftOut(s.Name) == "" {
+		if flow.IsStepFailure(h.Kind, h.Text) && s != nil && s.Attempts > 0 && !flow.IsFinalStep(s.Name) && !r.isDispensable(s.Name) {
 			_, why := describeRefusal(h.Text)
 			return formatCause(h.Step, "was given up", why)
 		}

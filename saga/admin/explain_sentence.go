@@ -27,7 +27,7 @@ func (r *inspection) sentence(e Explanation) string {
 	case e.Stuck:
 		at := ""
 		if p := e.Problems[0]; p.Step != "" {
-			at = " at " + sanitize(p.Step, 100)
+			at = " at " + sanitize(p.Step, 100) + r.describePlace(p.Step)
 		}
 		text += fmt.Sprintf(" is stuck%s since %s, %s: %s", at, formatSince(e.Since, r.now), e.Reason, e.Text)
 	case e.Reason == ReasonRetrying:

@@ -57,7 +57,8 @@ type Explanation struct {
 
 	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command.
 	// Compensated is in the order of undoing. Other holds the steps that were skipped, refused or left out, or whose
-	// compensation failed. ToCome names the steps that have not started; it is nil if they are unknown.
+	// compensation failed. ToCome names the steps that have not started; it is nil if they are unknown. A step
+	// inside a child is among them, by its declared name, while any child may still start it.
 	Done        []StepInfo `json:"done"`
 	Now         []StepInfo `json:"now"`
 	ToCome      []string   `json:"to_come"`
@@ -65,7 +66,7 @@ type Explanation struct {
 	Other       []StepInfo `json:"other,omitempty"`
 	// Order names all steps in the order of the definition, or in the order in which they started if the definition has
 	// none. The final command is last. A group of parallel steps is represented by its members. The items of a step
-	// are not listed; see [StepInfo.Of].
+	// are not listed; see [StepInfo.Of]. Nor are the steps of a child; see [StepInfo.Order].
 	Order []string `json:"order,omitempty"`
 
 	// Final holds the final commands that have succeeded after failed attempts.
@@ -109,7 +110,8 @@ type Problem struct {
 	// Letter is the dead letter that causes the problem, or zero. Package deadletter can show and redrive it.
 	Letter uuid.UUID `json:"-"`
 	// Items names the items of Step, as in "reserve:tea", if several share the problem. A retry in Commands then covers
-	// them all, and the other commands the first. For a single item, Step is its name.
+	// them all, and the other commands the first. For a single item, Step is its name. For a step in several
+	// children, Step is its declared name, and Items has names such as "label:acme".
 	Items []string `json:"items,omitempty"`
 }
 
@@ -133,18 +135,25 @@ type StepInfo struct {
 	UndoTried AttemptCount `json:"undo_tried,omitzero"`
 
 	// LeftOut is set for an optional step or item that was left out: "refused" or "missed its deadline". State then
-	// follows its undo, if it needs one.
+	// follows its undo, if it needs one. A child can also have "failed". The Text of a child that has given up says at
+	// which step.
 	LeftOut string `json:"left_out,omitempty"`
 
 	// LacksResult reports that the state needs the result of the step's function, so a [HandAnswer] must supply it.
 	LacksResult bool `json:"lacks_result,omitempty"`
 
-	// Kind is "each" for a step with items, "wait" for a saga.Wait and "until" for a saga.Until. It is empty for other
-	// steps, and for items.
+	// Kind is "each" for a step with items, "wait" for a saga.Wait, "until" for a saga.Until and "child" for a step with
+	// Steps or an item of a saga.Child. It is empty for other steps and items.
 	Kind string `json:"kind,omitempty"`
-	// Of and Item are set for an item, whose Name is "Of:Item". They are the name of its step, and its key.
+	// Of and Item are set for an item, whose Name is "Of:Item". They are the name of its step, and its key. The key
+	// of a child is escaped in Name, and not in Item.
 	Of   string `json:"of,omitempty"`
 	Item string `json:"item,omitempty"`
+	// Parent is the Name of the step, group or child that directly contains this one. It is set only in a process with
+	// children.
+	Parent string `json:"parent,omitempty"`
+	// Order is [Explanation.Order] for a child. It has the Name of each of its steps, including those that have not started.
+	Order []string `json:"order,omitempty"`
 	// Until is the deadline of a wait or the end of a pause, while the step is waiting.
 	Until time.Time `json:"until,omitzero"`
 }
@@ -158,6 +167,8 @@ func (s StepInfo) StateText() string {
 	}
 	switch {
 	case s.LeftOut == "":
+	case s.State == string(flow.Undone) && s.Kind == string(flow.KindChild):
+		return "left out: " + s.Text
 	case s.State == string(flow.Undone):
 		return "left out: " + s.LeftOut
 	default:

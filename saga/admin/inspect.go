@@ -34,7 +34,7 @@ const (
 // depend on them.
 const (
 	maxItemCommands = 2000
-	maxTimersRead   = 1000
+	maxTimersRead   = 2500 // an instance has up to 1,000 steps, and a step up to two timers
 )
 
 // inspection holds the facts about one instance, read in one transaction.
@@ -45,6 +45,7 @@ type inspection struct {
 
 	row         instanceRow
 	progress    flow.Progress
+	nesting     flow.Nesting // nil without children
 	history     []Entry
 	commands    []CommandInfo
 	timers      []TimerInfo
@@ -141,6 +142,7 @@ func (r *inspection) scanRow(row pgx.Row) error {
 	if err := json.Unmarshal(i.progress, &r.progress); err != nil && json.Unmarshal(i.progress, &r.progress.Steps) != nil {
 		return fmt.Errorf("decode the progress of %q: %w", i.key, err)
 	}
+	r.nesting = flow.NestingOf(r.progress.Extra)
 	return nil
 }
 

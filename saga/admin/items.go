@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,15 +11,16 @@ import (
 // namedItems bounds the items of one step that a text names.
 const namedItems = 3
 
-// isItem reports whether a step is an item of another. A flow numbers repeated commands in the same form, but has no
-// items.
+// isItem reports whether a step is an item of another, or is inside one. A flow numbers repeated commands in the same
+// form, but has no items.
 func (r *inspection) isItem(name string) bool {
 	_, item := flow.SplitItem(name)
 	return item != "" && r.row.kind == "process"
 }
 
 // mergeItems replaces the problems that several items of a step share by one problem of that step. It keeps the text
-// and the commands of the first item, except that its retry covers all items.
+// and the commands of the first item, except that its retry covers all items. The same holds for a step in several
+// children.
 func (r *inspection) mergeItems(all []Problem) (merged []Problem) {
 	for len(all) > 0 {
 		p := all[0]
@@ -35,11 +35,16 @@ func (r *inspection) mergeItems(all []Problem) (merged []Problem) {
 			return shared
 		})
 		if len(names) > 0 {
+			_, _, item := r.nesting.Split(p.Step)
+			of := r.nesting.Parent(p.Step)
+			if item != "" && !slices.ContainsFunc(names, func(name string) bool { return r.nesting.Parent(name) != of }) {
+				step = of // it has the key of their child, if they are in one
+			}
 			if n := slices.Index(p.Commands, r.cliCommand("retry", p.Step)); n >= 0 {
 				p.Commands[n] = r.cliCommand("retry", step)
 			}
 			p.Items = slices.Insert(names, 0, p.Step)
-			p.Text = fmt.Sprintf("%s (%s); the first: %s", formatCount(len(p.Items), "item"), listSome(p.Items), p.Text)
+			p.Text = fmt.Sprintf("%s (%s); the first: %s", formatMembers(len(p.Items), item == ""), listSome(p.Items), p.Text)
 			p.Step = step
 		}
 		merged = append(merged, p)
@@ -53,33 +58,45 @@ func (p Problem) concerns(name string) bool { return p.Step == name || slices.Co
 // listSome joins the first names, and counts the others.
 func listSome(names []string) string {
 	var shown []string
-	for _, name := range names[:min(len(names), namedItems)] {
+	for _, name := range names {
 		shown = append(shown, sanitize(name, 100))
 	}
-	text := strings.Join(shown, ", ")
-	if len(names) > namedItems {
-		text += fmt.Sprintf(" and %d more", len(names)-namedItems)
+	return joinFirst(shown)
+}
+
+// joinFirst is listSome for texts that are safe for a terminal.
+func joinFirst(texts []string) string {
+	text := strings.Join(texts[:min(len(texts), namedItems)], ", ")
+	if len(texts) > namedItems {
+		text += fmt.Sprintf(" and %d more", len(texts)-namedItems)
 	}
 	return text
 }
 
 // listSteps joins the names of steps. A step with items appears once, with the number of its items that are among steps.
+// A step of a saga.Child appears with the number of its children. A child is represented by its steps.
 func listSteps(steps []StepInfo) string {
 	items := map[string]int{}
+	inChildren := map[string]bool{}
 	var names []string
 	for _, s := range steps {
-		step := cmp.Or(s.Of, s.Name)
-		if s.Item != "" {
-			items[step]++
+		if s.Kind == string(flow.KindEach) || s.Kind == string(flow.KindChild) {
+			continue
 		}
-		if s.Kind != string(flow.KindEach) && !slices.Contains(names, step) {
+		step := s.Name
+		if declared, key := flow.SplitItem(s.Name); s.Item != "" || s.Parent != "" && key != "" {
+			step = declared
+			items[step]++
+			inChildren[step] = s.Item == ""
+		}
+		if !slices.Contains(names, step) {
 			names = append(names, step)
 		}
 	}
 	for n, name := range names {
 		names[n] = sanitize(name, 100)
 		if items[name] > 0 {
-			names[n] += " (" + formatCount(items[name], "item") + ")"
+			names[n] += " (" + formatMembers(items[name], inChildren[name]) + ")"
 		}
 	}
 	return strings.Join(names, ", ")

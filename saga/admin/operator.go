@@ -52,7 +52,9 @@ type Operator struct {
 // command skips its backoff, and gets a new ID unless a flow sent it. If step is empty, Retry uses the stuck or awaited
 // step. It also repeats a failed buffered input, and reactivates timers that have used up their attempts.
 //
-// For a step with items, "reserve:tea" names one item. "reserve" retries all that have not finished.
+// For a step with items, "reserve:tea" names one item. "reserve" retries all that have not finished. Likewise,
+// "label:acme" names the step of one child, "label" that step in all children, "seller:acme" all steps of one child, and
+// "seller" those of all children.
 func (o Operator) Retry(ctx context.Context, s Selection, step string) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionRetry, step, store.PlanArguments{})
 }
@@ -70,7 +72,8 @@ type HandAnswer struct {
 }
 
 // Answer records a step as done or refused. Use it when the real result is known and the answer will never arrive.
-// For a step with items, name one item, or the step for all of its stuck items.
+// For a step with items, name one item, or the step for all of its stuck items. The names of children work as for
+// [Operator.Retry], and cover the stuck steps.
 func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAnswer) (Plan, error) {
 	payload := string(a.Payload)
 	if err := cmp.Or(

@@ -4,9 +4,12 @@ import "github.com/daybook-go/daybook/internal/flow"
 
 // whyLeftOut returns the value of [StepInfo.LeftOut] for a step or item.
 func (r *inspection) whyLeftOut(step string) string {
+	cause, isChild := flow.GaveUp(r.progress.Extra, step)
 	switch why, ok := flow.LeftOut(r.progress.Extra, step); {
 	case !ok:
 		return ""
+	case isChild:
+		return describeBlame(cause)
 	case why.TimedOut:
 		return "missed its deadline"
 	}
@@ -17,14 +20,19 @@ func (r *inspection) whyLeftOut(step string) string {
 func (r *inspection) describeLeftOut() string {
 	var names []string
 	for _, s := range r.progress.Steps {
-		if r.whyLeftOut(s.Name) != "" {
-			names = append(names, s.Name)
+		if r.whyLeftOut(s.Name) == "" {
+			continue
 		}
+		name := sanitize(s.Name, 100)
+		if why := r.whyGaveUp(s.Name); why != "" {
+			name += " (" + sanitize(why, 200) + ")"
+		}
+		names = append(names, name)
 	}
 	if len(names) == 0 {
 		return ""
 	}
-	return "; left out: " + listSome(names)
+	return "; left out: " + joinFirst(names)
 }
 
 // emptiedStep returns the step that made the instance compensate because all its items were left out, or "".

@@ -69,15 +69,19 @@ func (r *inspection) offer(p *Problem, remedy string, actions ...offered) {
 // offerOutcomes adds to a remedy the answers that record the outcome of a step that has begun.
 func (r *inspection) offerOutcomes(p *Problem, refusable bool) {
 	r.offer(p, p.Remedy+"; or check what happened and answer, which records that the step succeeded, so the saga goes on", offered{"answer", p.Step})
-	if !refusable {
-		return
+	switch {
+	case !refusable:
+	case r.row.kind == "flow":
+		r.offerRefusal(p, "the flow reacts to a refusal, or is stuck if it has no such reaction")
+	case flow.IsOptional(r.progress.Extra, p.Step):
+		r.offerRefusal(p, "the saga leaves it out")
+	default:
+		r.offerRefusal(p, r.afterGivingUp(p.Step))
 	}
-	then := "the saga compensates"
-	if r.row.kind == "flow" {
-		then = "the flow reacts to a refusal, or is stuck if it has no such reaction"
-	} else if flow.IsOptional(r.progress.Extra, p.Step) {
-		then = "the saga leaves it out"
-	}
+}
+
+// offerRefusal adds to a remedy the answer that the step had no effect. then says what follows.
+func (r *inspection) offerRefusal(p *Problem, then string) {
 	p.Remedy += "; with --refused it records that the step had no effect, so " + then
 	p.Commands = append(p.Commands, r.storeCommand(flow.ActionCommand+"answer %s %s --step %s --reason WHY --refused", r.row.saga, r.row.key, p.Step))
 }
@@ -88,7 +92,7 @@ func (r *inspection) canRefuse(step string) bool {
 	case flow.IsFinalStep(step):
 		return false
 	case r.row.kind == "process":
-		return r.beforePivot() || r.progress.Extra[flow.OpenPivotExtra] == step || flow.IsOptional(r.progress.Extra, step)
+		return r.beforePivot() || r.progress.Extra[flow.OpenPivotExtra] == step || flow.IsOptional(r.progress.Extra, step) || r.canRefuseInChild(step)
 	}
 	return r.row.kind == "flow"
 }
@@ -246,7 +250,7 @@ func (r *inspection) retries() []Problem {
 
 // awaitsUndo reports whether compensation has given up a step's attempts, and has yet to reach the step.
 func (r *inspection) awaitsUndo(s flow.Step) bool {
-	return r.row.state == string(flow.Compensating) && s.State == flow.Waiting && !flow.IsFinalStep(s.Name)
+	return s.State == flow.Waiting && !flow.IsFinalStep(s.Name) && (r.row.state == string(flow.Compensating) || r.isInStoppedChild(s.Name))
 }
 
 // commandRetries reports the commands that the dispatcher is retrying.

@@ -11,7 +11,7 @@ import (
 )
 
 // storedProblems reports the problems for which a manager marked the instance as stuck. The row names only the first
-// stuck step, so the other stuck items come from the progress.
+// stuck step, so the other stuck items and children come from the progress.
 func (r *inspection) storedProblems() []Problem {
 	i := r.row
 	if i.stuck == "" {
@@ -23,7 +23,7 @@ func (r *inspection) storedProblems() []Problem {
 	}
 	for _, s := range r.progress.Steps {
 		stuck, ok := flow.StuckAt(r.progress.Extra, s.Name, i.stuckSince)
-		if ok && r.isItem(s.Name) && s.Name != i.stuckStep {
+		if ok && (r.isItem(s.Name) || r.nesting != nil) && s.Name != i.stuckStep {
 			all = append(all, r.storedProblem(stuck))
 		}
 	}
@@ -106,6 +106,9 @@ func (r *inspection) adviseOnStep(p *Problem, step *flow.Step) {
 		}
 		r.offer(p, p.Remedy+"deploy an Each function that returns a valid list, and retry, which calls it again; "+
 			"or answer, which skips the step: no item is done, and the saga goes on as if it had succeeded", retry, answer)
+		if r.optionalChildAround(p.Step) != "" && (r.beforePivot() || r.canRefuseInChild(p.Step)) {
+			r.offerRefusal(p, r.afterGivingUp(p.Step))
+		}
 	case strings.HasPrefix(step.Name, flow.LateStep):
 		r.offer(p, "resolve it manually, and record that", answer)
 	case r.row.kind == "flow" && step.Intent == 0: // Effects.Stuck has named a command that was never sent
