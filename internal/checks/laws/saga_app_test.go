@@ -31,17 +31,17 @@ type (
 
 // The events.
 type (
-	sagaBooked   struct{ Count int }
-	sagaSignaled struct{ Process, Order string }
+	sagaBooked    struct{ Count int }
+	sagaCancelled struct{ Process, Order string }
 )
 
 var (
 	errSagaDeclared = errors.New("no cover")
 	errSagaOutage   = errors.New("the provider is down")
 
-	sagaEvents = eventstore.NewCatalog(
+	sagaEvents = eventstore.Join(sagaSignalEvents(), eventstore.NewCatalog(
 		eventstore.TypeOf[sagaOrder]("input.ordered"), eventstore.TypeOf[sagaScript]("input.scripted"),
-		eventstore.TypeOf[sagaSignaled]("input.signaled"), eventstore.TypeOf[sagaBooked]("book.booked"))
+		eventstore.TypeOf[sagaCancelled]("input.cancelled"), eventstore.TypeOf[sagaBooked]("book.booked")))
 )
 
 // sagaBook counts the effects that a piece of work has in the store.
@@ -82,6 +82,7 @@ func sagaNewApp(pool *pgxpool.Pool, p sagaProgram, lease time.Duration, afterEff
 	a.App = daybook.New(pool, cfg)
 	a.books = daybook.Aggregate(a.App, aggregate.Define("book", sagaBook.evolve, sagaEvents, aggregate.Refuses("cover", errSagaDeclared)))
 	daybook.Command(a.App, "decide", a.books, sagaDecide.decide)
+	daybook.Command(a.App, "report", a.books, sagaReport.decide)
 	daybook.Command(a.App, "revert", a.books, func(_ sagaRevert, b sagaBook) ([]any, error) { return []any{sagaBooked{-b.Count}}, nil })
 	daybook.Handle(a.App, "write", a.write)
 	daybook.Handle(a.App, "charge", func(ctx context.Context, work string, c sagaCharge) (bus.Reply, error) {
@@ -174,83 +175,6 @@ func sagaKeyIf(own bool, key string) string {
 		return key
 	}
 	return ""
-}
-
-func (a *sagaApp) defineProcess(p sagaProcess) saga.Definition {
-	key := saga.KeyOf(func(e saga.Event[sagaOrder]) string { return sagaKeyIf(e.Payload.Process == p.Name, e.Payload.ID) })
-	process := saga.Process[sagaOrder]{
-		Name: p.Name, Version: 1, Events: sagaEvents,
-		Start: saga.StartOnKey(func(e saga.Event[sagaOrder]) sagaOrder { return e.Payload }, key),
-	}
-	for _, s := range p.Steps {
-		process.Steps = append(process.Steps, a.buildStep(p.Name, s))
-	}
-	return saga.Define(process)
-}
-
-func (a *sagaApp) buildStep(process string, s sagaStep) saga.Step[sagaOrder] {
-	step := saga.Step[sagaOrder]{Name: s.Name, Optional: s.Optional, Pivot: s.Pivot}
-	if s.Deadline {
-		step.Deadline = 2 * time.Hour
-	}
-	if s.Items != nil {
-		step.Each = func(sagaOrder) []string { return s.Items }
-		step.OnItemRefusal = func(o sagaOrder, _, _ string) sagaOrder { return o }
-	}
-	switch s.Form {
-	case sagaTogether:
-		for _, member := range s.Members {
-			step.Together = append(step.Together, a.buildStep(process, member))
-		}
-	case sagaPause:
-		step.Do = saga.Until(func(sagaOrder) time.Time { return time.Unix(0, 0) })
-	case sagaWait:
-		key := saga.KeyOf(func(e saga.Event[sagaSignaled]) string {
-			return sagaKeyIf(e.Payload.Process == process, e.Payload.Order)
-		})
-		step.Do = saga.Wait[sagaOrder]()
-		step.Succeeded = []saga.Answer[sagaOrder]{saga.OnKey(key, sagaUnchanged[sagaSignaled])}
-		step.NothingToUndo = "only waits"
-	default:
-		step.Do, step.Undo = a.buildCommands(s)
-		step.Retry = saga.Retry{Attempts: 2, Base: time.Millisecond}
-	}
-	if s.Form == sagaAnswered {
-		step.Succeeded = []saga.Answer[sagaOrder]{saga.On(sagaUnchanged[sagaBooked])}
-	}
-	if s.NoUndo {
-		step.Undo = saga.Command[sagaOrder]{}
-	}
-	return step
-}
-
-func sagaUnchanged[E any](o sagaOrder, _ saga.Event[E]) sagaOrder { return o }
-
-func (a *sagaApp) buildCommands(s sagaStep) (do, undo saga.Command[sagaOrder]) {
-	revert := sagaCommand(s, func(sagaFate) sagaRevert { return sagaRevert{} })
-	switch s.Form {
-	case sagaWriter:
-		return sagaCommand(s, func(f sagaFate) sagaWrite { return sagaWrite{f, s.NoUndo} }), revert
-	case sagaCaller:
-		do = sagaCommand(s, func(f sagaFate) sagaCharge { return sagaCharge{f} })
-		return do, sagaCommand(s, func(f sagaFate) sagaRefund { return sagaRefund{f} })
-	case sagaFunction:
-		do = saga.Call(func(ctx context.Context, o sagaOrder, in saga.Invocation) (struct{}, error) {
-			return struct{}{}, a.charge(ctx, in.Key, o.ID+s.Name+in.Item, o.Fates[s.Name+in.Item])
-		}, nil)
-		return do, saga.Call(func(ctx context.Context, o sagaOrder, in saga.Invocation) (struct{}, error) {
-			return struct{}{}, a.refund(ctx, in.Undoes, o.ID+s.Name+in.Item, o.Fates[s.Name+in.Item])
-		}, nil)
-	}
-	return sagaCommand(s, func(f sagaFate) sagaDecide { return sagaDecide{f} }), revert
-}
-
-func sagaCommand[C any](s sagaStep, payload func(sagaFate) C) saga.Command[sagaOrder] {
-	build := func(o sagaOrder, item string) (string, C) { return o.ID + s.Name + item, payload(o.Fates[s.Name+item]) }
-	if s.Items != nil {
-		return saga.SendEach(build)
-	}
-	return saga.Send(func(o sagaOrder) (string, C) { return build(o, "") })
 }
 
 // sagaPayout is the state of a flow. It sends a wave when it has heard all of the previous one. If a command has gone

@@ -82,12 +82,23 @@ func sagaRun(t *testing.T, p sagaProgram, kills []int) []string {
 		child.Wait()
 	}
 	apptest.Start(t, a.App)
+	a.waitForRest(t)
+	a.signalAll(t, sagaAtRest)
+	a.passTimers(t)
+	a.signalAll(t, sagaAfterwards)
+	a.passTimers(t)
+	return a.violations(t)
+}
+
+// sagaLeap is the time that passes between two rests. Any one step reaches its deadline within it.
+const sagaLeap = 3 * time.Hour
+
+func (a *sagaApp) passTimers(t *testing.T) {
 	for hasTimers := true; hasTimers; {
 		a.waitForRest(t)
 		hasTimers = livetest.QueryValue[bool](t, a.pool, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue LIKE 'saga:%')`)
-		a.skipped.Add(int64(3 * time.Hour))
+		a.skipped.Add(int64(sagaLeap))
 	}
-	return a.violations(t)
 }
 
 func sagaChild(ctx context.Context, w livetest.Worker) error {
@@ -124,10 +135,9 @@ func (a *sagaApp) appendInput(t *testing.T) {
 	}
 	for _, p := range a.program.Processes {
 		for n, o := range p.Orders {
+			o.Start = a.now()
 			a.record(a.tenant(t, n), t, o.ID, o)
-			if slices.ContainsFunc(sagaLeaves(p.Steps), func(s sagaStep) bool { return s.Form == sagaWait && o.Fates[s.Name].succeeds() }) {
-				a.record(a.tenant(t, n), t, o.ID, sagaSignaled{p.Name, o.ID})
-			}
+			a.signal(a.tenant(t, n), t, p, o, sagaAtOnce)
 		}
 	}
 	for n, script := range a.program.Flows {
@@ -179,11 +189,12 @@ type sagaAudit struct {
 func (a *sagaApp) violations(t *testing.T) []string {
 	audit := &sagaAudit{sagaApp: a, t: t, stuck: map[string][]string{}}
 	for _, p := range a.program.Processes {
+		before := len(audit.found)
 		for n, o := range p.Orders {
-			about := fmt.Sprintf("%v of the steps %+v", o.Fates, p.Steps)
-			if end := audit.checkEnd(a.tenant(t, n), p.Name, o.ID, about, p.ends(o)...); end == sagaCompleted || end == sagaCompensated {
-				audit.checkEffects(a.tenant(t, n), p.effects(o, end), about)
-			}
+			audit.checkOrder(a.tenant(t, n), p, o)
+		}
+		if len(audit.found) > before {
+			audit.report("%s has the steps:\n%s", p.Name, sagaOutline(p.Steps, "  "))
 		}
 	}
 	for n, script := range a.program.Flows {
@@ -198,6 +209,48 @@ func (a *sagaApp) violations(t *testing.T) []string {
 
 func (a *sagaAudit) report(format string, args ...any) {
 	a.found = append(a.found, fmt.Sprintf(format, args...))
+}
+
+func (a *sagaAudit) checkOrder(ctx context.Context, p sagaProcess, o sagaOrder) {
+	about := fmt.Sprintf("%v, cancelled %q, signals %q, strays %t", o.Fates, o.Cancel, o.Signals, o.Strays)
+	want := p.outcome(o)
+	end := a.checkEnd(ctx, p.Name, o.ID, about, want.ends...)
+	if end == sagaCompleted || end == sagaCompensated {
+		a.checkEffects(ctx, want.effects(p, o, end), about)
+	}
+	for _, work := range want.untouched(p, o) {
+		book, err := a.books.Load(ctx, work)
+		livetest.Check(a.t, err)
+		if book.Version > 0 || livetest.QueryValue[bool](a.t, a.pool, `SELECT EXISTS (SELECT FROM charges WHERE work = $1)`, work) {
+			a.report("%s has got a command, although it must not start: %s", work, about)
+		}
+	}
+	progress, err := daybook.ReadSaga[sagaOrder](ctx, a.App, p.Name, o.ID)
+	livetest.Check(a.t, err)
+	if end == sagaCompleted && progress.CancelRefused != (o.Cancel != "") {
+		a.report("%s is completed, and CancelRefused is %t: %s", o.ID, progress.CancelRefused, about)
+	}
+	a.checkHeard(progress.State, want, end, about)
+}
+
+// checkHeard checks that the state has learned at most once of any work, and exactly once of what it has completed without.
+func (a *sagaAudit) checkHeard(state sagaOrder, want sagaOutcome, end sagaEnd, about string) {
+	heard := state.Heard
+	for _, part := range state.Parts {
+		heard = append(heard, part.Heard...)
+	}
+	slices.Sort(heard)
+	if len(slices.Compact(slices.Clone(heard))) < len(heard) {
+		a.report("%s has learned twice of a refusal among %q: %s", state.ID, heard, about)
+	}
+	if end != sagaCompleted {
+		return
+	}
+	for _, work := range slices.Concat(want.leftOut, want.done) {
+		if isHeard := slices.Contains(heard, work); isHeard != slices.Contains(want.leftOut, work) {
+			a.report("%s has learned of a refusal of %s: %t, want %t: %s", state.ID, work, isHeard, !isHeard, about)
+		}
+	}
 }
 
 func (a *sagaAudit) checkEnd(ctx context.Context, name, key, about string, want ...sagaEnd) sagaEnd {

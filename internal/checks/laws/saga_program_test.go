@@ -1,6 +1,7 @@
 package laws
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -29,9 +30,14 @@ type sagaStep struct {
 	Name    string
 	Form    sagaForm
 	Members []sagaStep
-	Items   []string
+	Items   []string // of Each, or the keys of the children
+	Channel int      // the index in sagaChannels of the events that answer it by key
+	// DeadlineAt is the time of the deadline after the start of the order. If it is zero, the deadline is a duration.
+	DeadlineAt time.Duration
 
 	Optional, Deadline, Pivot, NoUndo bool
+	If                                bool // the order decides whether it is skipped
+	Vetoed                            bool // an event can refuse it
 }
 
 // sagaForm is the kind of a step, or the form of its handler.
@@ -46,6 +52,12 @@ const (
 	sagaWait     sagaForm = "wait"
 	sagaPause    sagaForm = "pause"
 	sagaTogether sagaForm = "together"
+
+	// Only trees have these forms.
+	sagaReported sagaForm = "reported" // a daybook.Command whose event answers by key
+	sagaTransfer sagaForm = "transfer" // a wait for an event that reports an effect, with an undo
+	sagaSequence sagaForm = "sequence" // Steps
+	sagaChildren sagaForm = "children" // a saga.Child
 )
 
 // sagaFate is what becomes of one piece of work.
@@ -60,6 +72,11 @@ const (
 	sagaBreaks       sagaFate = "fails for good after its effect"
 	sagaIsDown       sagaFate = "fails in every attempt"
 	sagaIsSilent     sagaFate = "gets no answer"
+	sagaIsLate       sagaFate = "is answered after all deadlines"
+
+	// These are fates of a whole step, with all its items.
+	sagaIsSkipped sagaFate = "is skipped"
+	sagaIsOverdue sagaFate = "starts after its deadline"
 )
 
 func (f sagaFate) succeeds() bool {
@@ -74,13 +91,35 @@ var sagaMishaps = map[sagaForm][]sagaFate{
 	sagaCaller:   {sagaRefusesLate, sagaBreaks, sagaIsDown, sagaRecovers, sagaRefuses, sagaIrreversible},
 	sagaFunction: {sagaIsDown, sagaBreaks, sagaRecovers, sagaRefuses, sagaIrreversible},
 	sagaWait:     {sagaIsSilent},
+	sagaReported: {sagaIsSilent},
+	sagaTransfer: {sagaIsSilent},
 }
 
-// sagaOrder is the start event and the state of an instance of a process.
+// sagaOrder is the start event and the state of an instance of a process. A copy with a Key is the state of a child.
 type sagaOrder struct {
 	Process, ID string
-	Fates       map[string]sagaFate // by step and item
+	Fates       map[string]sagaFate // by step, key and item; work that it lacks succeeds
+	Cancel      sagaMoment          // when the customer cancels, if at all
+	Signals     sagaMoment          // when the answers by key arrive that are not late; at once by default
+	Strays      bool                // answers also arrive for an unknown item
+
+	// The run sets these fields.
+	Start time.Time
+	Key   string
+	Parts map[string]sagaOrder
+	Heard []string // the work that OnRefusal, OnItemRefusal or the fold of a refusal has reported
 }
+
+func (o sagaOrder) fate(work string) sagaFate { return cmp.Or(o.Fates[work], sagaSucceeds) }
+
+// sagaMoment is a time at which the test appends events.
+type sagaMoment string
+
+const (
+	sagaAtOnce     sagaMoment = "at once"      // behind the start event
+	sagaAtRest     sagaMoment = "at rest"      // when only time can advance the order, before any deadline
+	sagaAfterwards sagaMoment = "after timers" // when all timers have fired
+)
 
 // sagaScript is the start event of a flow, which interprets it.
 type sagaScript struct {
@@ -96,15 +135,33 @@ type sagaSend struct {
 	Fate     sagaFate
 }
 
-// parts returns the names of a step's pieces of work.
-func (s sagaStep) parts() (names []string) {
+// parts returns the names of a step's pieces of work. key is that of the child around the step, or empty.
+func (s sagaStep) parts(key string) (names []string) {
 	if s.Items == nil {
-		return []string{s.Name}
+		return []string{s.Name + key}
 	}
 	for _, item := range s.Items {
-		names = append(names, s.Name+item)
+		names = append(names, s.Name+key+item)
 	}
 	return names
+}
+
+func (s sagaStep) waits() bool { return s.Form == sagaWait || s.Form == sagaTransfer }
+
+// sagaVisit calls visit for each step, and once for each child for the steps of a Child. It passes over the members of a
+// step if visit returns false.
+func sagaVisit(steps []sagaStep, key string, visit func(s sagaStep, key string) bool) {
+	for _, s := range steps {
+		switch {
+		case !visit(s, key):
+		case s.Form == sagaChildren:
+			for _, child := range s.Items {
+				sagaVisit(s.Members, child, visit)
+			}
+		default:
+			sagaVisit(s.Members, key, visit)
+		}
+	}
 }
 
 func sagaLeaves(steps []sagaStep) (leaves []sagaStep) {
@@ -129,6 +186,9 @@ func sagaDrawProgram(t *rapid.T) sagaProgram {
 	}
 	for n := range 10 {
 		p.Flows = append(p.Flows, sagaDrawScript(t, fmt.Sprint("flow", n)))
+	}
+	for _, form := range []sagaForm{sagaChildren, sagaTogether} {
+		p.Processes = append(p.Processes, sagaDrawTree(t, form))
 	}
 	return p
 }
@@ -161,7 +221,7 @@ func sagaDrawProcess(t *rapid.T, form sagaForm) sagaProcess {
 		}
 		for _, fate := range mishaps {
 			order := sagaDrawOrder(t, p)
-			order.Fates[s.parts()[0]] = fate
+			order.Fates[s.parts("")[0]] = fate
 			p.Orders = append(p.Orders, order)
 		}
 	}
@@ -197,7 +257,7 @@ func sagaDrawStep(t *rapid.T, name string, form sagaForm, mayHaveItems bool) sag
 func sagaDrawOrder(t *rapid.T, p sagaProcess) sagaOrder {
 	order := sagaOrder{Process: p.Name, ID: fmt.Sprint(p.Name, len(p.Orders)), Fates: map[string]sagaFate{}}
 	for _, s := range sagaLeaves(p.Steps) {
-		for _, part := range s.parts() {
+		for _, part := range s.parts("") {
 			order.Fates[part] = sagaSucceeds
 			if mishaps := s.mishaps(); len(mishaps) > 0 && sagaRarely(t, "unlucky") && rapid.Bool().Draw(t, "unlucky") {
 				order.Fates[part] = rapid.SampledFrom(mishaps).Draw(t, "mishap")
