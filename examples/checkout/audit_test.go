@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 )
@@ -23,6 +24,7 @@ type history struct {
 	items     map[string][]stock.Event
 	payments  map[string][]payment.Event
 	shipments map[string][]shipping.Event
+	parts     map[string][]seller.Event
 	bookings  []provider.Booking
 }
 
@@ -64,6 +66,7 @@ func (h history) books(t *testing.T) *audit.Books {
 	appendStreams(t, aggregate.NewRepository(store, stock.Type), h.items)
 	appendStreams(t, aggregate.NewRepository(store, payment.Type), h.payments)
 	appendStreams(t, aggregate.NewRepository(store, shipping.Type), h.shipments)
+	appendStreams(t, aggregate.NewRepository(store, seller.Type), h.parts)
 	books, err := audit.Read(context.Background(), store)
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ func orderCount() int {
 	if exampletest.Factor() >= 1 {
 		return 2000
 	}
-	return 30
+	return 34
 }
 
 // The expected explanation of an order that has no carrier. The timeline may have more entries than wantTimeline,
@@ -79,9 +79,10 @@ func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	if len(quiet) != orders || len(chaotic) != orders {
 		t.Errorf("got %d orders without chaos and %d with it, want %d", len(quiet), len(chaotic), orders)
 	}
-	for i, o := range basket.GenerateOrders(orders, 1) {
+	for i, o := range basket.GenerateWithSellers(orders, 1) {
 		races := slices.Contains([]basket.Review{basket.Approve, basket.ApproveTwice, basket.Reject}, o.Review) ||
-			!slices.Contains([]basket.Moment{basket.Never, basket.AfterHandOver, basket.AfterEnd}, o.Cancel)
+			!slices.Contains([]basket.Moment{basket.Never, basket.AfterHandOver, basket.AfterEnd}, o.Cancel) ||
+			slices.ContainsFunc(o.Basket.Sellers(), func(name string) bool { return name != basket.SilentSeller && name != basket.LateSeller })
 		if position := fmt.Sprintf("%04d", i+1); !races && chaotic[position] != quiet[position] {
 			t.Errorf("order %s:\nwithout chaos: %s\nwith chaos:    %s", position, quiet[position], chaotic[position])
 		}
@@ -98,6 +99,7 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 		`basket: a line is sold out +[1-9]\d* +0 `, `review: approved early +[1-9]`, `review: approved twice +[1-9]`, `review: approved late +[1-9]`,
 		`review: rejected +[1-9]\d* +0 `, `review: never +[1-9]\d* +0 `, `cancel: before the reservation +[1-9]\d* +0 `,
 		`partial: a line is left out +[1-9]\d* +[1-9]`, `partial: every line is sold out +[1-9]\d* +0 `,
+		`seller: accepted +[1-9]`, `seller: sold out +[1-9]`, `seller: silent +[1-9]`, `seller: accepted late +[1-9]`,
 		`cancel: after the confirmation +[1-9]\d* +[1-9]\d* +0 +[1-9]`,
 	} {
 		if !regexp.MustCompile("(?m)^" + c).MatchString(top) {
@@ -115,7 +117,7 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 	}
 	timeline, diagram, _ := strings.Cut(rest[sentence[1]:], "\n\n")
 	checkTimeline(t, timeline)
-	if want := diagramHeading + "\n\n" + strings.TrimSpace(saga.Define(checkout.Process(nil, 2*time.Second)).Diagram()) + "\n"; diagram != want {
+	if want := diagramHeading + "\n\n" + strings.TrimSpace(saga.Define(checkout.Marketplace(nil, 2*time.Second)).Diagram()) + "\n"; diagram != want {
 		t.Errorf("run %d: got diagram\n%s\nwant\n%s", run, diagram, want)
 	}
 }

@@ -1,6 +1,7 @@
 // Checkout is a reference application for sagas. It places orders, and a saga takes each basket through stock
-// reservation, review, payment, shipping and notification, or compensates the completed steps. Simulated customers cancel
-// at random moments. The program prints the outcomes, audits stock, money and cancellations, and explains one order.
+// reservation, its sellers' acceptance, review, payment, shipping and notification, or compensates the completed steps.
+// Simulated sellers sell out, stay silent or answer late, and customers cancel at random moments. The program prints the
+// outcomes, audits stock, money, sellers and cancellations, and explains one order.
 //
 //	go run ./examples/checkout                     2,000 generated orders
 //	go run ./examples/checkout -orders 100 -seed 7
@@ -14,6 +15,7 @@
 // This package wires together the following packages, each of which can be read alone:
 //
 //	order, stock, payment, shipping    the aggregates
+//	seller                             the aggregate for one seller's part of an order
 //	checkout                           the saga and its calls to the provider
 //	shop                               command handlers, the webhook endpoint and "where is my order?"
 //	provider                           the payment provider and its client
@@ -106,7 +108,7 @@ func (p *program) parse(args []string) (s settings, err error) {
 	flags.Int64Var(&s.seed, "seed", 1, "random seed: the same `number` gives the same orders")
 	flags.BoolVar(&s.chaos, "chaos", false, "run the workers as child processes and kill them at random")
 	flags.DurationVar(&s.outageLength, "outage", 30*time.Second, "with -chaos, the `time` for which the payment provider refuses connections; 0 for no outage")
-	flags.DurationVar(&s.reviewWithin, "review", 10*time.Second, "the `time` for which a large order waits for its review")
+	flags.DurationVar(&s.reviewWithin, "review", 10*time.Second, "the `time` for which a large order waits for its review, and any order for a seller")
 	flags.BoolVar(&s.broker, "broker", false, "send commands through the broker, like events")
 	flags.BoolVar(&s.verbose, "v", false, "print the workers' logs")
 	err = flags.Parse(args)
@@ -136,7 +138,7 @@ func (p *program) parse(args []string) (s settings, err error) {
 // loadOrders reads the orders from the file, or generates them if there is none.
 func (s settings) loadOrders() ([]basket.Order, error) {
 	if s.file == "" {
-		return basket.GenerateOrders(s.orderCount, uint64(s.seed)), nil
+		return basket.GenerateWithSellers(s.orderCount, uint64(s.seed)), nil
 	}
 	return basket.ReadOrders(s.file)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 )
 
 const (
@@ -23,7 +24,8 @@ const (
 	hesitation = 5 * time.Second
 )
 
-// simulatePeople plays the customer and the reviewers of each order. It returns when they all have seen their orders end.
+// simulatePeople plays the customer, the sellers and the reviewers of each order. It returns when they all have seen
+// their orders end.
 func (r *checkoutRun) simulatePeople(ctx context.Context) error {
 	ids := make([]string, len(r.orders))
 	for i := range ids {
@@ -37,7 +39,10 @@ func (r *checkoutRun) simulatePeople(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		v := visit{Order: o, id: ids[i], orders: r.shop.Orders, seen: w.orders[ids[i]], luck: rand.New(rand.NewPCG(uint64(r.seed), uint64(i))).Float64()}
+		v := visit{
+			Order: o, id: ids[i], orders: r.shop.Orders, parts: r.shop.Parts, seen: w.orders[ids[i]],
+			luck: rand.New(rand.NewPCG(uint64(r.seed), uint64(i))).Float64(),
+		}
 		g.Go(func() error { return v.run(ctx) })
 	}
 	return g.Wait()
@@ -48,6 +53,7 @@ type visit struct {
 	basket.Order
 	id     string
 	orders *aggregate.Repository[order.Order, order.Event]
+	parts  *aggregate.Repository[seller.Part, seller.Event]
 	seen   *milestones
 	luck   float64 // from 0 to 1; scales the delays
 }
@@ -66,6 +72,9 @@ func (v visit) run(ctx context.Context) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	for _, name := range v.Basket.Sellers() {
+		g.Go(func() error { return v.accept(ctx, name) })
+	}
 	g.Go(func() error { return v.review(ctx) })
 	g.Go(func() error { return v.cancel(ctx) })
 	g.Go(func() error { return v.after(ctx, v.seen.ended, 0) })
@@ -87,6 +96,23 @@ func together(decisions []decision) decision {
 		}
 		return all, nil
 	}
+}
+
+// accept plays a seller. It does nothing if the order ends without an offer.
+func (v visit) accept(ctx context.Context, name string) error {
+	cue := v.seen.offered[name]
+	switch name {
+	case basket.SilentSeller:
+		return nil
+	case basket.LateSeller:
+		cue = v.seen.withdrawn[name]
+	}
+	if err := v.after(ctx, cue, v.upTo(10*reaction)); err != nil || !isClosed(cue) {
+		return err
+	}
+	ref := seller.Ref{Order: v.id, Seller: name}
+	_, err := v.parts.Handle(ctx, ref.ID(), seller.Accept(ref).Decide)
+	return err
 }
 
 func (v visit) review(ctx context.Context) error {

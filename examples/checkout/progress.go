@@ -20,7 +20,7 @@ const (
 	progressInterval = 5 * time.Second
 	// stuckTimeout is how long a run waits when only stuck orders remain. A late reply may still resolve them.
 	stuckTimeout = 5 * time.Second
-	// stallTimeout is how long a run waits without any progress before it fails, in addition to an outage and a review.
+	// stallTimeout is how long a run waits without any progress before it fails, in addition to an outage and an answer's deadline.
 	stallTimeout = 2 * time.Minute
 )
 
@@ -97,7 +97,7 @@ func (r *checkoutRun) waitSettled(ctx context.Context, left <-chan struct{}) (*a
 		// Reading the books scans the whole log, so do it only when everything appears to have finished.
 		if unchanged && isClosed(left) && current.activeSagas() == 0 && current.webhooks == 0 {
 			books, err := audit.Read(ctx, r.store)
-			if err != nil || books.Open()+books.Unanswered() == 0 && books.Reserved() == 0 || stalled { // the audit names what is left
+			if err != nil || books.Open()+books.Unanswered()+books.Unwithdrawn() == 0 && books.Reserved() == 0 || stalled { // the audit names what is left
 				return books, err
 			}
 		}

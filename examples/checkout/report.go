@@ -22,6 +22,7 @@ import (
 var outcomes = []struct{ reason, text string }{
 	{"", "confirmed"},
 	{checkout.OutOfStock, "cancelled: " + checkout.OutOfStock},
+	{checkout.NotAccepted, "cancelled: " + checkout.NotAccepted},
 	{checkout.Rejected, "cancelled: " + checkout.Rejected},
 	{checkout.NotReviewed, "cancelled: " + checkout.NotReviewed},
 	{checkout.Declined, "cancelled: " + checkout.Declined},
@@ -58,7 +59,7 @@ func (r *checkoutRun) report(ctx context.Context, books *audit.Books) error {
 	if err := r.explainCancelledOrder(ctx, books, prefix); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(saga.Define(checkout.Process(nil, r.reviewWithin)).Diagram()))
+	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(saga.Define(checkout.Marketplace(nil, r.reviewWithin)).Diagram()))
 	return nil
 }
 
@@ -130,6 +131,11 @@ func printTotals(out io.Writer, books *audit.Books, bookings []provider.Booking)
 		formatInt(t.Received), formatInt(t.Available), formatInt(t.Reserved), formatInt(t.Shipped))
 	fmt.Fprintf(out, "money  %s taken = %s refunded + %s of confirmed orders\n",
 		formatCents(t.Taken), formatCents(refunded), formatCents(t.Confirmed))
+	if s := books.SellerTotals(); s.Parts > 0 {
+		fmt.Fprintf(out, "parts  %s of sellers = %s kept + %s undone + %s late + %s silent + %s sold out + %s not asked; %s valid\n",
+			formatInt(s.Parts), formatInt(s.Kept), formatInt(s.Undone), formatInt(s.Late), formatInt(s.Silent), formatInt(s.SoldOut),
+			formatInt(s.NotAsked), pluralize(int(s.Labels), "label"))
+	}
 }
 
 // maxFaultsShown limits the faults that auditError lists.

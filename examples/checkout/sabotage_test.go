@@ -59,17 +59,15 @@ func (p *instantProvider) all() (all []provider.Booking) {
 	return all
 }
 
-// startShop runs a shop with 10 cups and 10 samovars. change may edit its saga.
-func startShop(t *testing.T, change func(*saga.Process[checkout.Order])) (*daybooktest.App, *instantProvider) {
+// startShop runs a shop with 10 of each item, and the saga that define returns.
+func startShop(t *testing.T, define func(checkout.Provider) saga.Process[checkout.Order]) (*daybooktest.App, *instantProvider) {
 	t.Helper()
 	p := &instantProvider{bookings: map[string]provider.Booking{}}
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6, Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
 		p.shop = shop.Register(app, nil)
-		process := checkout.Process(p, time.Hour)
-		change(&process)
-		app.Sagas(saga.Define(process), checkout.TakeOut)
+		app.Sagas(saga.Define(define(p)), checkout.TakeOut)
 	})
-	for _, sku := range []string{cups.SKU, samovar.SKU} {
+	for _, sku := range []string{cups.SKU, samovar.SKU, vase.SKU, rug.SKU} {
 		if _, err := p.shop.Items.Handle(t.Context(), sku, stock.Receive{Quantity: 10}.Decide); err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +87,8 @@ func TestAuditFindsASabotagedSaga(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()
 	nothing := saga.Call(func(context.Context, checkout.Order, saga.Invocation) (struct{}, error) { return struct{}{}, nil }, nil)
-	app, p := startShop(t, func(process *saga.Process[checkout.Order]) {
+	app, p := startShop(t, func(p checkout.Provider) saga.Process[checkout.Order] {
+		process := checkout.Process(p, time.Hour)
 		reserve, review, pay := &process.Steps[0], &process.Steps[2], &process.Steps[3]
 		reserve.Succeeded = append(reserve.Succeeded, reserve.Refused...)
 		reserve.Refused = nil
@@ -98,6 +97,7 @@ func TestAuditFindsASabotagedSaga(t *testing.T) {
 		review.If = func(checkout.Order) bool { return false }
 		pay.Undo = nothing
 		process.CancelRefused = nothing
+		return process
 	})
 	partial := basketOf(cups, order.Line{SKU: "lamp", Quantity: 1, Cents: 10})
 	partial.Partial = true

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
@@ -99,11 +100,11 @@ func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 }
 
 func (c *crashFixture) define(w sagatest.World) saga.Definition {
-	return saga.Define(checkout.Process(c.shopFor(w).client, time.Hour))
+	return saga.Define(checkout.Marketplace(c.shopFor(w).client, time.Hour))
 }
 
 // effects lists the events in the log. It omits the key of a charge, which differs between databases, and
-// approvals, which no command of the saga causes.
+// approvals and acceptances, which no command of the saga causes.
 func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
@@ -113,7 +114,8 @@ func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, ok := event.(order.Approved); ok {
+		switch event.(type) {
+		case order.Approved, seller.Accepted:
 			continue
 		}
 		if taken, ok := event.(payment.Taken); ok {
@@ -133,7 +135,7 @@ func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.
 func (c *crashFixture) placeOrder(events []order.Event) func(context.Context, sagatest.World) error {
 	return func(ctx context.Context, w sagatest.World) error {
 		o := c.shopFor(w)
-		for _, sku := range []string{cups.SKU, samovar.SKU} {
+		for _, sku := range []string{cups.SKU, samovar.SKU, vase.SKU, rug.SKU} {
 			if _, err := o.Items.Handle(ctx, sku, stock.Receive{Quantity: initialStock}.Decide); err != nil {
 				return err
 			}
@@ -146,6 +148,19 @@ func (c *crashFixture) placeOrder(events []order.Event) func(context.Context, sa
 func (c *crashFixture) decide(decide func(order.Order) ([]order.Event, error)) func(context.Context, sagatest.World) error {
 	return func(ctx context.Context, w sagatest.World) error {
 		_, err := c.shopFor(w).Orders.Handle(ctx, orderID, decide)
+		return err
+	}
+}
+
+// accept returns a function that records a seller's acceptance once. Unlike seller.Accept, it needs no offer, because the
+// crash test also answers early.
+func (c *crashFixture) accept(name string) func(context.Context, sagatest.World) error {
+	ref := seller.Ref{Order: orderID, Seller: name}
+	return func(ctx context.Context, w sagatest.World) error {
+		_, err := c.shopFor(w).Parts.Handle(ctx, ref.ID(), func(p seller.Part) ([]seller.Event, error) {
+			p.Offered = true
+			return seller.Accept(ref).Decide(p)
+		})
 		return err
 	}
 }
@@ -227,11 +242,15 @@ func TestCrashEverywhere(t *testing.T) {
 	}
 	type scenario struct {
 		events     []order.Event
-		withPeople bool // a reviewer approves and the customer cancels, at every moment
+		withPeople bool // sellers accept, a reviewer approves and the customer cancels, at every moment
 	}
 	// An order without a carrier runs the most steps and compensates all of them.
 	scenarios := map[string]scenario{
 		"no carrier": {events: []order.Event{submitted(func(b *order.Basket) { b.Country = shipping.NoCarrier }), order.Approved{}}},
+		"sellers": {withPeople: true, events: []order.Event{submitted(func(b *order.Basket) {
+			b.Partial = true
+			b.Lines = []order.Line{vase, rug, {SKU: "lamp", Quantity: 1, Cents: 8940, Seller: "cobalt"}} // cobalt is sold out
+		})}},
 	}
 	if exampletest.Factor() >= 1 {
 		scenarios["confirmed"] = scenario{events: []order.Event{submitted(func(*order.Basket) {})}, withPeople: true}
@@ -240,6 +259,9 @@ func TestCrashEverywhere(t *testing.T) {
 			b.Partial = true
 			b.Lines = append(b.Lines, order.Line{SKU: "lamp", Quantity: 1, Cents: 8940})
 		})}}
+		scenarios["every seller"] = scenario{withPeople: true, events: []order.Event{submitted(func(b *order.Basket) {
+			b.Lines = []order.Line{cups, vase, rug}
+		})}}
 		scenarios["out of stock"] = scenario{events: []order.Event{submitted(func(b *order.Basket) { b.Lines[0].Quantity = initialStock + 1 })}}
 	}
 	for name, s := range scenarios {
@@ -247,10 +269,17 @@ func TestCrashEverywhere(t *testing.T) {
 			c := newCrashFixture(t)
 			crashes := sagatest.Crashes{Define: c.define, Bus: c.bus, Start: c.placeOrder(s.events), Effects: effects, Check: c.check}
 			if s.withPeople {
-				crashes.Answers = map[string]func(context.Context, sagatest.World) error{"review": c.decide(order.Approve{}.Decide)}
+				crashes.Answers = map[string]func(context.Context, sagatest.World) error{}
+				b := s.events[0].(order.Submitted).Basket
+				if b.NeedsReview() {
+					crashes.Answers["review"] = c.decide(order.Approve{}.Decide)
+				}
+				for _, name := range b.Sellers() {
+					crashes.Answers["accept:"+name] = c.accept(name)
+				}
 				crashes.Cancel = c.decide(order.RequestCancellation{}.Decide)
 			}
-			sagatest.CrashEverywhere(t, saga.Define(checkout.Process(nil, time.Hour)), crashes)
+			sagatest.CrashEverywhere(t, saga.Define(checkout.Marketplace(nil, time.Hour)), crashes)
 		})
 	}
 }

@@ -154,6 +154,7 @@ func TestBusKnowsAllCommands(t *testing.T) {
 	t.Parallel()
 	want := []string{
 		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.tell-customer", "payment.refund", "payment.take",
+		"seller.buy-label", "seller.offer", "seller.void-label", "seller.withdraw",
 		"shipping.dispatch", "shipping.hand-over", "stock.release", "stock.reserve", "stock.take-out",
 	}
 	if got := newFixture(t).bus.Types(); !slices.Equal(got, want) {

@@ -17,7 +17,7 @@ import (
 func TestWhereIsMyOrder(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()
-	app, p := startShop(t, func(*saga.Process[checkout.Order]) {})
+	app, p := startShop(t, func(p checkout.Provider) saga.Process[checkout.Order] { return checkout.Marketplace(p, time.Hour) })
 	check := func(answers map[string]string) {
 		t.Helper()
 		app.Settle(t)
@@ -39,6 +39,9 @@ func TestWhereIsMyOrder(t *testing.T) {
 
 	p.decide(t, "1", order.RequestCancellation{}.Decide)
 	check(map[string]string{"1": "cancelled: by the customer"})
+
+	p.decide(t, "6", order.Submit{Basket: basketOf(cups, vase)}.Decide)
+	check(map[string]string{"6": "in accept, at most until"})
 	if _, err := shop.WhereIs(t.Context(), app.App, "5"); !errors.Is(err, daybook.ErrNoInstance) {
 		t.Errorf("unknown order: got %v, want ErrNoInstance", err)
 	}

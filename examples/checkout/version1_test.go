@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
@@ -57,7 +58,7 @@ func (s cli) leaveOrder(t *testing.T, id string, earlier func(checkout.Provider)
 	}
 }
 
-// A run finishes the orders that versions 1 to 3 of the saga left at their payments. New orders use version 4.
+// A run finishes the orders that versions 1 to 4 of the saga left at their payments. New orders use version 5.
 func TestFinishesOrdersOfEarlierVersions(t *testing.T) {
 	exampletest.Long(t)
 	t.Parallel()
@@ -65,14 +66,17 @@ func TestFinishesOrdersOfEarlierVersions(t *testing.T) {
 	s.leaveOrder(t, "0-0001", func(checkout.Provider) []saga.Definition { return checkout.All() })
 	s.leaveOrder(t, "0-0002", func(p checkout.Provider) []saga.Definition { return append(checkout.All(), checkout.New(p)) })
 	s.leaveOrder(t, "0-0003", func(p checkout.Provider) []saga.Definition { return append(checkout.Earlier(p), checkout.TakeOut) })
+	s.leaveOrder(t, "0-0004", func(p checkout.Provider) []saga.Definition {
+		return append(checkout.Earlier(p), saga.Define(checkout.Process(p, time.Hour)), checkout.TakeOut)
+	})
 
 	r := s.mustRun(t, writeOrders(t, "bob,cup,1,895,visa,DE"))
-	if want := "money  35.80 taken = 0.00 refunded + 35.80 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
+	if want := "money  44.75 taken = 0.00 refunded + 44.75 of confirmed orders\n"; !strings.Contains(r.stdout, want) {
 		t.Errorf("got\n%s\nwant the line %s", r.stdout, want)
 	}
 	var versions string
 	const sql = "SELECT string_agg(version::text, ' ' ORDER BY key) FROM daybook.sagas WHERE saga = 'checkout'"
-	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2 3 4" {
-		t.Errorf("got versions %q, %v; want 1 to 4", versions, err)
+	if err := s.pool.QueryRow(t.Context(), sql).Scan(&versions); err != nil || versions != "1 2 3 4 5" {
+		t.Errorf("got versions %q, %v; want 1 to 5", versions, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 )
 
@@ -24,6 +25,8 @@ func (m milestone) reach() {
 // milestones is the progress of one order, as the log shows it.
 type milestones struct {
 	submitted, reserving, reserved, paid, sent, ended milestone
+
+	offered, withdrawn map[string]milestone // by seller
 
 	unreserved int // lines
 }
@@ -41,9 +44,18 @@ func newWatcher(ids []string, orders []basket.Order) *watcher {
 			submitted: make(milestone), reserving: make(milestone), reserved: make(milestone),
 			paid: make(milestone), sent: make(milestone), ended: make(milestone),
 			unreserved: len(orders[i].Basket.Lines),
+			offered:    milestonesOf(orders[i].Basket.Sellers()), withdrawn: milestonesOf(orders[i].Basket.Sellers()),
 		}
 	}
 	return w
+}
+
+func milestonesOf(sellers []string) map[string]milestone {
+	m := map[string]milestone{}
+	for _, name := range sellers {
+		m[name] = make(milestone)
+	}
+	return m
 }
 
 // run returns when all orders have ended.
@@ -73,14 +85,19 @@ func (w *watcher) run(ctx context.Context, log eventstore.AllReader) error {
 }
 
 func (w *watcher) see(id string, event any) {
-	if e, ok := event.(stock.Reserved); ok {
+	switch e := event.(type) {
+	case stock.Reserved:
+		id = e.Order
+	case seller.Offered:
+		id = e.Order
+	case seller.Withdrawn:
 		id = e.Order
 	}
 	m := w.orders[id]
 	if m == nil { // an order of an earlier run
 		return
 	}
-	switch event.(type) {
+	switch e := event.(type) {
 	case order.Submitted:
 		m.submitted.reach()
 	case stock.Reserved:
@@ -89,6 +106,10 @@ func (w *watcher) see(id string, event any) {
 		if m.unreserved == 0 {
 			m.reserved.reach()
 		}
+	case seller.Offered:
+		m.offered[e.Seller].reach()
+	case seller.Withdrawn:
+		m.withdrawn[e.Seller].reach()
 	case payment.Taken:
 		m.paid.reach()
 	case order.Sent:

@@ -52,7 +52,8 @@ func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, cfg s
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
 	s.shop = shop.Register(app, s.client)
 	payments := reportingClient{s.client, refusals} // only -chaos needs the wrapper
-	app.Sagas(saga.Define(checkout.Process(payments, cfg.reviewWithin)), checkout.TakeOut)
+	app.Sagas(saga.Define(checkout.Marketplace(payments, cfg.reviewWithin)), checkout.TakeOut)
+	app.Sagas(saga.Define(checkout.Process(payments, cfg.reviewWithin))) // version 4
 	app.Sagas(checkout.EarlierWithin(payments, cfg.reviewWithin)...)
 
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.

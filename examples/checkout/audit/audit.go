@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 )
@@ -25,18 +26,19 @@ type Books struct {
 	Shipments map[string]shipping.Parcel
 	// Sent is the quantity that has left the warehouse, by order ID.
 	Sent map[string]int64
-	// ReviewWithin is the saga's deadline for a review. Set it, so that [Books.Surprises] can tell a late verdict from a
-	// lost one.
+	// ReviewWithin is the saga's deadline for a review and for a seller. Set it, so that [Books.Surprises] can tell a
+	// late answer from a lost one.
 	ReviewWithin time.Duration
 
 	trails map[string]trail // by order ID
+	parts  map[string]part  // by seller.Ref.ID
 }
 
 // Read builds the state of every aggregate from the log. It fails if the store does, or if an event cannot be decoded.
 func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 	b := &Books{
 		Orders: map[string]order.Order{}, Items: map[string]stock.Item{}, Payments: map[string]payment.Payment{},
-		Shipments: map[string]shipping.Parcel{}, Sent: map[string]int64{}, trails: map[string]trail{},
+		Shipments: map[string]shipping.Parcel{}, Sent: map[string]int64{}, trails: map[string]trail{}, parts: map[string]part{},
 	}
 	for recorded, err := range log.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{Types: checkout.Events.Types()}) {
 		if err != nil {
@@ -59,6 +61,8 @@ func Read(ctx context.Context, log eventstore.AllReader) (*Books, error) {
 			b.Payments[id] = b.Payments[id].Evolve(e)
 		case shipping.Event:
 			b.Shipments[id] = b.Shipments[id].Evolve(e)
+		case seller.Event:
+			b.followSeller(recorded, e)
 		}
 	}
 	return b, nil
@@ -110,9 +114,14 @@ func (b *Books) Faults(bookings []provider.Booking) []string {
 		b.checkOrder(f, id, b.Orders[id], held[id])
 		b.checkCharged(f, id, charged[id])
 		b.checkCancellation(f, id)
+		b.checkSellers(f, id)
 	}
 	b.checkCharges(f, bookings)
+	for _, booking := range bookings {
+		b.checkSellersCharged(f, booking.Order, booking.Cents)
+	}
 	b.checkOrphans(f)
+	b.checkStrayParts(f)
 	return f.texts
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
-// Surprises describes each order whose outcome does not follow from its contents, its review and its customer's request.
-// It checks only the orders whose IDs begin with prefix.
+// Surprises describes each order whose outcome does not follow from its contents, its sellers, its review and its
+// customer's request. It checks only the orders whose IDs begin with prefix.
 func (b *Books) Surprises(prefix string) []string {
 	f := &faults{}
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
@@ -19,12 +19,13 @@ func (b *Books) Surprises(prefix string) []string {
 			continue
 		}
 		o, t := b.Orders[id], b.trails[id]
-		if want := b.expect(o, t); !slices.Contains(want, o.Reason) {
+		if want := b.expect(id); !slices.Contains(want, o.Reason) {
 			f.add("order %s is %s %q, want %s", id, o.Status, o.Reason, formatReasons(want))
 		}
 		if o.Contents().Partial && o.Status == order.StatusConfirmed {
-			f.checkEqual("order "+id+": lines in stock that were shipped", int64(len(b.due(id).Lines)), int64(len(inStock(o))))
+			f.checkEqual("order "+id+": lines in stock that were shipped", int64(len(b.due(id).From("").Lines)), int64(len(ownInStock(o))))
 		}
+		b.checkLeftOut(f, id)
 		if waited := t.endedAt.Sub(t.answeredAt); o.Reason == checkout.NotReviewed && waited < b.ReviewWithin {
 			f.add("order %s waited %s for its review, want %s", id, waited, b.ReviewWithin)
 		}
@@ -36,10 +37,11 @@ func (b *Books) Surprises(prefix string) []string {
 }
 
 // expect returns the reasons for which an order may be cancelled, and "" if it may be confirmed. There are several only
-// if a late verdict or the customer's request races with the saga.
-func (b *Books) expect(o order.Order, t trail) (reasons []string) {
+// if a late answer or the customer's request races with the saga.
+func (b *Books) expect(id string) (reasons []string) {
+	o, t := b.Orders[id], b.trails[id]
 	switch {
-	case basket.HasSoldOut(o.Contents()) && (!o.Contents().Partial || len(inStock(o)) == 0):
+	case basket.HasSoldOut(o.Contents()) && (!o.Contents().Partial || len(available(o.Contents())) == 0):
 		reasons = []string{checkout.OutOfStock}
 	case needsReview(o) && o.Verdict == "":
 		reasons = []string{checkout.NotReviewed}
@@ -51,13 +53,16 @@ func (b *Books) expect(o order.Order, t trail) (reasons []string) {
 	if t.lateVerdict(b.ReviewWithin) {
 		reasons = append(reasons, checkout.NotReviewed)
 	}
+	reasons = b.expectOfSellers(id, reasons)
 	if t.request != "" && t.sentAt.IsZero() {
 		reasons = append(reasons, checkout.Withdrawn)
 	}
 	return reasons
 }
 
-func inStock(o order.Order) []order.Line { return o.Contents().Without(basket.SoldOut).Lines }
+func ownInStock(o order.Order) []order.Line {
+	return o.Contents().From("").Without(basket.SoldOut).Lines
+}
 
 func formatReasons(reasons []string) string {
 	texts := make([]string, len(reasons))
@@ -91,6 +96,9 @@ func (b *Books) caseRules() []caseRule {
 	approved := func(when func(trail) bool) func(order.Order, trail) bool {
 		return func(o order.Order, t trail) bool { return o.Verdict == order.VerdictApproved && when(t) }
 	}
+	aSeller := func(f func(part) bool) func(order.Order, trail) bool {
+		return func(_ order.Order, t trail) bool { return b.anyPart(t.order, f) }
+	}
 	rules := []caseRule{
 		{"basket: 1 line", lines(1, 1)},
 		{"basket: 2 to 9 lines", lines(2, 9)},
@@ -99,6 +107,10 @@ func (b *Books) caseRules() []caseRule {
 		{"basket: a line is sold out", func(o order.Order, t trail) bool { return t.soldOut && !o.Contents().Partial }},
 		{"partial: a line is left out", func(_ order.Order, t trail) bool { return t.rejected > 0 && !t.soldOut }},
 		{"partial: every line is sold out", func(o order.Order, t trail) bool { return t.soldOut && o.Contents().Partial }},
+		{"seller: accepted", aSeller(part.agreed)},
+		{"seller: sold out", aSeller(func(p part) bool { return p.soldOut })},
+		{"seller: silent", aSeller(func(p part) bool { return p.Offered && !p.Accepted })},
+		{"seller: accepted late", aSeller(func(p part) bool { return p.late })},
 		{"review: approved early", approved(func(t trail) bool { return t.early })},
 		{"review: approved in time", approved(func(t trail) bool { return !t.early && !t.lateVerdict(b.ReviewWithin) })},
 		{"review: approved twice", approved(func(t trail) bool { return t.verdicts > 1 })},
@@ -106,14 +118,14 @@ func (b *Books) caseRules() []caseRule {
 		{"review: rejected", func(o order.Order, _ trail) bool { return o.Verdict == order.VerdictRejected }},
 		{"review: never", func(o order.Order, _ trail) bool { return needsReview(o) && o.Verdict == "" }},
 	}
-	for _, m := range []moment{beforeReservation, inReservation, inReview, inPayment, inGrace, inHandOver, afterHandOver, afterConfirmation, afterFailure} {
+	for _, m := range []moment{beforeReservation, inReservation, inAcceptance, inReview, inPayment, inGrace, inHandOver, afterHandOver, afterConfirmation, afterFailure} {
 		rules = append(rules, caseRule{"cancel: " + string(m), func(_ order.Order, t trail) bool { return t.request == m }})
 	}
 	return rules
 }
 
-// Cases counts the orders whose IDs begin with prefix by their size, their review, and the moment at which the customer
-// asked to cancel. An order can belong to several cases. Cases that did not occur are left out.
+// Cases counts the orders whose IDs begin with prefix by their size, their sellers, their review, and the moment at which
+// the customer asked to cancel. An order can belong to several cases. Cases that did not occur are left out.
 func (b *Books) Cases(prefix string) (cases []Case) {
 	for _, rule := range b.caseRules() {
 		c := Case{Name: rule.name}

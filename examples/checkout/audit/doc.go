@@ -5,5 +5,5 @@
 //	bookings, err := paymentProvider.Bookings(ctx)
 //	faults := books.Faults(bookings) // empty if everything matches
 //
-// A difference of one cent, item, parcel, invoice, mail or answer to a cancellation is a fault.
+// A difference of one cent, item, parcel, label, withdrawal, invoice, mail or answer to a cancellation is a fault.
 package audit

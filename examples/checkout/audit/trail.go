@@ -16,6 +16,7 @@ type moment string
 const (
 	beforeReservation moment = "before the reservation"
 	inReservation     moment = "during the reservation"
+	inAcceptance      moment = "while a seller is asked"
 	inReview          moment = "during the review"
 	inPayment         moment = "during the payment"
 	inGrace           moment = "in the grace period"
@@ -27,6 +28,7 @@ const (
 
 // trail holds what the aggregates do not keep: when the events of an order happened, and in which order.
 type trail struct {
+	order    string // the ID; set only for a basket
 	grace    time.Duration
 	answered int      // lines that were reserved or sold out
 	soldOut  bool     // so much is sold out that the order must be cancelled
@@ -53,7 +55,7 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 	t, o := b.trails[id], b.Orders[id]
 	switch e := event.(type) {
 	case order.Submitted:
-		t.grace = e.Grace
+		t.order, t.grace = id, e.Grace
 	case stock.Reserved:
 		t.answered++
 		t.answeredAt = at
@@ -63,6 +65,7 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 	case stock.Rejected:
 		t.answered++
 		t.rejected++
+		b.followRejection(recorded.Stream.ID, e)
 		t.soldOut = !o.Contents().Partial || t.rejected == len(o.Contents().Lines)
 	case order.Approved, order.Rejected:
 		t.verdicts++
@@ -77,14 +80,14 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 	case order.Cancelled, order.Confirmed:
 		t.endedAt = at
 	case order.CancellationRequested:
-		t.request = t.momentAt(at, o)
+		t.request = t.momentAt(at, o, b.anyPart(id, func(p part) bool { return p.Open && !p.Accepted }))
 	default:
 		return
 	}
 	b.trails[id] = t
 }
 
-func (t trail) momentAt(at time.Time, o order.Order) moment {
+func (t trail) momentAt(at time.Time, o order.Order, sellerAsked bool) moment {
 	switch {
 	case o.Status == order.StatusConfirmed:
 		return afterConfirmation
@@ -96,6 +99,8 @@ func (t trail) momentAt(at time.Time, o order.Order) moment {
 		return beforeReservation
 	case t.answered < len(o.Contents().Lines):
 		return inReservation
+	case sellerAsked:
+		return inAcceptance
 	case needsReview(o) && o.Verdict == "":
 		return inReview
 	case t.paidAt.IsZero():
@@ -114,12 +119,17 @@ func (t trail) lateVerdict(within time.Duration) bool {
 func needsReview(o order.Order) bool { return o.Basket != nil && o.Basket.NeedsReview() }
 
 // due returns the lines for which an order counts. For a confirmed partial order, they are those that the warehouse has
-// kept for it, whatever was charged and put into the parcel.
+// kept of the shop's own, and all lines of the sellers whose parts stand, whatever was charged and put into the parcel.
 func (b *Books) due(id string) order.Basket {
 	o := b.Orders[id]
 	due := o.Contents()
 	if due.Partial && o.Status == order.StatusConfirmed {
-		due.Lines = slices.DeleteFunc(slices.Clone(due.Lines), func(l order.Line) bool { return !slices.Contains(b.trails[id].kept, l.SKU) })
+		due.Lines = slices.DeleteFunc(slices.Clone(due.Lines), func(l order.Line) bool {
+			if l.Seller != "" {
+				return !b.part(id, l.Seller).stands()
+			}
+			return !slices.Contains(b.trails[id].kept, l.SKU)
+		})
 	}
 	return due
 }

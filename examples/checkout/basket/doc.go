@@ -1,7 +1,7 @@
 // Package basket provides the orders that the checkout example places. It generates them from a seed, or reads them
 // from a file.
 //
-//	orders := basket.GenerateOrders(2000, 1)
+//	orders := basket.GenerateWithSellers(2000, 1)
 //	orders, err := basket.ReadOrders("orders.csv") // or .json
 //
 // # File formats
@@ -14,6 +14,9 @@
 // form one basket. After its first row, account, card and country may be blank. If order and account are both blank,
 // the row continues the basket above it. A JSON object may instead hold its lines in an array named lines or items.
 // Lines with the same SKU are merged.
+//
+// The optional column seller names the seller of a line. A line with a blank seller is the shop's own, whatever the row
+// above has.
 //
 // Quantity and cents are whole numbers. 1,250 is rejected as ambiguous, and so is 20.00 in the column cents. An invalid
 // row yields a [*RowError] with the cause and a remedy.

@@ -72,7 +72,8 @@ func (f *orderFile) rowError(err error) error { return &RowError{File: f.name, R
 
 func (f *orderFile) readTable(r io.Reader) error {
 	rows, err := table.Open(r, table.Format{
-		Required: columns, Optional: orderColumns, Remedy: "a header must name the columns " + strings.Join(columns, ", "),
+		Required: columns, Optional: append([]string{sellerColumn}, orderColumns...),
+		Remedy: "a header must name the columns " + strings.Join(columns, ", "),
 	})
 	if err != nil {
 		return f.fileError(err)

@@ -50,11 +50,13 @@ const (
 // maxLines is the size of the largest generated basket.
 const maxLines = 20
 
-// shares lists the percentage of orders of each kind, and the change that makes an order one of them.
-var shares = []struct {
+// share is the percentage of orders of one kind, and the change that makes an order one of them.
+type share struct {
 	percent int
 	change  func(*Order)
-}{
+}
+
+var shares = []share{
 	{4, func(o *Order) { o.Basket.Card = provider.CardDeclined }},
 	{4, func(o *Order) { o.Basket.Lines[len(o.Basket.Lines)/2].SKU = SoldOut }},
 	{2, func(o *Order) { o.Basket.Card = provider.CardSilent }},
@@ -112,7 +114,9 @@ func cancelled(m Moment) func(*Order) { return func(o *Order) { o.Cancel = m } }
 // Of 100 orders, 12 fail by their contents, 12 get one of the kinds of [Review], and 19 are cancelled at a chosen
 // [Moment]. Another 12 accept a partial order. Each share is rounded to the nearest whole order.
 // A few more are cancelled at [AnyTime].
-func GenerateOrders(n int, seed uint64) []Order {
+func GenerateOrders(n int, seed uint64) []Order { return generate(n, seed, shares) }
+
+func generate(n int, seed uint64, shares []share) []Order {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	orders := make([]Order, n)
 	for i := range orders {
@@ -120,7 +124,7 @@ func GenerateOrders(n int, seed uint64) []Order {
 	}
 	indexes := rng.Perm(n)
 	for _, share := range shares {
-		count := (n*share.percent + 50) / 100
+		count := min((n*share.percent+50)/100, len(indexes))
 		for nth, i := range indexes[:count] {
 			share.change(&orders[i])
 			if nth > 0 { // a small run still has one undisturbed order of each kind

@@ -34,6 +34,10 @@ func (g *grouper) add(r row) error {
 	case r.Cents < 0 || strings.TrimSpace(r.Get("cents")) == "":
 		return r.Invalid("cents", "the price is missing or negative", "write the price of this line, or 0 if it is free")
 	}
+	seller, err := sellerOf(r)
+	if err != nil {
+		return err
+	}
 	into, err := g.groupOf(r)
 	if err != nil {
 		return err
@@ -51,7 +55,7 @@ func (g *grouper) add(r row) error {
 			return r.Invalid(field.column, reason, "write the same value in all rows of an order, or give this row another order")
 		}
 	}
-	b.Lines = append(b.Lines, order.Line{SKU: r.SKU, Quantity: r.Quantity, Cents: r.Cents})
+	b.Lines = append(b.Lines, order.Line{SKU: r.SKU, Quantity: r.Quantity, Cents: r.Cents, Seller: seller})
 	g.previous = into
 	return nil
 }

@@ -106,7 +106,7 @@ func parseOrder(object json.RawMessage) ([]jsonRecord, error) {
 	return lines, nil
 }
 
-var lineColumns = []string{"sku", "quantity", "cents"}
+var lineColumns = []string{"sku", "quantity", "cents", sellerColumn}
 
 // parseObject returns the fields of an object, and its list of lines if it has one. It reads member by member, because
 // decoding the object whole would hide duplicate names.
@@ -145,7 +145,8 @@ func parseObject(object json.RawMessage) (fields jsonRecord, lines []json.RawMes
 }
 
 func isColumn(folded string) bool {
-	return slices.Contains(columns, folded) || slices.ContainsFunc(orderColumns, func(c string) bool { return table.FoldName(c) == folded })
+	return slices.Contains(columns, folded) || folded == sellerColumn ||
+		slices.ContainsFunc(orderColumns, func(c string) bool { return table.FoldName(c) == folded })
 }
 
 func parseValue(decoder *json.Decoder, column string) (string, error) {

@@ -78,7 +78,7 @@ func Needs(orders []order.Place) map[string]int64 {
 	return needs
 }
 
-// Read is like [ReadOrders], but takes each row as an order of one line.
+// Read is like [ReadOrders], but takes each row as an order of one line, without a seller.
 func Read(path string) ([]order.Place, error) {
 	var orders []order.Place
 	f := &orderFile{name: filepath.Base(path), add: func(r row) error {

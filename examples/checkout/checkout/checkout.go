@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/saga"
@@ -17,7 +18,7 @@ import (
 const Name = "checkout"
 
 // Events is the catalog of all aggregates that take part in a checkout.
-var Events = eventstore.Join(order.Events, stock.Events, payment.Events, shipping.Events)
+var Events = eventstore.Join(order.Events, stock.Events, payment.Events, shipping.Events, seller.Events)
 
 // An order that the aggregate accepts must fit the step that reserves its lines. Otherwise this does not compile.
 const _ uint = saga.MaxItems - order.MaxLines
@@ -41,11 +42,12 @@ type (
 
 // region definition
 
-// Process returns the saga of an order. It charges cards through p, and waits for a review at most reviewWithin.
-func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
+// Marketplace returns the saga of an order. It charges cards through p. A seller and a reviewer each have the given time
+// for their answers.
+func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 	return saga.Process[Order]{
-		Name: Name, Version: 4, Events: Events,
-		Start:         saga.StartOnAny(saga.StartOn(begin), saga.StartOn(beginOneLine)),
+		Name: Name, Version: 5, Events: Events,
+		Start:         saga.StartOnAny(saga.StartOn(beginInParts), saga.StartOn(beginOneLine)),
 		CancelOn:      answers{saga.OnKey(withdrawn, Order.withdrawn)},
 		CancelRefused: saga.Send(Order.tooLate),
 		Steps: steps{{
@@ -55,14 +57,15 @@ func Process(p Provider, reviewWithin time.Duration) saga.Process[Order] {
 			Succeeded: answers{saga.On(Order.reserved)},
 			Refused:   answers{saga.On(Order.soldOut)},
 		}, {
-			Name: "reserve-some", If: Order.acceptsPart, Each: Order.skus, Optional: true, Deadline: 5 * time.Minute,
-			Do:            saga.SendEach(Order.reserve),
-			Undo:          saga.SendEach(Order.release),
-			Succeeded:     answers{saga.On(Order.reserved)},
-			Refused:       answers{saga.On(Order.unavailable)},
-			OnItemRefusal: Order.leaveOut,
+			Name: "seller", Each: Order.partKeys, Optional: true,
+			Do:            saga.Child(partsOf, fulfil(within)),
+			OnItemRefusal: Order.leaveOutPart,
 		}, {
-			Name: "review", If: Order.needsReview, Deadline: reviewWithin,
+			Name: "all-or-nothing", If: Order.isIncomplete,
+			Do:            saga.Call(refuseIncomplete, nil),
+			NothingToUndo: "only refuses",
+		}, {
+			Name: "review", If: Order.needsReview, Deadline: within,
 			Do:            saga.Wait[Order](),
 			Earlier:       saga.IgnoreEarlier,
 			Succeeded:     answers{saga.OnKey(approved, Order.approved)},
@@ -106,7 +109,8 @@ func takeOut(e saga.Event[shipping.Dispatched], send func(to string, command any
 	}
 }
 
-// Sagas returns the definitions to pass to App.Sagas, with 48 hours for a review. They include those of [Earlier].
+// Sagas returns the definitions to pass to App.Sagas, with 48 hours for a seller and for a review. They include
+// [Process] and those of [Earlier].
 func Sagas(p Provider) []saga.Definition {
-	return append(Earlier(p), saga.Define(Process(p, 48*time.Hour)), TakeOut)
+	return append(Earlier(p), saga.Define(Process(p, 48*time.Hour)), saga.Define(Marketplace(p, 48*time.Hour)), TakeOut)
 }

@@ -1,5 +1,7 @@
-// Package checkout defines the saga of an order. The saga reserves each line of the basket, waits for the review of a
-// large order, takes the payment, pauses for a grace period, hands the parcel to the carrier and notifies the customer.
+// Package checkout defines the saga of an order. The saga reserves each line of the basket, waits for each seller's
+// acceptance and for the review of a large order, takes the payment, pauses for a grace period, hands the parcel to the
+// carrier and notifies the customer.
+//
 // If a step before the notification fails, or the customer cancels, it compensates the earlier steps.
 //
 // The package also defines [TakeOut], a stateless reactor. Both can be tested without a database or a provider. An App
@@ -13,6 +15,8 @@
 //     money. If the saga can reach neither outcome, it is reported as stuck at the failing step.
 //   - A card is charged only when every line is reserved, and a large order is approved. A customer who accepts a
 //     partial order gets the lines that are in stock, and pays only for those.
+//   - A seller that has a sold-out line or does not accept in time is left out of a partial order, and cancels any other.
+//     Such a seller is not charged, holds no stock or label, and is told if it was asked or accepts late.
 //   - A payment outlasts an outage of the provider until the step's deadline. A charge whose outcome is unknown is
 //     refunded.
 //   - The hand-over is the pivot: after it, steps are retried and never compensated.

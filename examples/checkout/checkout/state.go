@@ -16,6 +16,7 @@ import (
 // The reasons for which an order is cancelled.
 const (
 	OutOfStock  = "out of stock"
+	NotAccepted = "not accepted by a seller"
 	Rejected    = "rejected in review"
 	NotReviewed = "not reviewed in time"
 	Declined    = "card declined"
@@ -35,6 +36,9 @@ type Order struct {
 	SoldOut []string // SKUs
 	PaidAt  time.Time
 	Why     string // the first reason to cancel
+
+	Parts   map[string]Part // by seller, or order.Shop
+	LeftOut []string        // keys of Parts
 }
 
 func begin(e saga.Event[order.Submitted]) Order {
@@ -55,7 +59,19 @@ func (o Order) toShip() order.Basket {
 	if o.wantsAll() {
 		return o.Basket
 	}
-	return o.Basket.Without(o.SoldOut...)
+	b := o.Basket.Without(o.soldOutSKUs()...)
+	b.Lines = slices.DeleteFunc(b.Lines, o.isLeftOut)
+	return b
+}
+
+// soldOutSKUs returns the sold-out lines of the order and of its parts, sorted.
+func (o Order) soldOutSKUs() []string {
+	skus := slices.Clone(o.SoldOut)
+	for _, part := range o.Parts {
+		skus = append(skus, part.SoldOut...)
+	}
+	slices.Sort(skus)
+	return skus
 }
 
 func (o Order) wantsAll() bool    { return !o.Basket.Partial }
@@ -108,7 +124,7 @@ type Explainer interface {
 // Explain implements [Explainer].
 func (o Order) Explain() string {
 	if o.Why == OutOfStock {
-		return "we have run out of " + strings.Join(slices.Sorted(slices.Values(o.SoldOut)), ", ")
+		return "we have run out of " + strings.Join(o.soldOutSKUs(), ", ")
 	}
 	return o.reason()
 }
@@ -120,17 +136,6 @@ func (o Order) reserved(saga.Event[stock.Reserved]) Order { return o }
 func (o Order) soldOut(e saga.Event[stock.Rejected]) Order {
 	o.SoldOut = append(o.SoldOut, e.Stream.ID)
 	return o.because(OutOfStock)
-}
-
-func (o Order) unavailable(e saga.Event[stock.Rejected]) Order { return o.leaveOut(e.Stream.ID, "") }
-
-// leaveOut drops a line of a partial order. The saga compensates if none is left.
-func (o Order) leaveOut(sku, _ string) Order {
-	o.SoldOut = append(o.SoldOut, sku)
-	if len(o.toShip().Lines) == 0 {
-		return o.because(OutOfStock)
-	}
-	return o
 }
 
 func (o Order) approved(saga.Event[order.Approved]) Order { return o }

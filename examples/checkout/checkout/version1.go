@@ -12,7 +12,7 @@ import (
 // Definition is version 1 of the saga of an order. It takes the payment with commands, whose handlers are in package
 // shop.
 //
-// Deprecated: Use [Process].
+// Deprecated: Use [Marketplace].
 var Definition = saga.Define(version1())
 
 // All returns version 1 of the saga, [CancelUnpaid] and [TakeOut].

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Earlier returns the definitions that finish the orders of earlier versions of the saga, with 48 hours for a review.
+// Earlier returns the definitions that finish the orders of versions 1 to 3 of the saga, with 48 hours for a review.
 func Earlier(p Provider) []saga.Definition { return EarlierWithin(p, 48*time.Hour) }
 
 // EarlierWithin is like [Earlier], but waits for a review at most reviewWithin.
@@ -23,7 +23,7 @@ func EarlierWithin(p Provider, reviewWithin time.Duration) []saga.Definition {
 	return []saga.Definition{version3(p, reviewWithin), New(p), Definition, CancelUnpaid}
 }
 
-// New returns version 2 of the saga, which takes only the orders of [order.Place]. New code uses [Process].
+// New returns version 2 of the saga, which takes only the orders of [order.Place]. New code uses [Marketplace].
 func New(p Provider) saga.Definition { return saga.Define(version2(payments{p})) }
 
 type answersV2 = []saga.Answer[State]

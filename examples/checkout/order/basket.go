@@ -23,7 +23,8 @@ const (
 type Line struct {
 	SKU      string
 	Quantity int64
-	Cents    int64 // the price of the whole line
+	Cents    int64  // the price of the whole line
+	Seller   string // empty for the shop's own lines
 }
 
 // Basket is what a customer orders.
@@ -32,7 +33,7 @@ type Basket struct {
 	Lines   []Line
 	Card    string
 	Country string // the destination
-	Partial bool   // the customer accepts the order without the lines that are sold out
+	Partial bool   // the customer accepts the order without the lines that are sold out, or whose seller is left out
 }
 
 // Total returns the number of items and their price.
@@ -109,7 +110,7 @@ func (b Basket) validate() error {
 		return fmt.Errorf("%w: account %q, %d lines, price %d: the account must not be empty, and the price must be at least 1",
 			ErrInvalid, b.Account, len(b.Lines), cents)
 	}
-	return nil
+	return b.validateSellers()
 }
 
 func (b Basket) equal(other Basket) bool {

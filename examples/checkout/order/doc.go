@@ -9,7 +9,7 @@
 //
 //   - A sent order cannot be cancelled, and a cancelled order cannot be sent. Only a sent order can be confirmed.
 //   - An order cannot be sent after the customer has asked to cancel it.
-//   - A basket has 1 to [MaxLines] lines, each with another SKU.
+//   - A basket has 1 to [MaxLines] lines, each with another SKU, and at most [MaxSellers] sellers.
 //   - An order has at most one invoice, one confirmation mail and one cancellation request.
 //   - An order is never both approved and rejected.
 //

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/snapshot"
@@ -34,6 +35,7 @@ type Shop struct {
 	Items     *aggregate.Repository[stock.Item, stock.Event]
 	Payments  *aggregate.Repository[payment.Payment, payment.Event]
 	Shipments *aggregate.Repository[shipping.Parcel, shipping.Event]
+	Parts     *aggregate.Repository[seller.Part, seller.Event]
 }
 
 // Register adds the shop's aggregates and commands to app.
@@ -44,6 +46,7 @@ func Register(app *daybook.App, client *provider.Client) *Shop {
 		Items:     daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(snapshotInterval))),
 		Payments:  daybook.Aggregate(app, payment.Type),
 		Shipments: daybook.Aggregate(app, shipping.Type),
+		Parts:     daybook.Aggregate(app, seller.Type),
 	}
 	s.registerCommands(app.Bus())
 	return s
@@ -57,6 +60,7 @@ func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
 		Items:     aggregate.NewRepository(store, stock.Type, aggregate.WithSnapshots(snapshots, snapshot.Every(snapshotInterval))),
 		Payments:  aggregate.NewRepository(store, payment.Type),
 		Shipments: aggregate.NewRepository(store, shipping.Type),
+		Parts:     aggregate.NewRepository(store, seller.Type),
 	}
 }
 
@@ -82,6 +86,11 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, stock.ReserveType, s.Items, func(c stock.Reserve) string { return c.SKU }, stock.Reserve.Decide)
 	bus.HandleAggregate(b, stock.ReleaseType, s.Items, func(c stock.Release) string { return c.SKU }, stock.Release.Decide)
 	bus.HandleAggregate(b, stock.TakeOutType, s.Items, func(c stock.TakeOut) string { return c.SKU }, stock.TakeOut.Decide)
+
+	bus.HandleAggregate(b, seller.OfferType, s.Parts, func(c seller.Offer) string { return seller.Ref(c).ID() }, seller.Offer.Decide)
+	bus.HandleAggregate(b, seller.WithdrawType, s.Parts, func(c seller.Withdraw) string { return seller.Ref(c).ID() }, seller.Withdraw.Decide)
+	bus.HandleAggregate(b, seller.BuyLabelType, s.Parts, func(c seller.BuyLabel) string { return seller.Ref(c).ID() }, seller.BuyLabel.Decide)
+	bus.HandleAggregate(b, seller.VoidLabelType, s.Parts, func(c seller.VoidLabel) string { return seller.Ref(c).ID() }, seller.VoidLabel.Decide)
 
 	bus.Handle(b, shipping.DispatchType, s.dispatch) // also changes the order
 	s.registerEarlierVersions(b)

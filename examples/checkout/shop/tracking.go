@@ -1,6 +1,7 @@
 package shop
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -26,12 +27,20 @@ func WhereIs(ctx context.Context, app *daybook.App, id string, atLeast ...events
 	case p.Status == saga.Completed:
 		return "on its way", nil
 	}
-	for _, step := range p.Steps {
+	return cmp.Or(describeWait(p.Steps), "being prepared"), nil
+}
+
+// describeWait describes the first step that waits, also inside a seller's child. It returns "" if none does.
+func describeWait(steps []saga.StepProgress) string {
+	for _, step := range steps {
+		if text := describeWait(step.Items); text != "" {
+			return text
+		}
 		if step.Status == saga.Waiting {
-			return fmt.Sprintf("in %s, at most until %s", step.Name, step.Until.Format(time.RFC822)), nil
+			return fmt.Sprintf("in %s, at most until %s", step.Name, step.Until.Format(time.RFC822))
 		}
 	}
-	return "being prepared", nil
+	return ""
 }
 
 // endregion
