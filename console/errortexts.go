@@ -141,7 +141,7 @@ func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
 		}
 	}
 	for i, s := range v.Other {
-		if s.Text != "" { // the prefix distinguishes a failure from a refusal
+		if s.Text != "" && !isChild(s) { // the prefix distinguishes a failure from a refusal; a child has only a step and a code
 			v.Other[i].Text = overview.EntryKind(admin.Entry{Kind: "refused", Text: s.Text}) + ": " + hiddenError
 		}
 	}

@@ -21,6 +21,9 @@ type sagaView struct {
 	History  []activity
 	Stored   browse.SagaData
 	AllItems bool // list every item of a step, with its commands, timers and history entries
+
+	steps  map[string]*admin.StepInfo // they point into the lists, whose errors may be hidden later
+	inside map[string][]admin.Problem // in a process with children, by each name that stands for several steps
 }
 
 func explainSaga(ctx context.Context, r *request, run int) (sagaView, error) {
@@ -32,7 +35,7 @@ func explainSaga(ctx context.Context, r *request, run int) (sagaView, error) {
 		}
 		err = notFound("Saga %q has no instance %q. %s", missing.Saga, missing.Key, hint)
 	}
-	return sagaView{Explanation: e}, err
+	return newSagaView(e), err
 }
 
 func sagaPage(ctx context.Context, r *request) (page, error) {
@@ -137,6 +140,7 @@ type drawnStep struct {
 	Do, Undo stepBox
 	Parallel bool      // it started together with the previous step
 	Items    string    // the number of its items in each state
+	Children bool      // its items are children
 	Until    time.Time // the deadline of a wait, or the end of a pause
 }
 
@@ -167,12 +171,13 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 		s.State = cmp.Or(stateOfItems(items), s.State)
 		d := drawnStep{
 			Name: stepLabel(name), Do: stepBox{State: s.State, Tried: s.Tried}, Undo: stepBox{Tried: s.UndoTried},
-			Items: countItems(items), Until: s.Until,
+			Items: countItems(items), Children: slices.ContainsFunc(items, isChild), Until: s.Until,
 		}
 		if len(items) > 0 {
 			d.Do.Tried, d.Undo.Tried = overview.FailuresOfItems(items)
 		}
 		d.Parallel = previous.Intent > 0 && !s.BeganAt.IsZero() && s.BeganAt.Equal(previous.BeganAt) && !s.BeganAt.Equal(previous.EndedAt)
+		d.Parallel = d.Parallel || s.Parent != "" && s.Parent == previous.Parent
 		previous = s
 		for _, c := range v.Commands {
 			if of := v.declaredStep(c.Step); of == name && c.Direction == string(flow.Undo) {
@@ -200,7 +205,8 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 		if s.LeftOut != "" {
 			d.Do.State = leftOut
 		}
-		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return v.declaredStep(p.Step) == name && p.Reason != admin.ReasonRetrying }) {
+		blocks := func(p admin.Problem) bool { return v.declaredStep(p.Step) == name && p.Reason != admin.ReasonRetrying }
+		if slices.ContainsFunc(v.Problems, blocks) || v.isStuck(name) {
 			current.State = "stuck"
 		}
 		steps = append(steps, d)
@@ -222,9 +228,9 @@ func (v sagaView) allows(verb, step string) bool {
 	case slices.ContainsFunc(v.Actions, func(a admin.ActionInfo) bool { return a.State == "open" }), !v.EndedAt.IsZero():
 		return false
 	case verb == "retry":
-		return slices.Contains(v.Retryable, step) || v.Reason != admin.ReasonPaused && v.advises(verb, step)
+		return slices.Contains(v.Retryable, step) || v.Reason != admin.ReasonPaused && (v.advises(verb, step) || v.advisesInside(verb, step))
 	case verb == "answer", verb == "mark":
-		return v.Reason != admin.ReasonPaused && (v.advises(verb, step) || verb == "answer" && v.awaitsResult(step))
+		return v.Reason != admin.ReasonPaused && (v.advises(verb, step) || v.advisesInside(verb, step) || verb == "answer" && v.awaitsResult(step))
 	case verb == "cancel":
 		return v.Cancelable
 	}
@@ -255,6 +261,9 @@ func (v sagaView) buttons() (remedies, others []button) {
 		}
 	}
 	for _, step := range slices.Concat(v.Order, v.troubledItems()) {
+		if v.hasChildren(step) && !v.advises("answer", step) { // the tree has its actions
+			continue
+		}
 		to := &others
 		if v.advises("answer", step) {
 			to = &remedies
@@ -295,6 +304,8 @@ func sagaAction(verb string) actionFunc {
 		}
 		if items := v.stuckItems(step); len(items) > 0 {
 			a.Facts = append(a.Facts, fact{"Items", fmt.Sprint(len(items))})
+		} else if inside := v.inside[step]; len(inside) > 0 {
+			a.Facts = append(a.Facts, fact{"Steps with a problem", fmt.Sprint(len(inside))})
 		}
 		var apply func(admin.Operator, context.Context, admin.Selection) (admin.Plan, error)
 		switch verb {
@@ -309,6 +320,10 @@ func sagaAction(verb string) actionFunc {
 			}
 		case "answer":
 			s := v.step(step)
+			if inside := v.inside[step]; len(inside) == 1 && s.Kind != string(flow.KindEach) {
+				s = v.step(inside[0].Step) // the form asks for what that step needs
+			}
+			s.Name = step
 			// A refused answer changes nothing, so its form can be corrected and submitted again.
 			applied := slices.DeleteFunc(slices.Clone(v.Actions), func(a admin.ActionInfo) bool { return a.State == "refused" })
 			a.State, a.Facts = fmt.Sprint(v.Run, len(applied), step, s.LacksResult), append(a.Facts, fact{"Step", stepLabel(step)})

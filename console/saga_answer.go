@@ -28,12 +28,23 @@ func (v sagaView) awaitsResult(step string) bool {
 }
 
 func (v sagaView) step(name string) admin.StepInfo {
-	for _, s := range slices.Concat(v.Done, v.Now, v.Compensated, v.Other) {
-		if s.Name == name {
-			return s
-		}
+	if v.steps == nil {
+		v.steps = indexSteps(v.Explanation)
+	}
+	if s := v.steps[name]; s != nil {
+		return *s
 	}
 	return admin.StepInfo{}
+}
+
+func indexSteps(e admin.Explanation) map[string]*admin.StepInfo {
+	steps := map[string]*admin.StepInfo{}
+	for _, list := range [][]admin.StepInfo{e.Done, e.Now, e.Compensated, e.Other} {
+		for n := range list {
+			steps[list[n].Name] = &list[n]
+		}
+	}
+	return steps
 }
 
 // describeAnswer completes a with the form for the result of a step.
@@ -50,7 +61,7 @@ func (v sagaView) describeAnswer(r *request, a action, step admin.StepInfo) acti
 		a.Button = "End now"
 		a.Title = "End step " + step.Name + " before its time?"
 		a.Text = "The saga continues with its next step at once. This cannot be reversed."
-	case step.Kind == string(flow.KindEach):
+	case step.Kind == string(flow.KindEach), len(v.inside[step.Name]) > 1: // an event answers only one step
 		a.Inputs = []input{outcome}
 	case step.LacksResult:
 		payload.Label, payload.Hint = "Result", "If it succeeded, the value that the step's function returns, as JSON."+unencrypted

@@ -42,10 +42,11 @@ func (v sagaView) stuckItems(step string) (names []string) {
 	return names
 }
 
-// troubledItems returns the items that have a problem of their own.
+// troubledItems returns the items that have a problem of their own, and such steps of children.
 func (v sagaView) troubledItems() (names []string) {
 	for _, p := range v.Problems {
-		if v.declaredStep(p.Step) != p.Step {
+		inChild := !slices.Contains(v.Order, p.Step) && (v.step(p.Step).Parent != "" || len(v.inside[p.Step]) > 0)
+		if v.declaredStep(p.Step) != p.Step || inChild {
 			names = append(names, p.Step)
 		}
 	}
@@ -55,7 +56,10 @@ func (v sagaView) troubledItems() (names []string) {
 // targetLabel names the step or the items that a button acts on.
 func (v sagaView) targetLabel(step string) string {
 	if items := v.stuckItems(step); len(items) > 1 {
-		return fmt.Sprintf("%d items of %s", len(items), step)
+		if first := v.step(items[0]); first.Parent != "" && first.Item == "" {
+			return fmt.Sprintf("%s in %d children", step, len(items))
+		}
+		return fmt.Sprintf("%d items of %s", len(items), safetext.Shorten(step, 60))
 	}
 	return safetext.Shorten(stepLabel(step), 60)
 }
@@ -130,11 +134,11 @@ type itemRow struct {
 	Actions          []button
 }
 
-// ItemTables returns a table for each step that has items.
+// ItemTables returns a table for each step that has items. Children are in the [sagaView.Tree] instead.
 func (v sagaView) ItemTables() (tables []itemTable) {
 	for _, step := range v.Order {
 		items := v.itemsOf(step)
-		if len(items) == 0 {
+		if len(items) == 0 || isChild(items[0]) {
 			continue
 		}
 		list := shortenItems(v, items, func(s admin.StepInfo) (string, string) { return s.Name, s.State })
