@@ -173,6 +173,12 @@ func (s *settings) previewSagas(ctx context.Context, p admin.Preview, verb strin
 	return expect, false, err
 }
 
+const sagaChildHelp = `
+
+With children, --step label:acme names a step of one child, and --step label
+that step in all children. --step seller:acme names all steps of one child, and
+--step seller those of all children.`
+
 func sagaRetryCommand(s *settings) *cobra.Command {
 	return withHelp(s.sagaActionCommand("retry SAGA [KEY…] --reason WHY", "Retry a step now",
 		"step name (default: the stuck or pending step)", false, nil,
@@ -180,7 +186,7 @@ func sagaRetryCommand(s *settings) *cobra.Command {
 		`Retry a step without waiting for its backoff. A pending command is resent with
 the same ID. A failed or stuck step starts a new attempt. Abandoned timers and
 failed buffered inputs are retried too. For a step with items, --step STEP:ITEM
-retries one item, and --step STEP all that have not finished.`+sagaActionHelp,
+retries one item, and --step STEP all that have not finished.`+sagaChildHelp+sagaActionHelp,
 		`saga retry checkout 812 --step take-payment --reason "the bank is back"`,
 		`saga retry checkout --all-stuck --rate 5 --reason "fixed in 1.4.2" --wait`)
 }
@@ -205,7 +211,7 @@ it when you know the result but the reply never arrived. --event and --payload
 also apply an event to the instance's state. For a step that calls a function
 and uses its result, pass --event result with that result as --payload. For a
 step with items, --step STEP:ITEM names one item, and --step STEP all stuck
-ones.`+sagaActionHelp,
+ones.`+sagaChildHelp+sagaActionHelp,
 		`saga answer checkout 812 --step pay --reason "confirmed by the bank"`,
 		`saga answer checkout 812 --step pay --event paid --payload '{"id":7}' --reason T-42`)
 }
@@ -227,7 +233,7 @@ func sagaMarkCommand(s *settings) *cobra.Command {
 		admin.Operator.MarkUndone),
 		`Record that you have undone a step manually. Compensation continues with the
 next step. For a step with items, --step STEP:ITEM names one item, and
---step STEP all stuck ones.`+sagaActionHelp,
+--step STEP all stuck ones.`+sagaChildHelp+sagaActionHelp,
 		`saga mark checkout 812 --step take-payment --reason "refunded at the counter"`)
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -88,38 +89,55 @@ func (s *settings) printExplanation(out io.Writer, e admin.Explanation, _ time.T
 }
 
 // describeSteps names the listed steps, which are some of all. A step with items is represented by them: it counts those
-// that are done or undone, and names the first few in each other state.
+// that are done or undone, and names the first few in each other state. So does a step of several children. An active
+// child is represented by its steps, unless it has given up.
 func describeSteps(listed, all []admin.StepInfo) string {
 	var names []string
-	named := map[[2]string]int{} // by step and state
+	named, totals := map[stepClass]int{}, map[stepClass]int{}
+	listed = slices.DeleteFunc(slices.Clone(listed), func(s admin.StepInfo) bool {
+		isActiveChild := s.Kind == "child" && (s.State == "waiting" || s.State == "undoing") && s.Text == ""
+		return isActiveChild || slices.ContainsFunc(all, func(item admin.StepInfo) bool { return item.Of == s.Name })
+	})
 	for _, s := range listed {
-		if slices.ContainsFunc(all, func(item admin.StepInfo) bool { return item.Of == s.Name }) {
-			continue
-		}
-		if s.Item == "" {
+		totals[classOf(s)]++
+	}
+	for _, s := range listed {
+		class := classOf(s)
+		named[class]++
+		switch n, total := named[class], totals[class]; {
+		case class.noun == "":
 			names = append(names, describeStep(s))
-			continue
-		}
-		total := 0
-		for _, other := range listed {
-			if other.Of == s.Of && other.State == s.State {
-				total++
-			}
-		}
-		group := [2]string{s.Of, s.State}
-		named[group]++
-		switch n := named[group]; {
 		case s.State == "done" || s.State == "undone" && s.LeftOut == "":
 			if n == 1 {
-				names = append(names, fmt.Sprintf("%s (%s)", s.Of, pluralize(total, "item")))
+				names = append(names, fmt.Sprintf("%s (%s)", class.step, class.count(total, "")))
 			}
 		case n <= overview.ShownItems:
 			names = append(names, describeStep(s))
 		case n == total:
-			names = append(names, fmt.Sprintf("%s of %s (%s)", pluralize(total-overview.ShownItems, "more item"), s.Of, s.State))
+			names = append(names, fmt.Sprintf("%s of %s (%s)", class.count(total-overview.ShownItems, "more "), class.step, s.State))
 		}
 	}
 	return orDash(strings.Join(names, ", "))
+}
+
+// stepClass identifies the items or children of a declared step that are in one state. noun is empty for a single step.
+type stepClass struct{ step, state, noun string }
+
+func classOf(s admin.StepInfo) stepClass {
+	switch step, key := flow.SplitItem(s.Name); {
+	case s.Item != "" && s.Kind != "child":
+		return stepClass{step, s.State, "item"}
+	case key != "" && s.Parent != "":
+		return stepClass{step, s.State, "child"}
+	}
+	return stepClass{step: s.Name}
+}
+
+func (c stepClass) count(n int, adjective string) string {
+	if c.noun == "child" && n != 1 {
+		return fmt.Sprintf("%d %schildren", n, adjective)
+	}
+	return pluralize(n, adjective+c.noun)
 }
 
 // describeAttempts returns a line for each step that had failed attempts, and for the first few such items.

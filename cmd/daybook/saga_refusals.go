@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -54,10 +55,11 @@ func whyRefused(e admin.Explanation, paused bool, action, step string) string {
 	case action == "cancel" && e.State == "running" && !e.Cancelable:
 		return "it has reached its pivot, or its definition cannot cancel it now"
 	case step == "" || e.Kind == "after":
-	case n < 0 && slices.Contains(e.Order, step):
+	case slices.ContainsFunc(steps, func(s admin.StepInfo) bool { return coversInChild(step, s) }): // those steps decide
+	case n < 0 && slices.Contains(stepsAndItems(e, steps), step):
 		return fmt.Sprintf("step %q is not in progress", step)
 	case n < 0:
-		return fmt.Sprintf("it has no step %.200q; %s", step, browse.Nearest("steps", step, stepsAndItems(e.Order, steps)))
+		return fmt.Sprintf("it has no step %.200q; %s", step, browse.Nearest("steps", step, stepsAndItems(e, steps)))
 	case steps[n].Kind == "each": // its items decide
 	case action == "mark" && !slices.Contains([]string{"undoing", "undo later", "undo failed"}, steps[n].State):
 		return fmt.Sprintf("step %q is not being compensated", step)
@@ -67,12 +69,22 @@ func whyRefused(e admin.Explanation, paused bool, action, step string) string {
 	return ""
 }
 
+// coversInChild reports whether a name stands for a step of a process with children, other than by being its own name.
+func coversInChild(name string, s admin.StepInfo) bool {
+	declared, key := flow.SplitItem(s.Name)
+	return s.Parent == name || s.Parent != "" && key != "" && declared == name
+}
+
 // stepsAndItems returns the names that --step accepts.
-func stepsAndItems(order []string, steps []admin.StepInfo) []string {
-	names := slices.Clone(order)
+func stepsAndItems(e admin.Explanation, steps []admin.StepInfo) []string {
+	names := slices.Concat(e.Order, e.ToCome)
 	for _, s := range steps {
 		if s.Item != "" {
 			names = append(names, s.Name)
+		}
+		for _, name := range s.Order {
+			declared, _ := flow.SplitItem(name)
+			names = append(names, name, declared)
 		}
 	}
 	return names
