@@ -1,6 +1,7 @@
 package operations
 
 import (
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook"
@@ -41,7 +42,8 @@ var (
 	})
 )
 
-// droppedEvents has the count of a dropped start event, and an answer that waits for its start event.
+// droppedEvents has the counts of a dropped start event and of an answer for an unknown child, and an answer that waits for
+// its start event.
 var droppedEvents = feature{
 	name: "dropped events",
 	register: func(s *shop) {
@@ -55,9 +57,16 @@ var droppedEvents = feature{
 		t.mustSend("twice", Announce{})
 		t.mustSend("twice", Collect{"twice", "ann", t.email("ann")})
 		t.mustSend("counter", Collect{"early", "ann", t.email("ann")})
+		t.mustSend(splitBasket, Accept{"stranger", "ann", t.email("ann")})
 		t.catchUp()
+		const straysSQL = "SELECT coalesce(sum(count), 0) = $1 FROM daybook.saga_drops WHERE saga = 'market' AND cause = 'item'"
+		livetest.Until(t, t.shop().pool, "each tenant's stray answer is counted", straysSQL, 1+slices.Index(t.tenants, t))
 		// Other features advance the clock by days, in which the answer would expire.
 		livetest.Exec(t, t.shop().pool, "UPDATE daybook.saga_inputs SET arrived_at = $1 WHERE saga = 'pickup'", midnight.AddDate(1, 0, 0))
+	},
+	read: func(t *tenant) {
+		const sql = "SELECT text FROM daybook.saga_history WHERE saga = 'market' AND key = $1 AND kind = 'ignored'"
+		t.noteQuery("stray answer", sql, t.sagaKey(splitBasket))
 	},
 	finish: func(t *tenant) {
 		_, err := t.send("early", Announce{})

@@ -19,7 +19,8 @@ var (
 // features are filled, finished and continued in this order.
 var features = []feature{
 	streams, erasures, cleanup, people, idempotency, tags, views, search, pastStates, snapshots, windows, schedules, messaging,
-	deadLetters, heldTimers, failedCommands, sagas, refusedSteps, retriedWrites, droppedEvents, queuedCommands, audits, shelvedSnapshots, historyFiles,
+	deadLetters, heldTimers, failedCommands, sagas, splitOrders, refusedSteps, retriedWrites, droppedEvents, queuedCommands, audits,
+	shelvedSnapshots, historyFiles,
 }
 
 var operations = []operation{rebuild, newVersion, forget, deleteStream, deleteTenant, exportAndImport, dumpAndRestore, adopt, move, edit}
