@@ -60,5 +60,5 @@ func TestWaitEndsAtTheExpiryOfItsHold(t *testing.T) {
 	})
 	sagatest.For(t, sale).Given(SeatHeld{ExpiresAt: farFuture}).After(365 * day).WhenKeyed(SeatSold{}).ThenCompleted()
 	sagatest.For(t, sale).Given(SeatHeld{ExpiresAt: farFuture}).WhenDeadline("sale").ThenCompensated()
-	sagatest.For(t, sale).Given(SeatHeld{ExpiresAt: time.Unix(0, 0)}).After(time.Second).ThenCompensated()
+	sagatest.For(t, sale).Given(SeatHeld{ExpiresAt: time.Unix(0, 0)}).ThenCompensated()
 }
