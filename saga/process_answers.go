@@ -111,7 +111,12 @@ func (t *transition) mayStart(step *stepPlan) bool {
 	case step.child != nil:
 		return t.hasPart(step)
 	}
-	return slices.Contains(t.previewItems(t.seq.withEach(step.group)), step.item)
+	return t.isListed(step)
+}
+
+// isListed reports whether the Each of an item's step would return the item now.
+func (t *transition) isListed(item *stepPlan) bool {
+	return slices.Contains(t.previewItems(t.seq.withEach(item.group)), item.item)
 }
 
 // previewItems returns the items of a step before its time. A function that needs the results of earlier steps may panic
@@ -128,7 +133,7 @@ func (t *transition) previewItems(step *stepPlan) (items []string) {
 // is stored unencrypted, and anyone who can cause such events can make up any number of them.
 func (t *transition) mayStoreEarly(step *stepPlan) bool {
 	base, item := flow.SplitItem(step.name)
-	if _, replaces := t.i.Extra[earlyExtra+step.name]; replaces || item == "" || t.knowsPart() {
+	if _, replaces := t.i.Extra[earlyExtra+step.name]; replaces || item == "" || t.knowsItem(step) {
 		return true
 	}
 	held, prefix := 0, earlyExtra+flow.ItemStep(base, "")
@@ -140,10 +145,10 @@ func (t *transition) mayStoreEarly(step *stepPlan) bool {
 	return held < maxEarlyItems && !t.isPersonal(item)
 }
 
-// knowsPart reports whether this sequence is inside a [Child] whose map has its entry.
-func (t *transition) knowsPart() bool {
+// knowsItem reports whether the state already lists the item of a step, or has the part of the child around it.
+func (t *transition) knowsItem(step *stepPlan) bool {
 	if t.seq.part == nil {
-		return false
+		return t.isListed(step)
 	}
 	_, ok := t.seq.part.get(t.i.Data, flow.UnescapeKey(t.seq.key))
 	return ok

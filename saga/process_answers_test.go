@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,22 @@ func TestAnEarlyAnswerReachesItsChild(t *testing.T) {
 		WhenReply("reserve", saga.ReplyDone).ThenSends(sagatest.Call("label:b"))
 }
 
+func TestAFoldMayChangeTheListWhileItsItemsStart(t *testing.T) {
+	t.Parallel()
+	removeInPlace := func(o marketOrder, e saga.Event[marketDeclined]) marketOrder {
+		o.Sellers = slices.DeleteFunc(o.Sellers, func(s string) bool { return s == e.Payload.Seller })
+		return o
+	}
+	def := marketWith(func(p *marketProcess) {
+		askSellers(p)
+		p.Steps[0].Optional, p.Steps[0].OnItemRefusal = true, marketOrder.leaveOut
+		p.Steps[0].Refused = []saga.Answer[marketOrder]{saga.OnKey(declinedBy, removeInPlace)}
+		afterCheck(p)
+	})
+	placeMarketOrder(t, def, "a", "b", "c").ThenSends(marketReserve{"check"}).When(marketDeclined{"a"}).WhenReply("check", saga.ReplyDone).
+		When(marketAccepted{"c"}).ThenNothing().When(marketAccepted{"b"}).ThenSends(marketCharge{[]string{"b", "c"}})
+}
+
 func TestASuccessIsUndoneAlthoughItsItemNeverStarted(t *testing.T) {
 	t.Parallel()
 	bothKinds(t, func(t *testing.T, def saga.Definition) {
@@ -82,13 +99,16 @@ func TestStrayAnswersAreCountedAndBounded(t *testing.T) {
 		for n := range 250 {
 			dropped += accept(fmt.Sprint("nobody-", n))
 		}
+		if got := accept("a"); got != 0 {
+			t.Errorf("got %d strays for a known item, want it stored beyond the limit", got)
+		}
 		check := begun.Commands[0]
 		atStart := strays(flow.Input{Reply: &flow.Reply{State: flow.ReplyDone}, Origin: flow.Origin{Step: check.Step, Direction: flow.Do, Intent: 1}})
 		if later := accept("nobody"); dropped != 50 || atStart != 200 || later != 1 {
 			t.Errorf("got %d, %d and %d strays, want 50 beyond the limit, 200 when the step starts, and 1 later", dropped, atStart, later)
 		}
-		if got := accept("a"); got != 0 || i.Step("accept:a").State != flow.Done {
-			t.Errorf("got %d strays and the steps %+v, want accept:a done", got, i.Steps)
+		if i.Step("accept:a").State != flow.Done {
+			t.Errorf("got the steps %+v, want accept:a done", i.Steps)
 		}
 	})
 }

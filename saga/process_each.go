@@ -122,7 +122,8 @@ func (t *transition) listItems(step *stepPlan) (items []string, fault string) {
 		return nil, fault
 	}
 	if step.child == nil {
-		return keys, t.checkSize(step, keys)
+		// The list may be part of the state, which an early answer or a missed deadline changes while the items start.
+		return slices.Clone(keys), t.checkSize(step, keys)
 	}
 	for _, key := range keys {
 		item := flow.EscapeKey(key)
