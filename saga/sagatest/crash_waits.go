@@ -117,15 +117,21 @@ func (r *crashRun) skipsTime(step flow.Step) bool {
 		r.fault.waitStep == step.Name && r.fault.expiresDeadline()
 }
 
-// hasActiveSibling reports whether advancing the clock could expire the deadline of a step that is about to end. Only a
-// scenario with children or silent waits has to wait for those.
+// hasActiveSibling reports whether advancing the clock could expire the deadline of a step or undo that is about to end.
+// Only a scenario with children or silent waits has to wait for those.
 func (r *crashRun) hasActiveSibling(p flow.Progress) bool {
 	if p.Extra[flow.NestingExtra] == "" && len(r.scenario.Silent) == 0 {
 		return false
 	}
 	return slices.ContainsFunc(p.Steps, func(s flow.Step) bool {
 		answered := s.Kind == flow.KindWait && r.scenario.Answers[s.Name] != nil && !r.skipsTime(s)
-		return s.State == flow.Waiting && answered || s.State == flow.Waiting && s.Intent > 0 && !s.Carried || s.State == flow.RetryLater
+		switch s.State {
+		case flow.Waiting:
+			return answered || s.Intent > 0
+		case flow.RetryLater, flow.Undoing, flow.UndoLater:
+			return s.Intent+s.UndoIntent > 0
+		}
+		return false
 	})
 }
 
