@@ -130,6 +130,7 @@ func addStep[S any](m *processMachine, q *sequence, s *Step[S], group string, ar
 	m.all = append(m.all, plan)
 	m.steps[plan.name] = plan
 	m.stepNames = append(m.stepNames, plan.name)
+	around.Pivot = s.Pivot
 	switch isNew := m.addName(plan.name, around); {
 	case !isNew:
 	case command.child != nil:

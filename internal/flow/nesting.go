@@ -33,20 +33,28 @@ func UnescapeKey(stored string) string { return keyUnescaper.Replace(stored) }
 type Enclosure struct {
 	Step    string
 	PerItem bool // Step is a saga.Child
+	Pivot   bool // the enclosed step is the pivot of that child
 }
 
 // Nesting has the enclosure of each declared step that has one. It is nil for a process without children.
 type Nesting map[string]Enclosure
 
-// memberSeparator stands in [NestingExtra] where a saga.Child has itemSeparator.
-const memberSeparator = "/"
+// The marks in [NestingExtra]. memberSeparator stands where a saga.Child has itemSeparator.
+const (
+	memberSeparator = "/"
+	pivotMark       = "!"
+)
 
 // Encode returns the value of [NestingExtra], which has a word such as "seller:label" or "book/hotel" for each enclosed
-// step. order has the names of all steps and groups.
+// step. That of a pivot ends in "!". order has the names of all steps and groups.
 func (n Nesting) Encode(order []string) string {
 	var words []string
 	for _, step := range order {
-		switch e, enclosed := n[step]; {
+		e, enclosed := n[step]
+		if e.Pivot {
+			step += pivotMark
+		}
+		switch {
 		case e.PerItem:
 			words = append(words, e.Step+itemSeparator+step)
 		case enclosed:
@@ -63,10 +71,11 @@ func NestingOf(extra map[string]string) Nesting {
 	}
 	n := Nesting{}
 	for word := range strings.FieldsSeq(extra[NestingExtra]) {
+		word, pivot := strings.CutSuffix(word, pivotMark)
 		if outer, step, ok := strings.Cut(word, itemSeparator); ok {
-			n[step] = Enclosure{Step: outer, PerItem: true}
+			n[step] = Enclosure{Step: outer, PerItem: true, Pivot: pivot}
 		} else if outer, step, ok := strings.Cut(word, memberSeparator); ok {
-			n[step] = Enclosure{Step: outer}
+			n[step] = Enclosure{Step: outer, Pivot: pivot}
 		}
 	}
 	return n

@@ -119,16 +119,12 @@ func (r *inspection) blamedChild() string {
 }
 
 // canRefuseInChild reports whether a step can make an optional child give up, whatever the pivot of the process has done.
-// The progress does not name the child's own pivot. So the step must follow no step that could be one, or must have the
-// unknown outcome that only a pivot can have.
+// That is so until the child has passed a pivot of its own.
 func (r *inspection) canRefuseInChild(step string) bool {
-	child, s := r.optionalChildAround(step), r.step(step)
-	if child == "" || s == nil {
-		return false
-	}
-	isOpenPivot := s.State == flow.Refused && s.Kind == "" && s.EndedAt.IsZero()
-	return isOpenPivot || !slices.ContainsFunc(r.progress.Steps, func(other flow.Step) bool {
-		return (other.State == flow.Done || other.State == flow.Skipped) && r.nesting.Covers(child, other.Name)
+	child := r.optionalChildAround(step)
+	return child != "" && !slices.ContainsFunc(r.progress.Steps, func(s flow.Step) bool {
+		declared, _ := flow.SplitItem(s.Name)
+		return r.nesting[declared].Pivot && r.nesting.Parent(s.Name) == child && (s.State == flow.Done || s.State == flow.Skipped)
 	})
 }
 

@@ -74,3 +74,15 @@ func TestStepOfAStoppedChildIsNotAwaited(t *testing.T) {
 		t.Errorf("got the remedy %q", remedy)
 	}
 }
+
+func TestAStepCanBeRefusedUntilThePivotOfItsChild(t *testing.T) {
+	t.Parallel()
+	for nesting, want := range map[string]bool{"seller:reserve seller:label!": true, "seller:reserve! seller:label": false} {
+		extra := map[string]string{flow.NestingExtra: nesting, flow.OptionalExtra: "seller"}
+		steps := []flow.Step{child("seller:acme", flow.Waiting), {Name: "reserve:acme", State: flow.Done}, waiting("label:acme", noon)}
+		r := &inspection{progress: flow.Progress{Steps: steps, Extra: extra}, nesting: flow.NestingOf(extra)}
+		if got := r.canRefuseInChild("label:acme"); got != want {
+			t.Errorf("%s: got %t, want %t", nesting, got, want)
+		}
+	}
+}
