@@ -49,6 +49,8 @@ var slowStepRate = sagaMeasure{"sagas/s, 1 % take 750 ms", 1.2, true, (*orderEng
 // orderSetup describes the work of both engines.
 type orderSetup struct {
 	steps stepKind
+	// sellers is the number of children, each of which runs all steps. With 0, the order runs them itself.
+	sellers int
 	// middleware authorizes and logs each step.
 	middleware bool
 	// observer is a middleware of Daybook's side.
@@ -62,6 +64,9 @@ type orderSetup struct {
 }
 
 func (s orderSetup) String() string {
+	if s.sellers > 0 {
+		return fmt.Sprintf("%d children with %s steps", s.sellers, s.steps)
+	}
 	if s.middleware {
 		return string(s.steps) + " steps, Authorize and Log"
 	}
@@ -183,10 +188,14 @@ func compareEngines(ctx context.Context, e *env, title, against string, ours, th
 type order struct {
 	Number uint64
 	Step   int
+	Seller int  `msgpack:",omitempty" json:",omitempty"`
 	Slow   bool // 1 % of its steps are slow
 }
 
 func (o order) id() string { return strconv.FormatUint(o.Number, 10) }
+
+// row numbers the present step among those of all sellers.
+func (o order) row() int { return o.Seller*orderSteps + o.Step }
 
 // work simulates a call to another service. The order's number and step decide whether it is slow.
 func (o order) work() {
@@ -198,7 +207,7 @@ func (o order) work() {
 // writeStep is the function of one step, for DBOS and for saga.Call. It returns the number of the next step.
 func (o order) writeStep(ctx context.Context, pool *pgxpool.Pool, table string) (int, error) {
 	o.work()
-	_, err := pool.Exec(ctx, insertStepSQL(table), o.id(), o.Step, stepDone{o.Step})
+	_, err := pool.Exec(ctx, insertStepSQL(table), o.id(), o.row(), stepDone{o.Step})
 	return o.Step + 1, err
 }
 

@@ -94,7 +94,12 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 		steps = basketLines + 1
 		written += " + (SELECT count(*) FROM " + schema + ".events WHERE type = 'stock.reserved')"
 	}
-	app.Sagas(saga.Define(process))
+	if setup.sellers > 0 {
+		steps *= setup.sellers
+		app.Sagas(saga.Define(splitBySeller(process, setup.sellers)))
+	} else {
+		app.Sagas(saga.Define(process))
+	}
 	for i := range setup.idle {
 		process.Name, process.Start = fmt.Sprint("idle-", i), saga.StartOn(func(saga.Event[neverOccurs]) order { return order{} })
 		for n := range process.Steps {
@@ -117,7 +122,7 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 				return err
 			}
 			completed := make(chan struct{})
-			watch.waiting.Store(o.Number, completed)
+			watch.waiting.Store(o.Number, &awaitedOrder{parts: max(1, setup.sellers), completed: completed})
 			if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", o.id()), eventstore.NoStream, placed)); err != nil {
 				return err
 			}
@@ -140,10 +145,16 @@ func daybookOrders(ctx context.Context, pool *pgxpool.Pool, schema string, setup
 type orderWatch struct {
 	eventstore.NopObserver
 	consumer string   // the consumer that applies the results of the steps
-	waiting  sync.Map // channels by order number
+	waiting  sync.Map // an *awaitedOrder by order number
 
 	mu     sync.Mutex
 	ending []uint64 // in the open transaction of that consumer
+}
+
+// awaitedOrder is an order whose saga has not completed.
+type awaitedOrder struct {
+	parts     int // the sequences of steps that are not done
+	completed chan struct{}
 }
 
 // onEvent folds the answer of a local step. An event without a position belongs to a trial reaction, which may never be
@@ -173,10 +184,20 @@ func (w *orderWatch) ObserveBatch(b eventstore.BatchObservation) {
 	defer w.mu.Unlock()
 	if b.Err == nil {
 		for _, number := range w.ending {
-			if completed, ok := w.waiting.LoadAndDelete(number); ok {
-				close(completed.(chan struct{}))
-			}
+			w.endPart(number)
 		}
 	}
 	w.ending = nil
+}
+
+func (w *orderWatch) endPart(number uint64) {
+	value, ok := w.waiting.Load(number)
+	if !ok {
+		return
+	}
+	awaited := value.(*awaitedOrder)
+	if awaited.parts--; awaited.parts == 0 {
+		w.waiting.Delete(number)
+		close(awaited.completed)
+	}
 }

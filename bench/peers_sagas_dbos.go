@@ -34,6 +34,12 @@ func dbosOrders(ctx context.Context, database *pgxpool.Pool, setup orderSetup) (
 		engine.steps = basketLines + 1
 		engine.countSQL = dbosBasketCountSQL
 	}
+	if setup.sellers > 0 {
+		dbos.RegisterWorkflow(w.root, w.threeSteps)
+		workflow = w.splitBySeller
+		engine.steps *= uint64(setup.sellers)
+		engine.countSQL = fmt.Sprintf("SELECT (SELECT count(*) / %d FROM dbos.workflow_status WHERE status = 'SUCCESS'), (SELECT count(*) FROM order_steps)", 1+setup.sellers)
+	}
 	if setup.steps != functionSteps {
 		engine.forms = []string{asSteps, asTransactions}
 	}
@@ -103,7 +109,7 @@ func (w *dbosWorkflows) close() {
 
 func (w *dbosWorkflows) threeSteps(ctx dbos.Context, o order) (_ order, err error) {
 	for o.Step < orderSteps && err == nil {
-		o.Step, err = w.write(ctx, o, insertStepSQL("order_steps"), o.id(), o.Step, stepDone{o.Step})
+		o.Step, err = w.write(ctx, o, insertStepSQL("order_steps"), o.id(), o.row(), stepDone{o.Step})
 	}
 	return o, err
 }
