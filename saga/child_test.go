@@ -93,7 +93,7 @@ func TestAStuckChildDelaysNoSibling(t *testing.T) {
 		ThenSends(marketRelease{"a"}, marketRelease{"b"}, marketRelease{"c"}).
 		WhenHandlerReturns("reserve:a:a", errSoldOut).WhenHandlerReturns("reserve:b:b", errSoldOut).ThenStuck(admin.ReasonCompensationFailed).
 		WhenReply("reserve:c:c", saga.ReplyDone).ThenAwaits("an operator to decide about reserve:a:a").
-		WhenOperatorIsRefused(sagatest.Retry, "seller:c", "none of them needs this action").
+		WhenOperatorIsRefused(sagatest.Retry, "seller:c", "none of them is stuck").
 		WhenOperator(sagatest.Retry, "seller:b").ThenSends(marketRelease{"b"}).
 		WhenHandlerReturns("reserve:b:b", errSoldOut).
 		WhenOperator(sagatest.Mark, "reserve").ThenCompensated()

@@ -196,6 +196,9 @@ func (l treeLens[S]) step(p *treeProgram, n *treeNode, at treePlace, member bool
 	case kind <= 7 && p.wait == nil:
 		p.wait = n
 		s.Do, s.Undo, s.Deadline = saga.Wait[S](), send, time.Hour
+		if p.IntN(2) == 0 {
+			s.Deadline, s.DeadlineAt = 0, l.expiry
+		}
 		if !member && !n.inChild() && p.IntN(2) == 0 {
 			withEach()
 			s.Undo = sendEach

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -241,6 +242,7 @@ func (w *treeWorld) takeEvent() flow.Input {
 	n := w.IntN(len(w.events))
 	in := w.events[n]
 	w.events = slices.Delete(w.events, n, n+1)
+	in.Event.RecordedAt = treeNow.Add(time.Duration(w.IntN(3)) * time.Hour) // perhaps after a DeadlineAt
 	signal, succeeds := in.Payload.(treeSignal)
 	if !succeeds || signal.Item == "stray" {
 		return in

@@ -145,7 +145,7 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 	inside := func(other flow.Step) bool { return t.m.nesting.Covers(named, other.Name) }
 	switch {
 	case (s == nil || s.Kind == flow.KindChild) && slices.ContainsFunc(t.i.Steps, inside):
-		return nil, t.actionError(named, "it stands for several steps, and none of them needs this action", remedy)
+		return nil, t.actionError(named, "it stands for several steps, and none of them is stuck in a way that this action resolves", remedy)
 	case s == nil:
 		return nil, t.actionError(named, "the step has not started", remedy)
 	case !eligible(s):
@@ -268,7 +268,13 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 				return t.actionError(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
 			}
 		}
-		var err error
+		named, _, err := t.m.NamedItem(flow.EventPart{Event: e, Payload: payload})
+		if err != nil {
+			return err
+		}
+		if answer.key != nil && named != "" && named != s.Name {
+			return t.actionError(s.Name, "the event names the item of "+named, "answer that step, or correct the event")
+		}
 		if t.i.Data, err = answer.fold(t.i.Data, payload, e); err != nil {
 			return err
 		}

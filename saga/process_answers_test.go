@@ -1,6 +1,7 @@
 package saga_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -130,5 +131,31 @@ func TestAPersonalItemIsNotStored(t *testing.T) {
 	fx, err := m.React(t.Context(), treePreparer{}, i, treeEvent("signed", signedBy{"7", "quill@example.org"}))
 	if stored := fmt.Sprint(i.Extra, fx.History); err != nil || len(fx.Strays) != 1 || strings.Contains(stored, "quill") {
 		t.Errorf("got %v, %d strays and %s, want one stray and no trace of its item", err, len(fx.Strays), stored)
+	}
+}
+
+func TestAnOperatorsEventMustNameItsOwnItem(t *testing.T) {
+	t.Parallel()
+	m := marketMachine(t, marketWith(nil))
+	i, _ := beginMarket(t, m, marketPlaced{Lines: map[string][]string{"a": nil, "b": nil}})
+	a := &flow.Action{Name: flow.ActionAnswer, Step: "accept:a", Actor: "operator", Reason: "test"}
+	a.Event = treeEvent("market.accepted", marketAccepted{"b"}).Event
+	if _, err := m.React(t.Context(), treePreparer{}, i, flow.Input{Action: a}); err == nil || !strings.Contains(err.Error(), "names the item of accept:b") {
+		t.Errorf("got %v, want the answer refused", err)
+	}
+}
+
+func TestAReplacedEarlyRefusalIsReported(t *testing.T) {
+	t.Parallel()
+	m := marketMachine(t, marketWith(afterCheck))
+	i, _ := beginMarket(t, m, marketPlaced{Lines: map[string][]string{"a": nil}})
+	_, declineErr := m.React(t.Context(), treePreparer{}, i, treeEvent("market.declined", marketDeclined{"a"}))
+	fx, acceptErr := m.React(t.Context(), treePreparer{}, i, treeEvent("market.accepted", marketAccepted{"a"}))
+	if err := errors.Join(declineErr, acceptErr); err != nil {
+		t.Fatal(err)
+	}
+	want := []flow.GuessAt{{Guess: flow.GuessRefusalReplaced, Step: "accept:a"}}
+	if !slices.Equal(fx.Guesses, want) || !strings.Contains(fmt.Sprint(fx.History), "has replaced market.declined") {
+		t.Errorf("got the guesses %+v and the history %+v, want the refusal in both", fx.Guesses, fx.History)
 	}
 }

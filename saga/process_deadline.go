@@ -6,6 +6,10 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
+// expiredExtra plus the name of a step holds the time of its DeadlineAt in Instance.Extra, if that had passed when the step
+// started. It is stored.
+const expiredExtra = "expired:"
+
 func (s *stepPlan) hasDeadline() bool { return s.deadline > 0 || s.deadlineAt != nil }
 
 // deadlineLabel describes how long the step may take.
@@ -25,6 +29,8 @@ func (t *transition) setDeadline(step *stepPlan) {
 		// A timer that is due now still waits for the unread events, among which may be the answer.
 		if at := t.deadlineOf(step); at.After(t.now) {
 			timer.From = at
+		} else {
+			t.i.Extra[expiredExtra+step.name] = at.Format(time.RFC3339Nano)
 		}
 	}
 	t.setTimer(timer)
@@ -64,6 +70,11 @@ func (t *transition) missAtStart(step *stepPlan, s *flow.Step) error {
 	t.reportEnd(s, flow.StepRefused, text) // no participant is at fault
 	s.State, s.Text, s.EndedAt = flow.Undone, text, t.now
 	t.note("undone", s.Name, "nothing to undo: its deadline had passed before it started")
+	return t.goOnWithout(step, s)
+}
+
+// goOnWithout leaves out a step that has missed its deadline before it started, or else compensates.
+func (t *transition) goOnWithout(step *stepPlan, s *flow.Step) error {
 	if !step.optional {
 		t.blame(flow.Blame{Outcome: flow.OutcomeRefusal, Step: step.name, Code: CodeDeadline})
 		return t.compensate("")
@@ -72,4 +83,57 @@ func (t *transition) missAtStart(step *stepPlan, s *flow.Step) error {
 	t.note(flow.LeftOutEntry, s.Name, "it missed its deadline")
 	t.foldOverdue(step)
 	return nil
+}
+
+// hasOverdueSuccess reports whether a step has an early success that was recorded after its DeadlineAt. That must not
+// count only because the step starts late. After the pivot, a step that is not optional takes its answer at any time.
+func (t *transition) hasOverdueSuccess(step *stepPlan) (bool, error) {
+	if step.deadlineAt == nil || step.afterPivot && !step.optional {
+		return false, nil
+	}
+	text, ok := t.i.Extra[earlyExtra+step.name]
+	if !ok {
+		return false, nil
+	}
+	part, err := t.earlyAnswer(step, text)
+	if err != nil {
+		return false, err
+	}
+	return step.answers[part.Event.Type].outcome == succeeded && part.Event.RecordedAt.After(t.deadlineOf(step)), nil
+}
+
+// undoOverdueSuccess lets a step miss its deadline, and treats its early success as a late one. The caller advances the
+// instance.
+func (t *transition) undoOverdueSuccess(step *stepPlan, s *flow.Step) error {
+	s.Text = flow.DeadlinePrefix + step.deadlineLabel()
+	t.recordDeadline(step, s.Text)
+	t.reportEnd(s, flow.StepRefused, s.Text)
+	t.note("late", s.Name, "its early answer was recorded after its deadline")
+	var err error
+	switch answer := t.i.Extra[earlyExtra+s.Name]; {
+	case !step.optional:
+		s.State, s.Place = flow.Done, t.nextPlace()
+		_, _, err = t.takeEarly(step)
+	case step.undo.isSet(): // only the undo sees the answer
+		t.i.Extra[lateEventKey(s.Name, 0)] = answer
+		s.State = flow.Undone
+		err = t.sendUndo(step, s, true)
+	default:
+		s.State, s.EndedAt = flow.Undone, t.now
+	}
+	if err != nil {
+		return err
+	}
+	delete(t.i.Extra, earlyExtra+s.Name)
+	return t.goOnWithout(step, s)
+}
+
+// overtakesDeadline reports whether the input event was recorded after a DeadlineAt that had passed when its step started,
+// and has arrived before the timer.
+func (t *transition) overtakesDeadline(step *stepPlan, s *flow.Step) bool {
+	if step.deadlineAt == nil || s.State != flow.Waiting || t.i.State != flow.Running || isStuck(t.i, s) {
+		return false
+	}
+	at, err := time.Parse(time.RFC3339Nano, t.i.Extra[expiredExtra+s.Name])
+	return err == nil && t.in.Event.RecordedAt.After(at)
 }

@@ -28,14 +28,38 @@ func TestADeadlineFromTheState(t *testing.T) {
 	}
 }
 
-func TestAWaitWhoseDeadlineHasPassed(t *testing.T) {
-	t.Parallel()
-	def := marketWith(func(p *marketProcess) {
+// expiringWait waits for every seller until the order's expiry.
+func expiringWait(optional bool, before ...saga.Step[marketOrder]) saga.Definition {
+	return marketWith(func(p *marketProcess) {
 		askSellers(p)
 		p.Steps[0].Deadline, p.Steps[0].DeadlineAt = 0, marketOrder.expiry
+		if optional {
+			p.Steps[0].Optional, p.Steps[0].OnItemRefusal = true, marketOrder.leaveOut
+		}
+		p.Steps = append(before, p.Steps...)
 	})
-	placeMarketOrder(t, def, "a").ThenCompensated()
-	sagatest.For(t, def).When(marketAccepted{"a"}).When(marketPlaced{Lines: map[string][]string{"a": nil}}).ThenSends(marketCharge{[]string{"a"}})
+}
+
+func TestAWaitWhoseDeadlineHasPassed(t *testing.T) {
+	t.Parallel()
+	placeMarketOrder(t, expiringWait(false), "a").ThenCompensated()
+	answeredFirst := func(expiry time.Time) *sagatest.Scenario {
+		return sagatest.For(t, expiringWait(false)).When(marketAccepted{"a"}).When(marketPlaced{map[string][]string{"a": nil}, expiry})
+	}
+	answeredFirst(sagatest.StartedAt).ThenSends(marketCharge{[]string{"a"}})
+	answeredFirst(sagatest.StartedAt.Add(-time.Second)).ThenCompensates("accept:a").ThenCompensated()
+}
+
+func TestASlowStepDoesNotReviveAnExpiredWait(t *testing.T) {
+	t.Parallel()
+	answered := func(optional bool) *sagatest.Scenario {
+		placed := marketPlaced{map[string][]string{"a": nil, "b": nil}, sagatest.StartedAt.Add(time.Minute)}
+		return sagatest.For(t, expiringWait(optional, marketStep("check"))).When(placed).ThenSends(marketReserve{"check"}).
+			When(marketAccepted{"a"}).After(time.Hour).When(marketAccepted{"b"}).WhenReply("check", saga.ReplyDone)
+	}
+	answered(false).ThenCompensates("accept:a", "accept:b", "check").ThenCompensated()
+	answered(true).ThenSends(marketDismiss{"b"}, marketCharge{[]string{"a"}}).ThenLeftOut("accept:b").
+		WhenReply("accept:b", saga.ReplyDone).WhenReply("charge", saga.ReplyDone).ThenCompleted()
 }
 
 func TestADelayFromTheEvent(t *testing.T) {

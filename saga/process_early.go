@@ -88,6 +88,10 @@ func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType 
 				t.ignore(step.name, eventType+", because "+e.Type+" had already arrived before the step started")
 				return nil
 			}
+			if e := part.Event; step.answers[e.Type].outcome == refused && answer.outcome != refused {
+				t.note("ignored", step.name, "early answer dropped: "+eventType+" has replaced "+e.Type)
+				t.fx.Guesses = append(t.fx.Guesses, flow.GuessAt{Guess: flow.GuessRefusalReplaced, Step: step.name})
+			}
 		}
 		text, err := encodeEarly(t.in.StoredEvent())
 		if err != nil {

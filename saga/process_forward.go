@@ -95,6 +95,11 @@ func (t *transition) startStep(step *stepPlan) error {
 		return t.inChild(step, (*transition).advance)
 	}
 	s := &t.i.Steps[len(t.i.Steps)-1]
+	if overdue, err := t.hasOverdueSuccess(step); err != nil {
+		return err
+	} else if overdue {
+		return t.undoOverdueSuccess(step, s)
+	}
 	earlyType, answer, err := t.takeEarly(step)
 	if err != nil {
 		return err

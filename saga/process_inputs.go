@@ -44,6 +44,12 @@ func (t *transition) onAnswer(step *stepPlan, answer answerPlan) error {
 	if s == nil {
 		return t.onEarlyAnswer(step, answer, e.Type)
 	}
+	if t.overtakesDeadline(step, s) {
+		if err := t.onDeadline(step, s); err != nil {
+			return err
+		}
+		s = t.i.Step(step.name)
+	}
 	intent := cmp.Or(t.in.Origin.Intent, s.Intent)
 	if s.KeyIntent > 0 && intent >= s.KeyIntent { // calls with the same key are one request to the provider
 		intent = s.Intent
