@@ -100,7 +100,7 @@ func (v sagaView) treeNode(name string) treeNode {
 	node.Open = len(inside) > 0 || slices.ContainsFunc(v.Now, func(active admin.StepInfo) bool { return active.Name == name })
 	if isChild(s) {
 		node.Text = s.Text
-		for _, step := range s.Order {
+		for _, step := range v.ChildOrder[name] {
 			node.Nodes = append(node.Nodes, v.treeNode(step))
 		}
 		if len(inside) < 2 { // the one step that needs them has its own

@@ -82,7 +82,7 @@ func stepsAndItems(e admin.Explanation, steps []admin.StepInfo) []string {
 		if s.Item != "" {
 			names = append(names, s.Name)
 		}
-		for _, name := range s.Order {
+		for _, name := range e.ChildOrder[s.Name] {
 			declared, _ := flow.SplitItem(name)
 			names = append(names, name, declared)
 		}

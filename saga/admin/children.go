@@ -65,7 +65,21 @@ func (r *inspection) stepsIn(child string) (names []string) {
 	return names
 }
 
-// place sets the fields that say where a step is, and what is in it.
+// childOrder returns the value of [Explanation.ChildOrder].
+func (r *inspection) childOrder() map[string][]string {
+	if r.nesting == nil {
+		return nil
+	}
+	order := map[string][]string{}
+	for _, s := range r.progress.Steps {
+		if s.Kind == flow.KindChild {
+			order[s.Name] = r.stepsIn(s.Name)
+		}
+	}
+	return order
+}
+
+// place sets the fields that say where a step is, and why a child has given up.
 func (r *inspection) place(info *StepInfo) {
 	if _, _, item := r.nesting.Split(info.Name); item != "" && r.isItem(info.Name) {
 		info.Of = r.nesting.Parent(info.Name)
@@ -76,7 +90,6 @@ func (r *inspection) place(info *StepInfo) {
 	}
 	if info.Kind == string(flow.KindChild) {
 		info.Item = flow.UnescapeKey(info.Item)
-		info.Order = r.stepsIn(info.Name)
 		info.Text = r.whyGaveUp(info.Name)
 	}
 }

@@ -36,7 +36,7 @@ func TestStepsKnowTheirPlace(t *testing.T) {
 	e := w.explain(noon)
 	var got []string
 	for _, s := range e.Now {
-		got = append(got, fmt.Sprintf("parent %q, of %q, item %q, order %q", s.Parent, s.Of, s.Item, s.Order))
+		got = append(got, fmt.Sprintf("parent %q, of %q, item %q, order %q", s.Parent, s.Of, s.Item, e.ChildOrder[s.Name]))
 	}
 	want := []string{
 		`parent "", of "", item "", order []`,

@@ -237,6 +237,7 @@ func (r *inspection) beforePivot() bool {
 // addSteps sorts the instance's steps into the lists of e by their state.
 func (r *inspection) addSteps(e *Explanation) {
 	e.Order = r.stepsIn("")
+	e.ChildOrder = r.childOrder()
 	places := map[string]int{} // of the steps that have started
 	for _, s := range r.progress.Steps {
 		if s.HandedToUndo() {

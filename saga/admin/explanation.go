@@ -66,8 +66,11 @@ type Explanation struct {
 	Other       []StepInfo `json:"other,omitempty"`
 	// Order names all steps in the order of the definition, or in the order in which they started if the definition has
 	// none. The final command is last. A group of parallel steps is represented by its members. The items of a step
-	// are not listed; see [StepInfo.Of]. Nor are the steps of a child; see [StepInfo.Order].
+	// are not listed; see [StepInfo.Of]. Nor are the steps of a child.
 	Order []string `json:"order,omitempty"`
+	// ChildOrder is Order for each child that has started, by its Name. It has the Name of each of its steps, including
+	// those that have not started.
+	ChildOrder map[string][]string `json:"child_order,omitempty"`
 
 	// Final holds the final commands that have succeeded after failed attempts.
 	Final []StepInfo `json:"final,omitempty"`
@@ -152,8 +155,6 @@ type StepInfo struct {
 	// Parent is the Name of the step, group or child that directly contains this one. It is set only in a process with
 	// children.
 	Parent string `json:"parent,omitempty"`
-	// Order is [Explanation.Order] for a child. It has the Name of each of its steps, including those that have not started.
-	Order []string `json:"order,omitempty"`
 	// Until is the deadline of a wait or the end of a pause, while the step is waiting.
 	Until time.Time `json:"until,omitzero"`
 }
