@@ -10,11 +10,11 @@ import (
 
 func refusedChild() sagaView {
 	return newSagaView(admin.Explanation{
-		Kind: "process", Order: []string{"seller"},
+		Kind: "process", Order: []string{"seller"}, ChildOrder: map[string][]string{"seller:acme": {"label:acme"}},
 		Now: []admin.StepInfo{{Name: "seller", Kind: "each", State: "waiting"}},
 		Other: []admin.StepInfo{
 			{
-				Name: "seller:acme", Kind: "child", State: "undone", Parent: "seller", Of: "seller", Item: "acme", Order: []string{"label:acme"},
+				Name: "seller:acme", Kind: "child", State: "undone", Parent: "seller", Of: "seller", Item: "acme",
 				LeftOut: "refused", Text: "refused at label:acme",
 			},
 			{Name: "label:acme", State: "refused", Parent: "seller:acme", Text: "refused: nobody lives at 7 Elm Street"},
