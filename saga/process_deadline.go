@@ -87,8 +87,10 @@ func (t *transition) goOnWithout(step *stepPlan, s *flow.Step) error {
 
 // hasOverdueSuccess reports whether a step has an early success that was recorded after its DeadlineAt. That must not
 // count only because the step starts late. After the pivot, a step that is not optional takes its answer at any time.
+//
+// An answer that is here before the deadline is in time, even if the store's clock is ahead of the saga's.
 func (t *transition) hasOverdueSuccess(step *stepPlan) (bool, error) {
-	if step.deadlineAt == nil || step.afterPivot && !step.optional {
+	if !t.startsTooLate(step) || step.afterPivot && !step.optional {
 		return false, nil
 	}
 	text, ok := t.i.Extra[earlyExtra+step.name]
