@@ -68,7 +68,9 @@ func (t *transition) missAtStart(step *stepPlan, s *flow.Step) error {
 	text := flow.DeadlinePrefix + step.deadlineLabel()
 	t.recordDeadline(step, text)
 	t.reportEnd(s, flow.StepRefused, text) // no participant is at fault
-	s.State, s.Text, s.EndedAt = flow.Undone, text, t.now
+	s.State = flow.Undone
+	s.Text = text
+	s.EndedAt = t.now
 	t.note("undone", s.Name, "nothing to undo: its deadline had passed before it started")
 	return t.goOnWithout(step, s)
 }

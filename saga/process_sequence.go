@@ -104,8 +104,11 @@ func (q *sequence) childOf(step *stepPlan) *sequence {
 // copied returns a sequence with other steps and entries. The functions return changed copies.
 func (q *sequence) copied(step func(stepPlan) *stepPlan, entry func(entryPlan) *entryPlan) *sequence {
 	c := *q
-	c.entries, c.steps, c.pivot = nil, nil, nil
-	c.byName, c.each = map[string]*stepPlan{}, map[string]*stepPlan{}
+	c.entries = nil
+	c.steps = nil
+	c.pivot = nil
+	c.byName = map[string]*stepPlan{}
+	c.each = map[string]*stepPlan{}
 	for _, original := range q.entries {
 		e := entry(*original)
 		e.steps = nil

@@ -13,8 +13,12 @@ const pathSeparator = "/"
 // checkChild checks a step with Steps or a [Child], which is at index n of its list.
 func (c *stepValidator[S]) checkChild(n int, step *Step[S]) {
 	command, field := step.command()
-	rest := *step
-	rest.Name, rest.If, rest.Optional, rest.OnRefusal, rest.Pivot = "", nil, false, nil, false
+	rest := *step // the fields that a child must not set
+	rest.Name = ""
+	rest.If = nil
+	rest.Optional = false
+	rest.OnRefusal = nil
+	rest.Pivot = false // it has an error of its own
 	allowed := "a step with Steps may set only Name, If, Optional and OnRefusal"
 	if command.child == nil {
 		rest.Steps = nil
