@@ -30,7 +30,8 @@
 // # Consume a topic
 //
 // Another service consumes a topic with package [github.com/daybook-go/daybook/outbox/inbox], or parses the CloudEvents
-// headers of its messages with [Decode]. [Live] is a lossy listener for notifications.
+// headers of its messages with [Decode]. [Live] is a lossy listener for notifications. A Watermill router uses a
+// [Marshaler] and [NewDeduplicationKey].
 //
 // The store's own projections and sagas normally read the log. App.Subscribe feeds them from the broker instead,
 // through a [Subscription]. [Direct] reads a topic without a broker.

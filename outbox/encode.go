@@ -58,6 +58,11 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 	}
 	set(HeaderTenant, m.Metadata.Tenant)
 	set(HeaderCorrelationID, m.Metadata.CorrelationID)
+	if correlation := m.Metadata.CorrelationID; isPlainASCII(correlation) {
+		h[headerWatermillCorrelationID] = correlation
+	} else {
+		set(headerWatermillCorrelationID, correlation)
+	}
 	set(HeaderCausationID, m.Metadata.CausationID)
 	set(HeaderActor, m.Metadata.Actor)
 	for name, value := range m.Metadata.Headers {

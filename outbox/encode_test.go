@@ -55,6 +55,7 @@ func TestEncodeWireFormat(t *testing.T) {
 		"ce_position": "1234", "ce_previous": "1200", "ce_streamversion": "7", "ce_schemaversion": "2",
 		"ce_tenant": "acme", "ce_correlationid": "request-17", "ce_causationid": "command-4", "ce_actor": "ada",
 		"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "header_Region": "K%C3%B6ln%2050%25",
+		"correlation_id": "request-17",
 	}
 	compareHeaders(t, msg.Metadata, want)
 	if msg.UUID != testID.String() || string(msg.Payload) != `{"amount":"12.50","currency":"EUR"}` {
@@ -175,7 +176,7 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 			if strings.ContainsFunc(name, func(r rune) bool { return r >= 128 || needsNameEscape(byte(r)) && r != '%' }) {
 				t.Fatalf("invalid header name %q", name)
 			}
-			raw := name == HeaderContentType || name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate
+			raw := name == HeaderContentType || name == headerWatermillCorrelationID || name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate
 			if strings.ContainsFunc(value, func(r rune) bool { return r > '~' || r < ' ' || r == ' ' && !raw }) || strings.TrimSpace(value) != value {
 				t.Fatalf("header %s has the unsafe value %q", name, value)
 			}

@@ -54,7 +54,7 @@ func TestFormatPageNamesTheHeaders(t *testing.T) {
 		HeaderSpecVersion, HeaderID, HeaderSource, HeaderType, HeaderTime, HeaderSubject, HeaderDataContentType, HeaderPartitionKey,
 		HeaderKind, HeaderEpoch, HeaderTopic, HeaderPartition, HeaderPosition, HeaderPrevious, HeaderStreamVersion, HeaderSchemaVersion,
 		HeaderTenant, HeaderCorrelationID, HeaderCausationID, HeaderActor, HeaderFlags, HeaderRedriven, HeaderContentType,
-		eventstore.HeaderTraceparent, eventstore.HeaderTracestate, HeaderPrefix + "<name>",
+		eventstore.HeaderTraceparent, eventstore.HeaderTracestate, HeaderPrefix + "<name>", headerWatermillCorrelationID,
 	}
 	slices.Sort(named)
 	slices.Sort(known)

@@ -52,6 +52,10 @@ const (
 	HeaderPrefix = "header_"
 )
 
+// headerWatermillCorrelationID repeats [HeaderCorrelationID] for Watermill's middleware.MessageCorrelationID. Its value
+// is percent-encoded only if it is not printable ASCII.
+const headerWatermillCorrelationID = "correlation_id"
+
 const (
 	specVersion   = "1.0"
 	redrivenValue = "1"
