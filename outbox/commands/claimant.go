@@ -228,13 +228,12 @@ func (c *claimant) noteClaim(wants []queue.Want, rows []queue.Claimed, now time.
 	}
 	for i, w := range wants {
 		lane := c.board.Lane(w.Lane)
-		if got[i] < w.Keys {
+		if got[i] < w.Keys && w.Unlike == nil {
 			lane.Lines[w.Line].DueAt = time.Time{}
 			c.incomplete = true
 		}
-		if w.Probe > 0 && got[i] > 0 && lane.Open() {
-			lane.ProbeAt = now.Add(w.Probe)
-			lane.AdmitProbe()
+		if w.Probe > 0 && lane.Open() {
+			lane.NoteProbe(w, got[i] > 0, wants, now)
 		}
 	}
 	if len(rows) > 0 {

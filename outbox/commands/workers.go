@@ -51,7 +51,7 @@ func (s *scheduler) start(e *entry, ticket fair.Ticket[*chain]) {
 		s.board.Finish(ticket)
 		s.wakeOwner(e)
 		if e.turn.answered {
-			s.recordSuccess(e)
+			s.recordSuccess(e, ticket.StartedAt)
 		}
 		if err == nil {
 			s.finish(e, res, recorded)
@@ -156,12 +156,12 @@ func (s *scheduler) recordFailure(e *entry) bool {
 }
 
 // recordSuccess reverses [scheduler.recordFailure]. The caller holds mu.
-func (s *scheduler) recordSuccess(e *entry) {
+func (s *scheduler) recordSuccess(e *entry, started time.Time) {
 	lane := e.turn.lane
 	if lane.Open() {
 		s.log.Info("a command has succeeded, so its circuit breaker has closed", laneAttributes(lane.Lane)...)
 	}
-	lane.Succeed(e.retry.failures == 0, s.clock.now())
+	lane.Succeed(e.retry.failures == 0, started, s.clock.now())
 	s.protectionChanged(lane)
 }
 

@@ -32,6 +32,7 @@ type Want struct {
 	// Newest claims from the end of the line.
 	Newest bool
 	// Unlike, if set, claims only commands whose keys have none of these prefixes. It searches the first 20,000 of the line.
+	// Such wants are served first, in their order.
 	Unlike []string
 }
 

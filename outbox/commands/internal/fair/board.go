@@ -179,6 +179,8 @@ type Ticket[T comparable] struct {
 	Limited bool
 	// Answered is set by the holder if the handler has succeeded or refused.
 	Answered bool
+	// StartedAt is a time of Config.Now.
+	StartedAt time.Time
 	// Receiver is nil if the command has none.
 	Receiver *Receiver
 	// Aside, if positive, means that the command must not run, but wait so long for its receiver. The ticket needs no Finish.
@@ -224,6 +226,7 @@ func (b *Board[T]) Next(crowded bool) (item T, ticket Ticket[T], wait time.Durat
 	}
 	b.Remove(first, item)
 	ticket = b.start(first, seat)
+	ticket.StartedAt = now
 	ticket.key = to.Key
 	ticket.Receiver = receiver
 	if receiver != nil {

@@ -14,8 +14,8 @@ const (
 	// ProbeEvery is the interval at which an open breaker admits an attempt, in all processes together.
 	ProbeEvery = time.Second
 
-	// A breaker that closes within falseAlarm was opened by poison commands. Its threshold then doubles, up to
-	// maxDoublings times, until it has stayed closed for forgetAlarms.
+	// A breaker was opened by poison commands if a probe that starts within falseAlarm succeeds, however slowly. Its
+	// threshold then doubles, up to maxDoublings times, until it has stayed closed for forgetAlarms.
 	falseAlarm   = 3*ProbeEvery + ProbeEvery/2
 	maxDoublings = 6
 	forgetAlarms = time.Minute
@@ -38,7 +38,7 @@ type Breaker struct {
 	alarmAt   time.Time
 	budget    *retry.Budget // nil until an attempt fails
 
-	probes  int  // counts the probes that this process has asked for
+	probes  int  // counts the probes that this process has claimed, without searches
 	probing bool // it has claimed one, which has not started
 
 	// The ramp passes in real time, so that a stopped clock does not freeze it.
@@ -47,9 +47,6 @@ type Breaker struct {
 
 // Open reports whether the breaker admits only probes.
 func (k *Breaker) Open() bool { return !k.OpenedAt.IsZero() }
-
-// AdmitProbe lets the next command of an open lane start.
-func (k *Breaker) AdmitProbe() { k.probing = true }
 
 // Adopt takes over the state of the lane's row, unless that is older than its own.
 func (k *Breaker) Adopt(p queue.Protection, now time.Time) {
@@ -65,8 +62,11 @@ func (k *Breaker) Adopt(p queue.Protection, now time.Time) {
 	k.Protection = p
 }
 
-// Succeed records that the provider has answered, with a success or a refusal.
-func (k *Breaker) Succeed(first bool, now time.Time) {
+// Succeed records that the provider has answered an attempt, with a success or a refusal.
+func (k *Breaker) Succeed(first bool, started, now time.Time) {
+	if started.Before(k.OpenedAt) { // it is no probe, and may have hung through an outage
+		started = now
+	}
 	k.failed = nil
 	if first && k.budget != nil {
 		k.budget.RecordFirstAttempts(now, 1)
@@ -74,7 +74,7 @@ func (k *Breaker) Succeed(first bool, now time.Time) {
 	switch {
 	case !k.Open():
 		return
-	case now.Sub(k.OpenedAt) < falseAlarm:
+	case started.Sub(k.OpenedAt) < falseAlarm:
 		k.doublings = min(k.doublings+1, maxDoublings)
 		k.alarmAt = now
 		k.Protection = queue.Protection{RetriesAt: k.RetriesAt}

@@ -61,6 +61,9 @@ func (b *Board[T]) Plan(runs func(*Line[T]) bool) (wants []queue.Want, wait time
 	starts, full := b.simulate(lines, now)
 	for _, l := range lines {
 		if want, ok := b.want(l, starts[l], now); ok && runs(l) {
+			if want.Probe > 0 {
+				wants = append(wants, l.Lane.searches(now)...)
+			}
 			wants = append(wants, want)
 		}
 	}
@@ -157,16 +160,47 @@ func (b *Board[T]) want(l *Line[T], starts int, now time.Time) (want queue.Want,
 	return want, want.Keys > 0
 }
 
-// chooseProbe makes want the next probe of an open lane. A search that finds nothing uses up no probe.
+// chooseProbe makes want the next probe of an open lane.
 func (lane *Lane[T]) chooseProbe(want *queue.Want) {
 	want.Probe = ProbeEvery
+	want.Newest = lane.probes%2 == 0
 	if lane.declared {
 		want.Keys += lane.takeSifted() // only one of them starts
-	} else if want.Unlike = lane.stems.search(lane.probes); want.Unlike != nil {
+	}
+}
+
+// searches returns the probes that look for a key unlike the failed ones, if it is time. They share a claim with the
+// ordinary probe, and the table grants only the first that finds a command.
+func (lane *Lane[T]) searches(now time.Time) (wants []queue.Want) {
+	unlike := lane.stems.search(lane.probes)
+	if lane.declared || len(unlike) == 0 {
+		return nil
+	}
+	for i := range lane.Lines {
+		if l := &lane.Lines[i]; l.Kind != queue.Check && l.HasDue(now) {
+			wants = append(wants, queue.Want{LineOf: l.ID(), From: l.From, Keys: 1, Probe: ProbeEvery, Unlike: unlike})
+		}
+	}
+	return wants
+}
+
+// NoteProbe records the table's answer to want, one of the wants of a plan. A granted command may then start.
+//
+// Only a granted probe uses up a search or a turn. The table refuses a probe that another process has taken, and one
+// that is early, as it is after each slow survey. The lane then waits for the next survey: the line looks empty until
+// then, so the probe would go to the retries.
+func (lane *Lane[T]) NoteProbe(want queue.Want, granted bool, plan []queue.Want, now time.Time) {
+	lane.ProbeAt = now.Add(want.Probe)
+	if !granted {
 		return
 	}
-	want.Newest = lane.probes%2 == 0
-	lane.probes++
+	lane.probing = true
+	if slices.ContainsFunc(plan, func(w queue.Want) bool { return w.Lane == want.Lane && w.Unlike != nil }) {
+		lane.stems.searchAt = lane.probes + searchEvery
+	}
+	if want.Unlike == nil {
+		lane.probes++
+	}
 }
 
 // probeLine returns the line from which an open lane takes its next probe. Three of four probes have had no attempt, and

@@ -175,7 +175,7 @@ func (b *Board[T]) finishReceiver(t Ticket[T]) {
 	}
 	if t.Answered {
 		r.yieldUntil = time.Time{}
-		r.breaker.Succeed(t.Line.Kind != queue.Retry, now)
+		r.breaker.Succeed(t.Line.Kind != queue.Retry, t.StartedAt, now)
 		b.setFailing(r, false)
 	}
 	if time.Since(r.asideAt) < 2*maxProbeEvery && (t.Answered || r.breaker.AdmitsRetry(now)) {

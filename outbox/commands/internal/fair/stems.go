@@ -75,7 +75,6 @@ func (s *stems) search(probe int) []string {
 	if !s.tellApart() || probe < s.searchAt {
 		return nil
 	}
-	s.searchAt = probe + searchEvery
 	return slices.Concat(s.failed, s.dead)
 }
 
