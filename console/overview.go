@@ -70,7 +70,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "outcome", admin.OutcomeFault)}
 	case p.Kind == overview.NotCompleting:
 		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "compensated")}
-	case p.Kind == overview.WorkFailing:
+	case p.Kind == overview.WorkFailing, p.Kind == overview.NotSucceeding:
 		return &button{Label: "View results", URL: link("results", "kind", workKindOf(s))}
 	case p.Kind == overview.CommandsFailed:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}

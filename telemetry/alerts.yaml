@@ -188,6 +188,15 @@ groups:
           description: The others do its work. `daybook status` names it.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#one-process-fails
 
+      - alert: DaybookCommandNotSucceeding
+        expr: max by (job, daybook_schema) (avg_over_time(daybook_suspicions{daybook_problem_kind="command_not_succeeding"}[5m])) > 0.3
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: A command type has stopped succeeding
+          description: Nearly all its new commands are refused, which may be right. `daybook status` names the type.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#a-command-type-has-stopped-succeeding
+
       - alert: DaybookDeadLettersWaiting
         expr: max by (job, daybook_schema, daybook_handler_name) (daybook_deadletter_count) > 0
         for: 5m

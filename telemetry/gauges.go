@@ -212,7 +212,7 @@ func (g *stateGauges) reportProblems(set setGauge, problems, suspicions []overvi
 			for _, p := range problems {
 				n += oneIf(p.Kind == kind && p.Severity == severity)
 			}
-			if severity == overview.Warning && kind.IncludesSuspicions() { // the alerts that name the kind read this series
+			if severity == overview.Warning && kind.GaugedAsWarning() { // the alerts that name the kind read this series
 				n += suspected
 			}
 			set(g.problems, n, ofKind, attribute.String("daybook.problem.severity", string(severity)))

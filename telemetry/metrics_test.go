@@ -135,7 +135,7 @@ func TestEveryKindOfProblemHasAnAlert(t *testing.T) {
 
 func TestSuspicionsReachOnlyTheAlertsThatAskForThem(t *testing.T) {
 	g := newStateGauges(&instruments{meter: sdk.NewMeterProvider().Meter(scope)})
-	for kind, want := range map[overview.Kind]float64{overview.Findings: 0, overview.Lagging: 0, overview.NotCompleting: 1, overview.ProcessFailing: 1} {
+	for kind, want := range map[overview.Kind]float64{overview.Findings: 0, overview.Lagging: 0, overview.NotSucceeding: 0, overview.NotCompleting: 1, overview.ProcessFailing: 1} {
 		got := map[gauge]float64{}
 		reading := overview.Reading{Problems: []overview.Problem{{Kind: kind, Severity: overview.Info, Suspicion: true}}}
 		g.report(func(g gauge, value float64, _ ...attribute.KeyValue) { got[g] += value }, reading)

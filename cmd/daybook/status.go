@@ -41,7 +41,8 @@ after 10m. Lines marked info need no attention and never trigger --fail-on.
 They include each speed-up that is off in a live process.
 
 A suspicion is something that a correct program can show too. It matches only
---fail-on suspicion, or the kinds saga_not_completing and process_failing.
+--fail-on suspicion, or the kinds saga_not_completing, command_not_succeeding
+and process_failing.
 
 A cause such as a locked table has one line, and the problems that it explains
 have none. They still match --fail-on. The command waits for no lock: it names

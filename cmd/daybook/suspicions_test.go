@@ -60,7 +60,7 @@ VALUES ('saga-payout', 1, 0, 0, 63, 'web', now() + interval '1 day')`)
 
 func TestFailOnAKindOfSuspicion(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[overview.Kind]bool{overview.NotCompleting: true, overview.ProcessFailing: true, overview.Lagging: false} {
+	for kind, want := range map[overview.Kind]bool{overview.NotCompleting: true, overview.NotSucceeding: true, overview.ProcessFailing: true, overview.Lagging: false} {
 		flags := statusFlags{failOn: []string{"warning", string(kind)}}
 		err := flags.failure(overview.Reading{Problems: []overview.Problem{{Kind: kind, Severity: overview.Info, Suspicion: true}}})
 		if (err != nil) != want {

@@ -430,6 +430,20 @@ tests:
           - {labels: '{job="stopped"}', value: 1}
           - {labels: '{job="stray-success"}', value: 1}
 
+  - name: DaybookCommandNotSucceeding
+    interval: 1m
+    input_series:
+      - {series: 'daybook_suspicions{job="stopped", daybook_problem_kind="command_not_succeeding"}', values: 0x20 1x19}
+      - {series: 'daybook_suspicions{job="stray-success", daybook_problem_kind="command_not_succeeding"}', values: 1x28 0 1x10}
+      - {series: 'daybook_suspicions{job="brief", daybook_problem_kind="command_not_succeeding"}', values: 0x26 1 0x12}
+      - {series: 'daybook_suspicions{job="repaired", daybook_problem_kind="command_not_succeeding"}', values: 1x20 0x19}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookCommandNotSucceeding", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="stopped"}', value: 1}
+          - {labels: '{job="stray-success"}', value: 1}
+
   - name: DaybookProcessFailing
     interval: 1m
     input_series:

@@ -114,3 +114,37 @@ func TestStatusNamesAProcessWhoseCallsAnotherRepeats(t *testing.T) {
 	}
 	t.Log(got[0].Summary)
 }
+
+func TestStatusSuspectsACommandTypeThatADeploymentRefuses(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, queued := range []bool{false, true} {
+		pool := pgtest.New(t)
+		deploy := func(commands int, result error) []overview.Problem {
+			app := apptest.New(t, livetest.Connect(t, pool.Config()), func(app *daybook.App) {
+				handleWith[apptest.Place](app, "order.place", func(context.Context) error { return result }, bus.WithoutKey())
+			})
+			stop := startUntilReplaced(t, app)
+			livetest.Until(t, pool, "the process has reported", "SELECT count(*) = 1 FROM daybook.processes WHERE NOT stopped")
+			for i := range commands {
+				if queued {
+					_, err := app.Enqueue(t.Context(), fmt.Sprint(i), apptest.Place{Cents: 1})
+					livetest.Check(t, err)
+				} else if _, err := app.Send(t.Context(), fmt.Sprint(i), apptest.Place{Cents: 1}); (err == nil) != (result == nil) {
+					t.Fatalf("got %v, want %v", err, result)
+				}
+			}
+			livetest.Check(t, apptest.WaitIdle(t, app))
+			stop()
+			return problemsOfKind(t, pool, overview.NotSucceeding)
+		}
+		deploy(62, nil)
+		got := deploy(245, bus.Refuse("sold_out", errors.New("sold out")))
+		if len(got) != 1 || !got[0].Suspicion || !strings.Contains(got[0].Summary, "245 of its latest 245") {
+			t.Errorf("queued %t: got %+v, want one suspicion", queued, got)
+		}
+		if got := deploy(1, nil); len(got) > 0 {
+			t.Errorf("queued %t: got %+v after a success", queued, got)
+		}
+	}
+}

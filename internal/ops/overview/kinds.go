@@ -48,6 +48,7 @@ const (
 	TenantStuck      Kind = "tenant_stuck"
 	ProcessFailing   Kind = "process_failing"
 	NotCompleting    Kind = "saga_not_completing"
+	NotSucceeding    Kind = "command_not_succeeding"
 )
 
 // kindRow says how the problems of a kind are treated. The zero values are the cautious ones.
@@ -61,6 +62,8 @@ type kindRow struct {
 	publicDetail bool
 	// inferred is set if inference is the kind's purpose, so that an operator who names it asks for its suspicions.
 	inferred bool
+	// gaugedAsWarning is set if released alerts read the suspicions of the kind as warnings. No new kind needs it.
+	gaugedAsWarning bool
 	// listsEffects is set if the problems that this kind explains keep their entries in JSON.
 	listsEffects bool
 }
@@ -83,10 +86,11 @@ var kindRows = []kindRow{
 	{kind: WorkerFailing, runbook: statusRunbook, listsEffects: true},
 	{kind: WorkerMissing, runbook: "a-worker-is-down", publicDetail: true, listsEffects: true},
 	{kind: HandlerMissing, runbook: statusRunbook},
-	{kind: ProcessFailing, runbook: "one-process-fails", inferred: true, listsEffects: true},
+	{kind: ProcessFailing, runbook: "one-process-fails", inferred: true, gaugedAsWarning: true, listsEffects: true},
 	{kind: BreakerOpen, runbook: statusRunbook, listsEffects: true},
 	{kind: WorkFailing, runbook: "work-keeps-failing"},
-	{kind: NotCompleting, runbook: "a-saga-has-stopped-completing", inferred: true},
+	{kind: NotCompleting, runbook: "a-saga-has-stopped-completing", inferred: true, gaugedAsWarning: true},
+	{kind: NotSucceeding, runbook: "a-command-type-has-stopped-succeeding", inferred: true},
 	{kind: TenantStuck, runbook: statusRunbook},
 	{kind: OutboxStale, runbook: "the-outbox-keeps-growing"},
 	{kind: TimersOverdue, runbook: "timers-or-schedules-are-late"},
@@ -140,5 +144,8 @@ func (k Kind) DegradesHealth() bool { return !k.row().harmless }
 // consumer for which [Consumer.QuotesError] is true.
 func (k Kind) HasPublicDetail() bool { return k.row().publicDetail }
 
-// IncludesSuspicions reports whether a flag or an alert that names k also selects its suspicions.
+// IncludesSuspicions reports whether a flag that names k also selects its suspicions.
 func (k Kind) IncludesSuspicions() bool { return k.row().inferred }
+
+// GaugedAsWarning reports whether the gauge of problems counts the suspicions of k as warnings.
+func (k Kind) GaugedAsWarning() bool { return k.row().gaugedAsWarning }

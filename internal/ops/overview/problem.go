@@ -125,6 +125,7 @@ func (r *Reading) diagnose() {
 	r.checkNeighbours()
 	r.checkDeaths()
 	r.checkCompletions()
+	r.checkRefusals()
 	r.checkUnread()
 	r.checkWaits()
 	r.absorb()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // This file has the rule that judges outcomes: a saga that used to complete and has stopped is shown. That is a suspicion,
@@ -19,10 +20,10 @@ import (
 const (
 	// A streak has at least minStreak compensated instances, and successWeight more for each other one.
 	minStreak     = 10
-	successWeight = 9
+	successWeight = report.SuccessWeight
 	// The baseline is up to maxBaseline instances before the streak. At least minCompleted of them, and one in
 	// rareCompletion, must have gone well.
-	maxBaseline    = 200
+	maxBaseline    = report.MaxBaseline
 	minCompleted   = 5
 	rareCompletion = 5
 	// byChance is the highest probability that an unchanged saga has such a streak.
@@ -119,13 +120,15 @@ func (r *Reading) suspects(ended []fate) (all []cohort) {
 // length discounts the instances of the streak that went well.
 func (s streak) length() int { return len(s.lost) - successWeight*(s.total-len(s.lost)) }
 
-// isUnusual reports whether chance does not explain the streak. It applies Fisher's exact test.
-func (s streak) isUnusual() bool {
+func (s streak) isUnusual() bool { return isUnusualStreak(s.length(), s.good, s.baseline) }
+
+// isUnusualStreak reports whether chance does not explain a streak. It applies Fisher's exact test.
+func isUnusualStreak(length, good, baseline int) bool {
 	chance := 1.0
-	for n := range s.good {
-		chance *= float64(s.baseline-n) / float64(s.baseline+s.length()-n)
+	for n := range good {
+		chance *= float64(baseline-n) / float64(baseline+length-n)
 	}
-	return s.length() >= minStreak && s.good >= minCompleted && s.good*rareCompletion >= s.baseline && chance <= byChance
+	return length >= minStreak && good >= minCompleted && good*rareCompletion >= baseline && chance <= byChance
 }
 
 // causes returns the frequent outcomes of the streak, the most frequent first.

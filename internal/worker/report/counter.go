@@ -56,6 +56,7 @@ type counter struct {
 	resumed      time.Time // see Result.ProgressSince
 	last         *Failure  // never modified
 	episode      episode
+	verdicts     verdictCounter
 	answered     bool
 	silence      int // the unanswered requests since the latest good ending
 }
@@ -125,6 +126,7 @@ func (c *counter) end(began, now time.Time, e Ending, fault *Failure) {
 			c.resumed = now
 		}
 		c.progress = now
+		c.verdicts.count(now, e)
 		c.slowest = max(c.slowest, now.Sub(began))
 	} else {
 		c.last = fault

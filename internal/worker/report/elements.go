@@ -25,6 +25,8 @@ type element struct {
 	SpeedupsOff []ability.Off `json:"speedups_off,omitempty"`
 	// Growing is stored like SpeedupsOff.
 	Growing []Backlog `json:"growing,omitempty"`
+	// Verdicts is stored like SpeedupsOff.
+	Verdicts []Verdicts `json:"verdicts,omitempty"`
 	// Attempts stands beside a Result without counts, so that release b93cd91c takes it for no worker and no failing work.
 	Attempts *Result `json:"attempts,omitempty"`
 }
@@ -45,9 +47,14 @@ func (d *Delivery) elements() []element {
 		}
 		all = append(all, e)
 	}
+	if len(all) == 0 && len(d.verdicts) > 0 { // a stopped process has no workers, so an empty result carries them
+		work := Work{Kind: CommandWork, Name: d.verdicts[0].Type}
+		all = append(all, element{Worker: Worker{Kind: resultKind, Name: work.Name}, Format: format, Result: &Result{Work: work}})
+	}
 	if len(all) > 0 { // the report of an App always has its appends
 		all[0].SpeedupsOff = d.off
 		all[0].Growing = d.growing
+		all[0].Verdicts = d.verdicts
 	}
 	return all
 }
@@ -71,6 +78,7 @@ func (p *Process) setElements(elements []element) {
 	if len(elements) > 0 {
 		p.SpeedupsOff = elements[0].SpeedupsOff
 		p.Growing = elements[0].Growing
+		p.Verdicts = elements[0].Verdicts
 	}
 }
 

@@ -75,6 +75,12 @@ func (p *Process) adjustClock(skew time.Duration) {
 			adjust(&w.LastError.At)
 		}
 	}
+	for i := range p.Verdicts {
+		v := &p.Verdicts[i]
+		adjust(&v.SucceededAt)
+		adjust(&v.Since)
+		adjust(&v.Latest)
+	}
 	for _, results := range [][]Result{p.Results, p.Attempts} {
 		for i := range results {
 			r := &results[i]

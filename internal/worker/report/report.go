@@ -43,6 +43,8 @@ type Process struct {
 	Results []Result `json:"results"`
 	// Attempts count each attempt of queued commands and jobs; see [Reporter.RecordAttempt].
 	Attempts []Result `json:"attempts,omitempty"`
+	// Verdicts outlast the window of Results, and the process.
+	Verdicts []Verdicts `json:"-"`
 	// Growing lists the backlogs of tenants that grow while the process works on them.
 	Growing []Backlog `json:"growing_backlogs,omitempty"`
 	// SpeedupsOff are the speed-ups that the App of the process lacks.

@@ -52,8 +52,9 @@ type Reporter struct {
 	tally   Tally
 	tallies []*Tally // of stores
 
-	attempts Tally
-	trends   trends
+	closedTallies []*Tally
+	attempts      Tally
+	trends        trends
 
 	// The holder of writing owns the fields below.
 	writing                     sync.Mutex
@@ -105,6 +106,7 @@ func (r *Reporter) addTally(t *Tally) (remove func()) {
 		defer r.mu.Unlock()
 		i := slices.Index(r.tallies, t)
 		r.tallies = slices.Delete(r.tallies, i, i+1)
+		r.closedTallies = append(r.closedTallies[max(len(r.closedTallies)-maxClosedTallies+1, 0):], t)
 	}
 }
 
@@ -208,11 +210,12 @@ func (r *Reporter) write(ctx context.Context, d *Delivery) {
 type Delivery struct {
 	JSON string
 
-	r       *Reporter
-	workers []Worker // nil if the row is only renewed
-	results []Result
-	off     []ability.Off
-	growing []Backlog
+	r        *Reporter
+	workers  []Worker // nil if the row is only renewed
+	results  []Result
+	off      []ability.Off
+	growing  []Backlog
+	verdicts []Verdicts
 }
 
 // Carry returns the report that a lease renewal should carry, or nil. After a failure it returns nil until the report
@@ -240,6 +243,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	d.results = r.collectResults()
 	counted := !slices.EqualFunc(r.storedResults, d.results, sameResult)
 	if changed || stopped || counted || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
+		d.verdicts = r.collectVerdicts()
 		host, _ := os.Hostname()
 		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), BuildID(), version()
 		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, d.elements()
