@@ -175,6 +175,7 @@ CREATE TABLE {schema}.erasures (
   first_completed_at timestamptz,  -- set when an outdated erasure is repeated
   statistics_due     text[],
   statistics_kept    text[],
+  clean_at           timestamptz,
   PRIMARY KEY (subject)
 );
 CREATE INDEX erasures_open ON {schema}.erasures (number) WHERE completed_at IS NULL;
@@ -186,8 +187,12 @@ CREATE TRIGGER fence_backlogs AFTER UPDATE OF phase ON {schema}.erasures
   FOR EACH ROW WHEN (old.phase = 'consumers'::text AND new.phase = 'keys'::text AND strpos(current_query(), '/* daybook */'::text) = 0) EXECUTE FUNCTION {schema}.fence_backlogs();
 CREATE TRIGGER hold_erasures AFTER INSERT ON {schema}.erasures
   FOR EACH ROW EXECUTE FUNCTION {schema}.hold_erasures();
+CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF completed_at ON {schema}.erasures
+  FOR EACH ROW WHEN (old.completed_at IS NULL AND new.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure');
 CREATE TRIGGER refuse_older_programs AFTER INSERT ON {schema}.erasures
   FOR EACH ROW WHEN (starts_with(new.subject, {schema}.deletion_subject(''::text))) EXECUTE FUNCTION {schema}.refuse_older_programs();
+CREATE TRIGGER reset_clean_at BEFORE UPDATE OF phase ON {schema}.erasures
+  FOR EACH ROW WHEN (old.phase <> new.phase AND old.clean_at IS NOT NULL) EXECUTE FUNCTION {schema}.reset_clean_at();
 ALTER TABLE {schema}.erasures ENABLE ALWAYS TRIGGER refuse_older_programs;
 
 -- One row for each tag of an event, and for each value that an event claims or releases. All rows can be computed again
@@ -415,6 +420,33 @@ CREATE TABLE {schema}.migrations (
   serves     integer NOT NULL DEFAULT 1,
   PRIMARY KEY (version)
 );
+
+-- A mark says that a row of a view has yet to reach a mirror's target. It holds the row's key, and none of its values.
+-- Each mirror also has one row in the state 'mirror', with the zero ID, its lease and the progress of its copy.
+CREATE TABLE {schema}.mirror_marks (
+  id            uuid NOT NULL,  -- mirror_id of the key
+  mirror        text COLLATE "C" NOT NULL,
+  state         text COLLATE "C" NOT NULL,  -- 'changed', 'uncopied', 'failed', 'rejected' or 'mirror'
+  tenant        text COLLATE "C" NOT NULL DEFAULT ''::text,
+  key           jsonb,  -- the columns of the primary key; for a mirror, the last key of its copy
+  stamp         bigint NOT NULL DEFAULT txid_current(),  -- replaced by each change of the row, or start of a copy
+  changed_at    timestamptz,  -- the target has all earlier changes; NULL for a mirror that is not copying
+  queued_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  consumer      text COLLATE "C",  -- the view; only a mirror has this and the following columns
+  revision      bigint,  -- of the latest call; it also identifies the lease
+  leased_until  timestamptz,
+  copied        bigint,  -- the rows that the copy has passed
+  sent_at       timestamptz,  -- the end of the latest call that succeeded
+  failing_since timestamptz,
+  PRIMARY KEY (id, mirror)
+) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=5000, vacuum_truncate=false);
+CREATE INDEX mirror_marks_queue ON {schema}.mirror_marks (mirror, state, tenant, queued_at) WHERE state <> 'mirror'::text;
+CREATE TRIGGER note_new_mirror AFTER INSERT ON {schema}.mirror_marks
+  FOR EACH ROW WHEN (new.state = 'mirror'::text) EXECUTE FUNCTION {schema}.note_mirrors();
+CREATE TRIGGER note_removed_mirror AFTER DELETE ON {schema}.mirror_marks
+  FOR EACH ROW WHEN (old.state = 'mirror'::text) EXECUTE FUNCTION {schema}.note_mirrors();
+ALTER TABLE {schema}.mirror_marks ENABLE ALWAYS TRIGGER note_new_mirror;
+ALTER TABLE {schema}.mirror_marks ENABLE ALWAYS TRIGGER note_removed_mirror;
 
 -- Commands that are carried out later, for whoever asks how they are doing. The id is that of the command.
 CREATE TABLE {schema}.operations (
@@ -707,6 +739,8 @@ CREATE TABLE {schema}.projection_versions (
   CONSTRAINT projection_versions_throttle_check CHECK (throttle >= 0)
 ) WITH (fillfactor=50);
 CREATE UNIQUE INDEX projection_active ON {schema}.projection_versions (consumer) WHERE role = 'active'::text;
+CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF role ON {schema}.projection_versions
+  FOR EACH ROW WHEN (old.role = 'active'::text AND new.role <> 'active'::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view');
 
 -- A copy of the outbox message, with the state of its wait. The latest error is in the table operations, where an
 -- erasure redacts it.
@@ -1262,6 +1296,8 @@ CREATE TRIGGER keep_fence BEFORE UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.fence <> ''::text AND new.fence <> ''::text AND old.state <> new.state) EXECUTE FUNCTION {schema}.keep_fence();
 CREATE TRIGGER note_tenant_change AFTER DELETE OR UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state = 'active'::text) EXECUTE FUNCTION {schema}.note_tenant_change();
+CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE ON {schema}.tenants
+  FOR EACH ROW WHEN (old.state = 'leaving'::text AND new.state = 'left'::text AND old.fence = ''::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant');
 CREATE TRIGGER resume_tenant_timers AFTER UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state <> 'active'::text AND old.state <> new.state AND (new.state <> ALL (ARRAY['left'::text, 'deleting'::text, 'deleted'::text]))) EXECUTE FUNCTION {schema}.resume_tenant_timers();
 CREATE TRIGGER store_arrived_work AFTER UPDATE ON {schema}.tenants

@@ -43,6 +43,10 @@ var tableRules = map[string]tableRule{
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
+	"internal/worker/mirror": {
+		reads: "migrations projection_versions tenants",
+		calls: "detach_mirror mark_changes note_mirrors", // the trigger note_mirrors shuts out earlier releases; this check sees it in the others too
+	},
 	"internal/testkit/pgtest": {
 		writes: "store",                   // a copy of a template needs only this step of SetEpoch
 		calls:  "hold_tenants keep_epoch", // its triggers

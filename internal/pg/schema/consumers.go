@@ -10,6 +10,7 @@ var (
 	buildProblems = Treatment{Redacted, "the errors of all builds"}
 	checkReports  = Treatment{Redacted, "the results of all checks"}
 	workerErrors  = Treatment{Redacted, "the last errors of all workers"}
+	unsentRows    = Treatment{Awaited, "until the mirrors have sent the tenant's changes"}
 )
 
 // consumerTables hold the progress of consumers, the versions of projections and the reports of processes.
@@ -71,6 +72,18 @@ var consumerTables = []Table{
 		TenantRows: "position IN (SELECT position FROM {schema}.events WHERE " + inKey("stream_id") + ")",
 		Columns:    Columns{Label: "consumer"},
 		Treatments: Treatments{Forget: noValues, DeleteStream: deleted, DeleteTenant: deleted, Move: {Action: Awaited}},
+	},
+	{
+		Name: "mirror_marks", Owner: "internal/worker/mirror", Since: 64, Worker: readWrite,
+		TenantRows: inTenantColumn,
+		Columns:    Columns{Identifier: "tenant key", Label: "mirror state consumer"},
+		Treatments: Treatments{
+			Forget:       unsentRows,
+			DeleteStream: unsentRows,
+			DeleteTenant: unsentRows,
+			Move:         unsentRows,
+			Adoption:     {Recomputed, "the tenant's rows have other IDs, so they are all sent"},
+		},
 	},
 	{
 		Name: "projection_checks", Owner: "internal/ops/viewcheck", Worker: readWrite,

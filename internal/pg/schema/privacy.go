@@ -33,7 +33,7 @@ var privacyTables = []Table{
 	},
 	{
 		Name: "erasures", Owner: erasureOwner,
-		Worker:     "SELECT, INSERT, UPDATE (" + erasureProgress + ", statistics_due, statistics_kept)",
+		Worker:     "SELECT, INSERT, UPDATE (" + erasureProgress + ", statistics_due, statistics_kept, clean_at)",
 		Released:   "SELECT, INSERT, UPDATE (" + erasureProgress + ")",
 		TenantRows: ownErasures,
 		Columns: Columns{

@@ -78,6 +78,7 @@ const (
 	Saga         Kind = "saga"         // buffered inputs and operator actions; Name is the saga
 	Subscription Kind = "subscription" // Name is the topic
 	Maintenance  Kind = "maintenance"  // Name is the task, such as "erasure"
+	Mirror       Kind = "mirror"       // Version is that of its view
 	// OutdatedHandler has left a command to other processes, because it cannot read what a newer release has stored. That
 	// is normal during a deployment, so it is not failing. Name is the command type.
 	OutdatedHandler Kind = "outdated_handler"
