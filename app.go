@@ -89,6 +89,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.wiring = wiring.Program{Inboxes: map[string]*inbox.Inbox{}}
 	a.register(a.attachTelemetry)
 	a.register(a.setUpStore)
+	a.Mirror(cfg.Projections.Mirrors...)
 
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger, FieldClock: cfg.Clock} // deadlines use real time
 	a.bus = bus.New(busConfig)                                                                                      // a fallback, in case the middleware is invalid

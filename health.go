@@ -204,7 +204,7 @@ func writeProbe(w http.ResponseWriter, h eventstore.Health) {
 // do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
 // token instead.
 //
-// It also waits for erasures, the tagging of history, rebuilds, and the switch to a rebuilt version unless that switch
+// It also waits for mirrors, erasures, the tagging of history, rebuilds, and the switch to a rebuilt version unless that switch
 // is manual. It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A
 // command that waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does
 // wait for any other command: one that is being retried, which can take 15 minutes by default, and one that waits for a

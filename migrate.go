@@ -18,8 +18,8 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
-// tags and unique keys. It is idempotent, and safe from several processes at once. The database role must be allowed to
+// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, mirrors,
+// sagas, tags and unique keys. It is idempotent, and safe from several processes at once. The database role must be allowed to
 // create tables. Migrate adds a new unique key to the stored events before it returns, and needs the privacy keys for
 // events with personal fields.
 //
@@ -89,6 +89,11 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 	}
 	if err := projection.Install(versions.WithConfineReads(ctx, a.cfg.ConfineReads), pool, a.wiring.Projections()...); err != nil {
 		return err
+	}
+	for _, m := range a.wiring.Mirrors {
+		if err := m.Install(ctx, pool); err != nil {
+			return err
+		}
 	}
 	if err := a.wiring.InstallSagas(ctx, pool, a.cfg.Schema, false); err != nil {
 		return err

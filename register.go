@@ -170,6 +170,20 @@ func (a *App) Project(projections ...projection.Definition) {
 	}
 }
 
+// Mirror registers mirrors, which keep other systems equal to views of the App. Processes with the [Projections] role
+// send them. Erasures and deletions wait for every installed mirror, so run `daybook retire` after removing one.
+func (a *App) Mirror(mirrors ...*projection.Mirror) {
+	for i, m := range mirrors {
+		a.register(func(w *wiring.Program) error {
+			if m == nil || wiring.IsNil(m.View()) {
+				return fmt.Errorf("App.Mirror: argument %d is nil or zero: pass the result of projection.NewMirror", i+1)
+			}
+			w.Mirrors = append(w.Mirrors, m)
+			return nil
+		})
+	}
+}
+
 // EventTable registers a projection that copies every event to the SQL view readmodels.<name>, for SQL and BI tools.
 // The payload is jsonb in the event's current form, whatever its codec. Personal fields, the actor and the headers are
 // left out, and nothing is decrypted. Pass the result to [projection.Waiter.WaitFor] to wait for a write.
@@ -357,7 +371,7 @@ func (a *App) seal() error {
 	})
 	_, lettersErr := deadletter.New(a.pool, a.cfg.DeadLetters)
 	inlineErr := catch(func() error { projection.Inline(w.Inline...); return nil })
-	return preflight.ListMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), w.Validate(),
+	return preflight.ListMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), w.Validate(), w.CheckMirrors(a.cfg.shard != ""),
 		w.CheckPersonal(a.bus), a.wiring.Tags(a.pool, a.cfg.Schema).Validate(), inlineErr, workersErr, lettersErr)
 }
 

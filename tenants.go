@@ -123,6 +123,7 @@ func (t Tenants) adopt(ctx context.Context, name string, old *App) error {
 		return errors.Join(err, from.Reopen(ctx))
 	}
 	mover.LogEarlyAnswers(ctx, from.Pool, old.cfg.Schema, t.app.cfg.Logger)
+	mover.LogMirrors(ctx, from.Pool, old.cfg.Schema, t.app.cfg.Logger)
 	return nil
 }
 

@@ -102,6 +102,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 		all.dispatcher = dispatcher
 	}
 	cfg.Projections.Inline = slices.Concat(cfg.Projections.Inline, w.Inline)
+	cfg.Projections.Mirrors = w.Mirrors
 	if len(w.Projections()) > 0 {
 		runner, err := projection.NewRunner(a.pool, events(), cfg.Projections, w.Async...)
 		add(Projections, runner, err)

@@ -19,7 +19,7 @@ import (
 )
 
 // Health reports the state of the runner's projections as this process knows it, without querying the database. The
-// result has one part per projection.
+// result has one part per projection and mirror.
 //
 // A projection is not ready while it waits for an unavailable dependency, retries an event under [Stop], or is stopped.
 // It is ready in these states besides "running":
@@ -50,6 +50,9 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 			h.Reason = part.Component + ": " + hung
 		}
 		h.Parts = append(h.Parts, part)
+	}
+	if polled {
+		r.supervisor.Load().addMirrorHealth(&h)
 	}
 	return h
 }

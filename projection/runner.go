@@ -82,6 +82,8 @@ type Config struct {
 	// Inline lists inline views that this runner rebuilds, switches and verifies. The [Inline] hook still applies their
 	// events. A runner may have only inline views.
 	Inline []Definition
+	// Mirrors lists the mirrors of the runner's views; see [Mirror.Install]. With an App, use App.Mirror.
+	Mirrors []*Mirror
 
 	probe func(point string) // called at the crash points of tests
 }
@@ -119,6 +121,7 @@ type Runner struct {
 	cfg     consumer.Config
 	defined []*definition
 	inline  []*definition
+	mirrors []*Mirror
 	bound   *catchUpBound // nil outside CatchUp
 	custom  bool          // the user has implemented the source
 	life    service.Lifecycle
@@ -144,6 +147,9 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	f.Require(err == nil, "%w", err)
 	all, err := define(slices.Concat(projections, cfg.Inline))
 	f.Add(err)
+	if err == nil {
+		f.Add(checkMirrors(cfg.Mirrors, all))
+	}
 	var defined, inline []*definition
 	for _, d := range all {
 		if d.merges != nil {
@@ -168,7 +174,7 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, custom: isCustom(source)}, nil
+	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline, mirrors: slices.Clone(cfg.Mirrors), custom: isCustom(source)}, nil
 }
 
 // carriesLog reports whether s can be read as the whole log.

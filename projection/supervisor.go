@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -30,6 +31,7 @@ type supervisor struct {
 	tenants   bool // the store has tenants
 	tasks     service.Tasks
 	switchers map[string]*versions.Switcher
+	senders   []*mirror.Sender
 	changed   chan struct{}
 	running   sync.WaitGroup
 
@@ -80,6 +82,7 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
 	s.update(ctx, builds)
+	s.startMirrors(ctx)
 	r.supervisor.Store(s)
 	for delay := fastPoll; backoff.Sleep(ctx, fastPoll); {
 		select {

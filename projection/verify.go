@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
 	"maps"
@@ -194,6 +195,10 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	}
 	s.Ref, s.Types, s.Personal = registry.Ref(d.ref), d.types, d.erasure == versions.EraseByRebuild
 	s.Replace = d.replace
+	s.Declared = func(tenants bool) versions.Build {
+		stored, _ := d.in(tenants) // Install reports the error
+		return cmp.Or(stored, d).declared()
+	}
 	s.Fold.Subject = replaycheck.Subject{Kind: "projection", Name: s.Ref.Name}
 	s.Fold.Catalog = p.Catalog()
 	return s, nil

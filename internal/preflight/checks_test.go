@@ -47,6 +47,7 @@ var scenarios = map[string]struct {
 	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures"}},
 	"reads":         {testPresentReads, []string{"reads of handlers"}},
+	"mirrors":       {testMirrors, []string{"mirrors"}},
 	"own snapshots": {testSnapshotStores, []string{"snapshot stores"}},
 }
 
@@ -160,6 +161,20 @@ func testViews(f *fixture) {
 
 	f.exec("ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")
 	f.raises(same, "access to read models", "row-security-bypassed:readmodels.totals")
+}
+
+func testMirrors(f *fixture) {
+	mirrorOf := func(view string) *projection.Mirror {
+		return projection.NewMirror("search", totalsView(view, sum), func(context.Context, []projection.Change[string, total]) error { return nil })
+	}
+	withMirror := func(view string) option {
+		return func(r *Release) { r.Program.Mirrors = []*projection.Mirror{mirrorOf(view)} }
+	}
+	f.Pool = pgtest.New(f)
+	same := f.install(orders, totals, withMirror("totals"))
+	livetest.Check(f, mirrorOf("totals").Install(f.Context(), f.Pool))
+	f.passes(same, "mirrors")
+	f.raises(f.release(withView(totalsView("other", sum)), withMirror("other")), "mirrors", `"totals" and "other"`)
 }
 
 func testSagas(f *fixture) {

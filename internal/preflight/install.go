@@ -52,7 +52,7 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 // checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that
 // starts from now would miss the events appended before its installation.
 func checkInstalled(ctx context.Context, in input, _ *outcome) error {
-	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx)}
+	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx), missingMirrors(ctx, in)}
 	if len(in.Program.Sagas) == 0 {
 		return ListMistakes(errs...)
 	}

@@ -175,6 +175,9 @@ func (rel Release) Claims() []names.Claim {
 		}
 		add(names.Projection, p.ConsumerRef().Name, triggers...)
 	}
+	for _, m := range w.Mirrors {
+		add(names.Mirror, m.Name())
+	}
 	for _, d := range w.Sagas {
 		add(names.Saga, d.Name())
 	}

@@ -19,6 +19,7 @@ var table = []check{
 	{name: "stored data", when: onMigrate | onRehearsal, stops: always, refuse: checkAllStored},
 	{name: "saga installation", when: onMigrate | onRehearsal, stops: always, refuse: checkSagaInstall},
 	{name: "projection shapes", when: onMigrate | onRehearsal, stops: always, refuse: checkProjectionShapes},
+	{name: "mirrors", when: onMigrate | onRehearsal, stops: always, refuse: checkMirrors},
 	{name: "new tags", when: onRehearsal, stops: always, refuse: checkNewTags},
 	{name: "tenancy to rehearse", when: onRehearsal, stops: always, refuse: rehearseTenancy},
 	{name: "source of keys", when: onRehearsal, stops: always, refuse: checkKMS},

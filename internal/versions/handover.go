@@ -144,6 +144,9 @@ func transactIfUnchanged(ctx context.Context, pool *pgxpool.Pool, active, next B
 
 // activate retires the active version and points readers at next.
 func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build) error {
+	if err := switchMirrors(ctx, tx, active, next); err != nil {
+		return err
+	}
 	if err := update(ctx, tx, active.Ref, "role = 'retired', retired_at = clock_timestamp(), "+restartWorkers); err != nil {
 		return err
 	}

@@ -200,6 +200,9 @@ func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 		case b.Live:
 			return refuse("version %d is still deployed: stop its processes, then wait for their lease to expire (10 s by default)", b.Version)
 		}
+		if err := b.refuseMirrored(ctx, tx); err != nil {
+			return err
+		}
 		if shadow, found := Find(builds, b.Shadow().Version); found {
 			if err := Discard(ctx, tx, shadow); err != nil {
 				return err

@@ -53,6 +53,9 @@ func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 	if !hasActive {
 		return b.ddl(ctx, tx, 0, "declare", "publish")
 	}
+	if _, err := mirrorsFollowing(ctx, tx, active, b); err != nil {
+		return err
+	}
 	if err := b.ddl(ctx, tx, 0, "declare"); err != nil {
 		return err
 	}

@@ -104,6 +104,9 @@ func (b Build) HandOn(ctx context.Context, tx pgx.Tx, next Build) error {
 	if err := next.retryNow(ctx, tx, nil); err != nil {
 		return err
 	}
+	if err := switchMirrors(ctx, tx, b, next); err != nil {
+		return err
+	}
 	if err := next.ddl(ctx, tx, b.Version, "grants", "indexes", "publish"); err != nil {
 		return err
 	}
@@ -192,6 +195,9 @@ func dropAll(ctx context.Context, tx pgx.Tx, builds []Build) error {
 		return err
 	}
 	for _, b := range builds {
+		if err := b.refuseMirrored(ctx, tx); err != nil {
+			return err
+		}
 		if err := b.dropWithViews(ctx, tx); err != nil {
 			return err
 		}

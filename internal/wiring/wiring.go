@@ -25,6 +25,7 @@ type Program struct {
 	Aggregates    []Aggregate
 	Async, Inline []projection.Definition
 	EventTables   []string // their names
+	Mirrors       []*projection.Mirror
 	Sagas         []saga.Definition
 	Jobs          []schedule.Job
 	Routes        []eventstore.Route

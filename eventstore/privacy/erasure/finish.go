@@ -34,6 +34,10 @@ func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) err
 	if len(clean) == 0 {
 		return nil
 	}
+	clean, err = e.awaitMirrors(ctx, tx, clean)
+	if err != nil || len(clean) == 0 {
+		return err
+	}
 	ready, err := e.noteIndexes(ctx, tx, clean)
 	if err != nil || len(ready) == 0 {
 		return err

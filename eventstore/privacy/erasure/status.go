@@ -183,6 +183,9 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 		return err
 	}
 	if len(marked) == 0 && s.phase == phaseProjections {
+		if err := e.describeMirrors(ctx, s); err != nil || len(s.Pending) > 0 {
+			return err
+		}
 		if views, err := e.refreshingViews(ctx, pgsql.Maintenance(e.pool)); err != nil || len(views) > 0 {
 			s.outlook, s.Pending = stalled, []string{"materialized views are being refreshed: " + strings.Join(views, ", ")}
 			return err

@@ -83,6 +83,9 @@ func (f follower) followEditsAlone(ctx context.Context, pool *pgxpool.Pool) erro
 	if err != nil {
 		return err
 	}
+	if err := edit.Retire(ctx, pool, names.Mirror); err != nil { // frees their views
+		return err
+	}
 	if err := edit.Retire(ctx, pool, names.Projection); err != nil { // frees the names of their tables
 		return err
 	}

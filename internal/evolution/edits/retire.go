@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -113,6 +114,11 @@ func retire(ctx context.Context, pool *pgxpool.Pool, schema string, n names.Name
 	switch n.Kind {
 	case names.Projection:
 		return versions.Remove(ctx, pool, schema, n.Name)
+	case names.Mirror:
+		if _, err = (mirror.Ref{Store: schema, Name: n.Name}).Remove(ctx, pool); errors.Is(err, mirror.ErrRunning) {
+			return "a running process has it", nil
+		}
+		return "", err
 	case names.Saga:
 		return retireSaga(ctx, pool, schema, n.Name)
 	case names.Job:

@@ -22,6 +22,7 @@ const (
 	Aggregate  Kind = "aggregate"
 	Command    Kind = "command"
 	Projection Kind = "projection"
+	Mirror     Kind = "mirror"
 	Saga       Kind = "saga"
 	Inbox      Kind = "inbox"
 	Job        Kind = "job"

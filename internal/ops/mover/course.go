@@ -167,7 +167,7 @@ func (m *move) refresh(ctx context.Context) error {
 
 // refuseObstacles returns an error for anything that cannot move.
 func (m *move) refuseObstacles(ctx context.Context) error {
-	if err := cmp.Or(m.to.refuse(ctx, progress.Subscribed), refuseUnmetNeeds(ctx, m.from, m.to)); err != nil {
+	if err := cmp.Or(m.to.refuse(ctx, progress.Subscribed), refuseUnmetNeeds(ctx, m.from, m.to), refuseMissingMirrors(ctx, m.from, m.to)); err != nil {
 		return err
 	}
 	keys, err := m.from.blockedKeys(ctx)
@@ -229,7 +229,7 @@ func (m *move) round(ctx context.Context) error {
 	if err := m.await(ctx, CatchingUp, func() ([]progress.Work, error) { return m.copier.unapplied(ctx) }); err != nil {
 		return fmt.Errorf("wait for the target's read models: %w", err)
 	}
-	return nil
+	return m.awaitMirrors(ctx)
 }
 
 // await is [awaitProgress] with reports.

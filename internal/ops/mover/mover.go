@@ -82,6 +82,11 @@ func (s *Side) become(ctx context.Context, state tenancy.State) error {
 // becomeWith changes the tenant's state, and then calls f in the same transaction.
 func (s *Side) becomeWith(ctx context.Context, state tenancy.State, f func(pgx.Tx) error) error {
 	err := s.transact(ctx, func(tx pgx.Tx) error {
+		if s.Tenant != "" && s.is(tenancy.Leaving) && state == tenancy.Left {
+			if err := s.requireSent(ctx, tx); err != nil {
+				return err
+			}
+		}
 		if err := s.Save(ctx, tx, state); err != nil {
 			return err
 		}

@@ -101,7 +101,7 @@ func (m *move) copyRest(ctx context.Context) error {
 		if err == nil {
 			err = m.leave(ctx, keys)
 		}
-		if !errors.Is(err, errKeysChanged) {
+		if !errors.Is(err, errKeysChanged) && !errors.Is(err, errUnsent) {
 			return err
 		}
 	}

@@ -31,6 +31,8 @@ type Subject struct {
 	NewWorker func(versions.Build) Worker
 	// Lossy is the reason why the view's table cannot be created, or nil.
 	Lossy error
+	// Declared returns the build that an installation would create, in a store with or without tenants.
+	Declared func(tenants bool) versions.Build
 	// Replace rebuilds the projection in place, as a development database does after an edit. If the projection
 	// cannot be rebuilt, it returns the reason with its remedy.
 	Replace func(ctx context.Context, pool *pgxpool.Pool, safeHead int64) (kept string, err error)

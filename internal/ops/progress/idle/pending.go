@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/demand"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
@@ -90,6 +91,9 @@ func (load *Workload) workAt(ctx context.Context, status postgres.Status, timerW
 	}
 	if pending == noWork && err == nil {
 		pending, err = otherWork(load.finishTagging(ctx))
+	}
+	if pending == noWork && err == nil {
+		pending, err = otherWork(load.mirrorWork(ctx, status))
 	}
 	if pending != noWork || err != nil {
 		return pending, err
@@ -223,4 +227,23 @@ func (load *Workload) finishTagging(ctx context.Context) (work string, _ error) 
 		return "", err
 	}
 	return "stored events are being tagged", nil
+}
+
+// mirrorWork describes what the target of one of the program's mirrors lacks. It leaves out the mirrors of inactive versions.
+func (load *Workload) mirrorWork(ctx context.Context, status postgres.Status) (work string, _ error) {
+	for _, m := range load.Program.Mirrors {
+		ref := mirror.Ref{Store: load.Schema, Name: m.Name()}
+		active, _, err := ref.ActiveVersion(ctx, load.Background)
+		if err != nil {
+			return "", fmt.Errorf("daybook: mirror %q: %w", ref.Name, err)
+		} else if active != m.View().ConsumerRef().Version {
+			continue
+		}
+		lack, err := mirror.Query{Store: ref.Store, Mirror: ref.Name}.Lacking(ctx, load.Background)
+		if lack.Mirror != "" || err != nil {
+			ref.Hurry(ctx, &demand.Asker{DB: load.Background, Schema: load.Schema, Epoch: status.Epoch.Epoch})
+			return lack.String(), err
+		}
+	}
+	return "", nil
 }

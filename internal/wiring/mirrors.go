@@ -1,0 +1,28 @@
+package wiring
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/daybook-go/daybook/projection"
+)
+
+// CheckMirrors returns the mistakes of mirrors that a projection.Runner cannot see.
+func (w *Program) CheckMirrors(onShard bool) error {
+	var errs []error
+	for _, m := range w.Mirrors {
+		view := m.View().ConsumerRef()
+		if len(w.Projections()) == 0 { // there is no runner then
+			errs = append(errs, fmt.Errorf("mirror %q: its view %s is not registered: pass it to App.Project", m.Name(), view))
+		}
+		for _, p := range w.Projections() {
+			if !onShard || p.ConsumerRef() != view {
+				continue
+			}
+			if subject, err := projection.Inspect(p); err == nil && !subject.Declared(true).MirrorTable().PerTenant {
+				errs = append(errs, fmt.Errorf("mirror %q: its view %s is Global, so the shards would overwrite each other's rows: mirror a view without Global", m.Name(), view))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
