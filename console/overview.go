@@ -76,6 +76,8 @@ func (d overviewData) Fix(p overview.Problem) *button {
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
 	case p.Kind == overview.CommandsRetrying:
 		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Running)}
+	case s.Mirror != "":
+		return &button{Label: "View mirrors", URL: "#mirrors"}
 	case s.CommandType != "":
 		return &button{Label: "View commands", URL: link("commands")}
 	case p.Kind == overview.Findings:
@@ -104,7 +106,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 
 // NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
-	return p.Suspicion || p.Kind == overview.Unreadable || p.Subject.Tenant != "" ||
+	return p.Suspicion || p.Kind == overview.Unreadable || p.Subject.Tenant != "" || p.Subject.Mirror != "" ||
 		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 

@@ -112,6 +112,7 @@ func (c *collector) observe(set setGauge, reading overview.Reading, err error, n
 var (
 	consumerStates   = []overview.State{overview.Running, overview.Failing, overview.NoWorker, overview.Paused, overview.Stopped, overview.Retired}
 	projectionStates = append([]overview.State{overview.Rebuilding, overview.Ready, overview.Waiting, overview.Blocked, overview.Outgoing}, consumerStates...)
+	mirrorStates     = []overview.State{overview.Running, overview.Failing, overview.NoWorker, overview.Stopped}
 	stuckReasons     = []string{
 		admin.ReasonDeadLetter, admin.ReasonCompensationFailed, admin.ReasonReplyOverdue,
 		admin.ReasonTimerOverdue, admin.ReasonOutboxBlocked, admin.ReasonHandlerMissing,
@@ -129,6 +130,7 @@ type stateGauges struct {
 	sagas, stuck, timerAge, scheduleAge                 gauge
 	retrying, failedSchedules, erasureAge               gauge
 	waiting, waitingAge                                 gauge
+	mirrorPending, mirrorFailed, mirrorAge, mirrorState gauge
 }
 
 func newStateGauges(in *instruments) stateGauges {
@@ -157,6 +159,10 @@ func newStateGauges(in *instruments) stateGauges {
 		failedSchedules: in.gauge("schedule.failed", "{schedule}", "Schedules whose last firing failed."),
 		retrying:        in.gauge("deadletter.retrying", "{message}", "Failed messages that block their keys and are still retried."),
 		erasureAge:      in.gauge("erasure.oldest.age", "s", "Age of the oldest unfinished erasure."),
+		mirrorState:     in.gauge("mirror.state", "{mirror}", "1 for the current state of a mirror."),
+		mirrorPending:   in.gauge("mirror.pending", "{row}", "Changed rows that a mirror has yet to send, up to 100,000."),
+		mirrorFailed:    in.gauge("mirror.failed", "{row}", "Those of them that have failed alone."),
+		mirrorAge:       in.gauge("mirror.oldest.age", "s", "Age of a mirror's oldest unsent change, or of its unfinished copy."),
 	}
 }
 
@@ -171,6 +177,9 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	}
 	if r.Has(overview.PartErasures) {
 		set(g.erasureAge, r.Erasures.Age.Seconds())
+	}
+	for _, m := range r.Mirrors {
+		g.reportMirror(set, m)
 	}
 	if r.Has(overview.PartSagas) {
 		set(g.timerAge, r.OverdueTimers.Age.Seconds())
@@ -252,6 +261,16 @@ func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
 	if c.InService() && !c.LagUnknown {
 		set(g.consumerLag, lagSeconds(c), consumer...)
 	}
+}
+
+func (g *stateGauges) reportMirror(set setGauge, m overview.Mirror) {
+	name := attribute.String("daybook.mirror.name", m.Name)
+	for _, state := range mirrorStates {
+		set(g.mirrorState, oneIf(state == m.State), name, stateLabel("daybook.mirror.state", state))
+	}
+	set(g.mirrorPending, float64(m.Waiting), name)
+	set(g.mirrorFailed, float64(m.Failed), name)
+	set(g.mirrorAge, max(m.Age, m.CopyAge).Seconds(), name)
 }
 
 func (g *stateGauges) reportWaiting(set setGauge, r overview.Reading) {

@@ -197,5 +197,6 @@ func (f *statusFlags) printState(out io.Writer, r statusReport) error {
 	if r.holder != nil && r.Standbys == nil { // a commit that waits for a standby must not be ended
 		printf(out, "held by     %s\n", r.holder)
 	}
-	return errors.Join(printFaults(out, r.Reading), printConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Shard, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.Schedules.Paused, r.At))
+	return errors.Join(printFaults(out, r.Reading), printConsumers(out, r.Reading, f.segments), printMirrors(out, r.Mirrors),
+		printSagaCounts(out, r.Shard, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.Schedules.Paused, r.At))
 }

@@ -186,3 +186,19 @@ func whyLate(t schedule.Trouble, now time.Time) string {
 		return "no worker has started it"
 	}
 }
+
+func printMirrors(out io.Writer, mirrors []overview.Mirror) error {
+	if len(mirrors) == 0 {
+		return nil
+	}
+	printLine(out)
+	w := newTable(out, "MIRROR", "VIEW", "STATE", "WAITING", "OLDEST", "FAILED", "COPY", "REVISION")
+	for _, m := range mirrors {
+		progress := "done"
+		if m.CopyAge > 0 {
+			progress = fmt.Sprintf("%d rows so far", m.Copied)
+		}
+		printf(w, "%s\t%s v%d\t%s\t%d\t%s\t%d\t%s\t%d\n", m.Name, m.View, m.Version, m.State, m.Waiting, overview.Span(m.Age), m.Failed, progress, m.Revision)
+	}
+	return w.Flush()
+}

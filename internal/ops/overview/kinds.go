@@ -13,6 +13,7 @@ const (
 	ConsumerStopped  Kind = "stopped"
 	WorkerMissing    Kind = "no_worker"
 	OutboxStale      Kind = "outbox_stale"
+	MirrorBehind     Kind = "mirror_behind"
 	TimersOverdue    Kind = "timers_overdue"
 	SagaStuck        Kind = "saga_stuck"
 	DeadLetters      Kind = "dead_letters"
@@ -93,6 +94,7 @@ var kindRows = []kindRow{
 	{kind: NotSucceeding, runbook: "a-command-type-has-stopped-succeeding", inferred: true},
 	{kind: TenantStuck, runbook: statusRunbook},
 	{kind: OutboxStale, runbook: "the-outbox-keeps-growing"},
+	{kind: MirrorBehind, runbook: "a-mirror-is-behind"},
 	{kind: TimersOverdue, runbook: "timers-or-schedules-are-late"},
 	{kind: SagaStuck, runbook: "a-saga-is-stuck"},
 	{kind: DeadLetters, runbook: "dead-letters-are-waiting"},

@@ -54,6 +54,8 @@ type Reading struct {
 	Erasures      Backlog   `json:"pending_erasures"`
 	// WaitingCommands holds the asynchronous commands that have had to wait, by their cause; see [WaitCauses].
 	WaitingCommands map[queue.Cause]Backlog `json:"waiting_commands,omitempty"`
+	// Mirrors are ordered by name.
+	Mirrors []Mirror `json:"mirrors,omitempty"`
 	// Tags holds the tags and unique keys.
 	Tags []tagadmin.Status `json:"tags,omitempty"`
 	// Results say how the work of the live processes has ended, the worst first.

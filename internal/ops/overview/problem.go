@@ -61,8 +61,8 @@ type Problem struct {
 	oneOutdatedCopy bool
 }
 
-// Subject identifies the consumer, saga, command type, job, tenant or process that has a problem. It is zero for the store
-// as a whole.
+// Subject identifies the consumer, saga, command type, job, mirror, tenant or process that has a problem. It is zero for
+// the store as a whole.
 type Subject struct {
 	Consumer     string        `json:"consumer,omitempty"`
 	ConsumerKind registry.Kind `json:"consumer_kind,omitempty"`
@@ -71,6 +71,7 @@ type Subject struct {
 	Key          string        `json:"key,omitempty"` // set if exactly one instance is affected
 	CommandType  string        `json:"command_type,omitempty"`
 	Job          string        `json:"job,omitempty"`
+	Mirror       string        `json:"mirror,omitempty"`
 	Tenant       string        `json:"tenant,omitempty"`
 	Process      string        `json:"process,omitempty"` // the ID of its report
 	Shard        string        `json:"shard,omitempty"`   // set by [Merge]
@@ -109,6 +110,7 @@ func (r *Reading) diagnose() {
 	r.checkWorkers()
 	r.checkRebuilds()
 	r.checkWindows()
+	r.checkMirrors()
 	r.checkTags()
 	r.checkFindings()
 	for _, s := range r.Sagas {

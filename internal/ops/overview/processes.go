@@ -208,6 +208,13 @@ func (r *Reading) examine(w report.Worker) (in incident, ok bool) {
 		title = "The timer queue " + title
 	case report.Saga:
 		title, in.about.Subject = "Saga "+title, Subject{Saga: title}
+	case report.Mirror:
+		if w.LastError.Cause == report.HandlerError { // checkMirror knows the rows too
+			return in, false
+		}
+		title = "Mirror " + title
+		in.about.Subject = Subject{Mirror: w.Name}
+		in.critical = false
 	case report.Subscription: // its consumers continue from the store
 		title, in.critical = "The subscription to topic "+title, false
 	default:

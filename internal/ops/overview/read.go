@@ -76,7 +76,8 @@ func isTimeout(err error) bool {
 func (r *reader) readAll(ctx context.Context) {
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{"tenants", r.readTenants}, {"tenants", r.readMoves}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
-		{PartCommands, r.readWaiting}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes}} {
+		{PartCommands, r.readWaiting}, {PartCommands, r.readFailedCommands}, {"database", r.probeDatabase}, {PartProcesses, r.readProcesses}, {"restarts", r.readCrashes},
+		{"mirrors", r.readMirrors}} {
 		r.run(ctx, s)
 	}
 	r.run(ctx, step{PartConsumers, r.refreshCheckpoints})

@@ -1,0 +1,110 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
+	"github.com/daybook-go/daybook/internal/worker/report"
+)
+
+// Mirror is the state of a mirror.
+type Mirror struct {
+	mirror.Status
+	// State is [Running], [Failing], [NoWorker] or [Stopped].
+	State State `json:"state"`
+}
+
+func (r *reader) readMirrors(ctx context.Context) error {
+	all, err := mirror.List(ctx, r.pool, r.Schema)
+	for _, status := range all {
+		r.Mirrors = append(r.Mirrors, Mirror{Status: status, State: Running})
+	}
+	return r.tolerate(err, "mirror_marks")
+}
+
+func (r *Reading) checkMirrors() {
+	for i := range r.Mirrors {
+		r.checkMirror(&r.Mirrors[i])
+	}
+}
+
+// senders sums up what the processes report of one mirror.
+type senders struct {
+	ofActive, ofOther bool // a live process has the mirror for the active version of its view, or for another
+	last              report.Failure
+}
+
+func (r *Reading) sendersOf(m *Mirror) (s senders) {
+	for _, p := range r.Processes {
+		for _, w := range p.Workers {
+			if !(mirror.Ref{Name: m.Name}).IsSentBy(w) {
+				continue
+			}
+			s.ofActive = s.ofActive || p.State == report.Alive && w.Version == m.Version
+			s.ofOther = s.ofOther || p.State == report.Alive && w.Version != m.Version
+			if w.LastError != nil && w.LastError.At.After(s.last.At) {
+				s.last = *w.LastError
+			}
+		}
+	}
+	return s
+}
+
+func (r *Reading) checkMirror(m *Mirror) {
+	senders := r.sendersOf(m)
+	about := Problem{Subject: Subject{Mirror: m.Name}, Age: max(m.Age, m.CopyAge)}
+	switch {
+	case !m.Attached:
+		m.State = Stopped
+		r.report(about, Critical, MirrorBehind, fmt.Sprintf("Mirror %s misses the changes of view %s, because its triggers are gone or disabled.", m.Name, m.View),
+			"Call App.Migrate, which restores them and sends all rows again. Then delete the target's rows with an earlier revision.")
+	case !senders.ofActive && r.Has(PartProcesses):
+		m.State = NoWorker
+		remedy := "Start the application's workers. If the mirror was removed on purpose, empty its target and run " +
+			suggest("daybook retire %s --reason WHY", m.Name) + ": erasures wait for it until then."
+		if senders.ofOther {
+			remedy = "It is deployed for another version. Let the view switch to that one, or register a mirror of this name for the active version too."
+		}
+		r.report(about, escalate(about.Age >= workerGrace, Info, Warning), MirrorBehind,
+			fmt.Sprintf("No process sends mirror %s for version %d of view %s; %s.", m.Name, m.Version, m.View, m.backlog()), remedy)
+	case m.Failed > 0 || m.FailingFor > 0 && about.Age > 0:
+		m.State = Failing
+		r.reportFailingMirror(m, about, senders.last)
+	case m.Age >= lagLimit && m.CopyAge == 0:
+		about.waits = true
+		r.report(about, Warning, MirrorBehind, fmt.Sprintf("Mirror %s is behind; %s.", m.Name, m.backlog()),
+			"Make its function faster, with one request for each batch, or give its target more capacity.")
+	}
+}
+
+func (r *Reading) reportFailingMirror(m *Mirror, about Problem, last report.Failure) {
+	about.Age = max(m.FailingFor, m.FailedAge)
+	about.Detail = last.Error
+	summary := fmt.Sprintf("Mirror %s has failed to send for %s; %s.", m.Name, Span(about.Age), m.backlog())
+	remedy := "Restore its target, or fix the error in the detail. Nothing is lost, but erasures wait for it."
+	// The target takes other rows, or has got no other.
+	if m.Failed > 0 && (m.FailingFor == 0 || m.Waiting == m.Failed && (m.Rejected || m.Failed == 1)) {
+		summary = fmt.Sprintf("Mirror %s has failed to send row %s for %s; %s.", m.Name, m.FailedID, Span(about.Age), m.backlog())
+		remedy = "Fix the error in the detail: in the target, in the mirror's function, or with a command that changes the row. Nothing is lost, but erasures wait for it."
+	}
+	if m.Failed > 0 {
+		about.Detail = fmt.Sprintf("row %s has the key %s; the latest error: %s", m.FailedID, safetext.Shorten(m.FailedKey, 200), cmp.Or(last.Error, "not reported yet"))
+	}
+	r.report(about, escalate(about.Age >= faultGrace, Info, Warning), MirrorBehind, summary, remedy)
+}
+
+// backlog is a clause about what the mirror has yet to send.
+func (m *Mirror) backlog() string {
+	switch {
+	case m.CopyAge > 0:
+		return "its copy has been unfinished for " + Span(m.CopyAge)
+	case m.Waiting == 0:
+		return "it has nothing to send"
+	case m.Waiting == mirror.MaxCounted:
+		return fmt.Sprintf("it has at least %d rows to send, the oldest from %s ago", m.Waiting, Span(m.Age))
+	}
+	return fmt.Sprintf("it has %s to send, the oldest from %s ago", count(int(m.Waiting), "row"), Span(m.Age))
+}
