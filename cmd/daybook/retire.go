@@ -39,7 +39,6 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			if act.reason == "" {
 				return errors.New("--reason is missing: say why the consumer was removed")
 			}
-			s.suggest(browse.ConsumerNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				kind, retired, err := registry.Retire(cmd.Context(), db, s.schema, args[0], act.options().Actor, act.reason)
 				switch {
@@ -72,6 +71,7 @@ func retireMirror(ctx context.Context, s *settings, db *pgxpool.Pool, name strin
 	case err != nil:
 		return err
 	case !found:
+		s.suggest(browse.ConsumerNames, name)
 		return &exitError{exitRefused, fmt.Errorf("cannot retire %q: %s", name, whyNotRetired(kind))}
 	}
 	printf(s.out, "mirror %s is removed; no change or erasure reaches its target any more, so delete the rows there\n", ref.Name)

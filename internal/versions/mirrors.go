@@ -44,13 +44,16 @@ func CheckMirror(name string, active, next Build) error {
 	return nil
 }
 
-// mirrorsFollowing returns the mirrors of a projection, or an error if they cannot follow a switch from active to next.
+// mirrorsFollowing returns the mirrors of a projection, or [ErrRefused] if they cannot follow a switch from active to next.
 func mirrorsFollowing(ctx context.Context, db pgsql.DB, active, next Build) ([]mirror.Ref, error) {
-	mirrors, err := mirror.Of(ctx, db, active.Store, active.Name)
+	mirrors, err := mirror.Of(ctx, db, next.Store, next.Name)
 	if len(mirrors) == 0 || err != nil {
 		return nil, err
 	}
-	return mirrors, CheckMirror(mirrors[0].Name, active, next)
+	if err := CheckMirror(mirrors[0].Name, active, next); err != nil {
+		return nil, refuse("%v", err)
+	}
+	return mirrors, nil
 }
 
 // switchMirrors comes before the DDL statements of a switch, so that readers do not wait while it compares the tables.

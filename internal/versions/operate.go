@@ -132,6 +132,10 @@ func request(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 	if b.Overwritten {
 		return refuseOverwritten(b)
 	}
+	active, _ := ActiveOf(builds)
+	if _, err := mirrorsFollowing(ctx, tx, active, b); err != nil {
+		return err
+	}
 	if b.Role != Active && b.Blocked() != "" {
 		if err := resume(ctx, tx, b); err != nil {
 			return err

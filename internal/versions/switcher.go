@@ -120,7 +120,7 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
 		return true, nil
 	}
-	if _, refused := errors.AsType[*pgconn.PgError](err); refused && !pgsql.IsTransient(err) && ctx.Err() == nil {
+	if _, refused := errors.AsType[*pgconn.PgError](err); (refused || errors.Is(err, ErrRefused)) && !pgsql.IsTransient(err) && ctx.Err() == nil {
 		err = errors.Join(err, SetProblem(ctx, pool, next, registry.SwitchFailed.With(err.Error())))
 	}
 	return false, err

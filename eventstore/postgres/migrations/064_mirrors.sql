@@ -121,7 +121,8 @@ CREATE TRIGGER note_removed_mirror AFTER DELETE ON {schema}.mirror_marks
 ALTER TABLE {schema}.mirror_marks ENABLE ALWAYS TRIGGER note_new_mirror, ENABLE ALWAYS TRIGGER note_removed_mirror;
 
 -- A process of an earlier release may have started before the first mirror. Its writes to a view are marked like any
--- others, but it must not switch that view, complete an erasure or hand over a tenant. The argument names the operation.
+-- others, but it must not switch that view, complete an erasure or hand over a tenant. The arguments are the operation and
+-- the SQLSTATE. A switch gets a transient one, because that release would store any other and so block the newer one too.
 CREATE FUNCTION {schema}.refuse_ignored_mirror() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -131,16 +132,16 @@ BEGIN
   ignored := (SELECT min(m.mirror) FROM {schema}.mirror_marks m
                WHERE m.id = '00000000-0000-0000-0000-000000000000' AND m.consumer = coalesce(to_jsonb(NEW) ->> 'consumer', m.consumer));
   IF ignored IS NOT NULL THEN
-    RAISE EXCEPTION 'daybook: this release would % without the mirror %: leave that to the newer release', TG_ARGV[0], ignored USING ERRCODE = 'DB006';
+    RAISE EXCEPTION 'daybook: this release would % without the mirror %: leave that to the newer release', TG_ARGV[0], ignored USING ERRCODE = TG_ARGV[1];
   END IF;
   RETURN NULL;
 END $$;
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF role ON {schema}.projection_versions
-  FOR EACH ROW WHEN (OLD.role = 'active' AND NEW.role <> 'active') EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view');
+  FOR EACH ROW WHEN (OLD.role = 'active' AND NEW.role <> 'active') EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view', '40001');
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF completed_at ON {schema}.erasures
-  FOR EACH ROW WHEN (OLD.completed_at IS NULL AND NEW.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure');
+  FOR EACH ROW WHEN (OLD.completed_at IS NULL AND NEW.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure', 'DB006');
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE ON {schema}.tenants
-  FOR EACH ROW WHEN (OLD.state = 'leaving' AND NEW.state = 'left' AND OLD.fence = '') EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant');
+  FOR EACH ROW WHEN (OLD.state = 'leaving' AND NEW.state = 'left' AND OLD.fence = '') EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant', 'DB006');
 
 -- An erasure that any release repeats must wait for the mirrors again.
 CREATE FUNCTION {schema}.reset_clean_at() RETURNS trigger LANGUAGE plpgsql AS $$

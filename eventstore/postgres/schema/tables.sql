@@ -188,7 +188,7 @@ CREATE TRIGGER fence_backlogs AFTER UPDATE OF phase ON {schema}.erasures
 CREATE TRIGGER hold_erasures AFTER INSERT ON {schema}.erasures
   FOR EACH ROW EXECUTE FUNCTION {schema}.hold_erasures();
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF completed_at ON {schema}.erasures
-  FOR EACH ROW WHEN (old.completed_at IS NULL AND new.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure');
+  FOR EACH ROW WHEN (old.completed_at IS NULL AND new.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure', 'DB006');
 CREATE TRIGGER refuse_older_programs AFTER INSERT ON {schema}.erasures
   FOR EACH ROW WHEN (starts_with(new.subject, {schema}.deletion_subject(''::text))) EXECUTE FUNCTION {schema}.refuse_older_programs();
 CREATE TRIGGER reset_clean_at BEFORE UPDATE OF phase ON {schema}.erasures
@@ -740,7 +740,7 @@ CREATE TABLE {schema}.projection_versions (
 ) WITH (fillfactor=50);
 CREATE UNIQUE INDEX projection_active ON {schema}.projection_versions (consumer) WHERE role = 'active'::text;
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF role ON {schema}.projection_versions
-  FOR EACH ROW WHEN (old.role = 'active'::text AND new.role <> 'active'::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view');
+  FOR EACH ROW WHEN (old.role = 'active'::text AND new.role <> 'active'::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view', '40001');
 
 -- A copy of the outbox message, with the state of its wait. The latest error is in the table operations, where an
 -- erasure redacts it.
@@ -1297,7 +1297,7 @@ CREATE TRIGGER keep_fence BEFORE UPDATE ON {schema}.tenants
 CREATE TRIGGER note_tenant_change AFTER DELETE OR UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state = 'active'::text) EXECUTE FUNCTION {schema}.note_tenant_change();
 CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE ON {schema}.tenants
-  FOR EACH ROW WHEN (old.state = 'leaving'::text AND new.state = 'left'::text AND old.fence = ''::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant');
+  FOR EACH ROW WHEN (old.state = 'leaving'::text AND new.state = 'left'::text AND old.fence = ''::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant', 'DB006');
 CREATE TRIGGER resume_tenant_timers AFTER UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state <> 'active'::text AND old.state <> new.state AND (new.state <> ALL (ARRAY['left'::text, 'deleting'::text, 'deleted'::text]))) EXECUTE FUNCTION {schema}.resume_tenant_timers();
 CREATE TRIGGER store_arrived_work AFTER UPDATE ON {schema}.tenants

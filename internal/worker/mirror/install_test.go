@@ -190,3 +190,13 @@ func TestTargetFollowsEditsInDevelopment(t *testing.T) {
 		t.Errorf("the mirrors are %v (error %v), and the new target has %v", views, err, target.Rows(""))
 	}
 }
+
+// Version 1 is older than the mirror.
+func TestRollbackToAnotherKeyIsRefused(t *testing.T) {
+	testscale.Long(t)
+	s := newShop(t)
+	s.check(s.build(byLength(1)).Migrate(s.ctx))
+	s.check(apptest.WaitIdle(t, apptest.Start(t, s.build(books(2)))))
+	s.start(books(2))
+	apptest.WantError(t, admin.New(s.pool, "").Rollback(s.ctx, "books"), `mirror "search"`, "(key bigint)")
+}
