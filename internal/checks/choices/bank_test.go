@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/snapshot"
@@ -40,10 +41,11 @@ type program struct {
 	personalField   bool // of each withdrawal
 	unexportedState bool
 	snapshots       bool
-	earlier         saga.EarlierAnswers // if it is set, a payout waits for its approval
-	children        bool                // a payout has a child for each payee
-	broker          *apptest.Recorder   // receives all events
-	addedPartitions int                 // between the opening of the accounts and the workload
+	earlier         saga.EarlierAnswers                 // if it is set, a payout waits for its approval
+	children        bool                                // a payout has a child for each payee
+	broker          *apptest.Recorder                   // receives all events
+	target          *mirrortest.Target[string, account] // of a mirror of the balances, or nil
+	addedPartitions int                                 // between the opening of the accounts and the workload
 }
 
 func programOf(t *testing.T, chosen ...choice) program {
@@ -172,6 +174,9 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		b.balances.Search = []string{"last"}
 	}
 	b.app.Project(b.balances)
+	if p.target != nil {
+		b.app.Mirror(projection.NewMirror("cache", b.balances, p.target.Apply))
+	}
 	if p.unrelatedView {
 		b.app.Project(branches())
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
@@ -67,6 +68,7 @@ var choices = []choice{
 	{name: "earlier answers count", apply: func(p *program) { p.earlier = saga.CountEarlier }},
 	{name: "earlier answers are ignored", overrides: "earlier answers count", apply: func(p *program) { p.earlier = saga.IgnoreEarlier }},
 	{name: "children", apply: func(p *program) { p.children = true }},
+	{name: "mirror", apply: func(p *program) { p.target = new(mirrortest.Target[string, account]) }},
 	{name: "relay", apply: func(p *program) { p.broker = apptest.NewRecorder() }},
 	{name: "many partitions", apply: func(p *program) { p.addedPartitions = 24 }},
 	{name: "short view interval", apply: func(p *program) { p.Store.ViewInterval = 20 * time.Millisecond }},

@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -304,6 +305,11 @@ func (w *workload) audit() {
 		w.wantRow(n)
 		if got, err := w.load(w.tenantOf(n), idOf(n)); err != nil || got != want {
 			t.Errorf("account %d has the state %+v, want %+v; error %v", n, got, want, err)
+		}
+		if w.target != nil {
+			if got := w.target.Rows(eventstore.MetadataFrom(w.tenantOf(n)).Tenant)[idOf(n)]; got != want {
+				t.Errorf("the mirror has %+v for account %d, want %+v", got, n, want)
+			}
 		}
 		events += int(want.Entries)
 	}

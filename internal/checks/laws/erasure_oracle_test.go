@@ -103,6 +103,9 @@ func (w *erasureWorld) wantKept(p *erasurePerson, read erasurePlaces, found []st
 			w.Errorf("%s is not erased, but %s returns %s", p.id, name, text)
 		}
 	}
+	if slices.ContainsFunc(w.program.Views, func(v erasureView) bool { return v.Mirror }) && !slices.Contains(found, "mirrored") {
+		w.Errorf("%s is not erased, but the target of the mirror has no row", p.id)
+	}
 	for i, h := range w.program.Handlers {
 		inTable := func(place string) bool { return strings.HasPrefix(place, h.name(i)) }
 		if !slices.ContainsFunc(found, inTable) {

@@ -76,7 +76,7 @@ const (
 	erasureAsSuperuser erasureRole = "superuser"
 )
 
-type erasureView struct{ Inline, Search, State bool }
+type erasureView struct{ Inline, Search, State, Mirror bool }
 
 // erasureHandlers is a handler projection. Without Tables, it writes a table that its Setup has not created.
 type erasureHandlers struct{ Tables, OnForget, Partitioned, Expression, Extended bool }
@@ -177,6 +177,25 @@ func (v erasureView) view(name string, version int) projection.View[string, eras
 	return view
 }
 
+// erasureTargetSQL creates the target of the mirrors. As a table, it outlasts a killed process, and the oracle searches it.
+// Its statistics would be the user's duty.
+const erasureTargetSQL = `
+CREATE TABLE mirrored (id text PRIMARY KEY, document text);
+ALTER TABLE mirrored ALTER document SET STATISTICS 0`
+
+func erasureMirror(pool *pgxpool.Pool, view projection.View[string, erasureMember]) *projection.Mirror {
+	return projection.NewMirror(view.Name, view, func(ctx context.Context, changes []projection.Change[string, erasureMember]) error {
+		b := &pgx.Batch{}
+		for _, c := range changes {
+			b.Queue("DELETE FROM mirrored WHERE id = $1", view.Name+c.ID)
+			if !c.Deleted {
+				b.Queue("INSERT INTO mirrored VALUES ($1, $2)", view.Name+c.ID, fmt.Sprint(c.State))
+			}
+		}
+		return pool.SendBatch(ctx, b).Close()
+	})
+}
+
 type erasureApp struct {
 	*daybook.App
 	members *aggregate.Repository[erasureMember, erasureJoined]
@@ -206,6 +225,9 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	for i, v := range p.Views {
 		app.views = append(app.views, v.view(fmt.Sprint("view", i), p.Version))
 		app.Project(app.views[i])
+		if v.Mirror {
+			app.Mirror(erasureMirror(pool, app.views[i]))
+		}
 	}
 	for i, h := range p.Handlers {
 		app.Project(h.projection(h.name(i)))

@@ -69,6 +69,7 @@ func erasureOpen(t testing.TB, p erasureProgram) *erasureWorld {
 		w.super = pgtest.Empty(t, pgtest.WithShortCaches())
 		w.owner = w.plainOwner()
 	}
+	livetest.Exec(t, w.owner, erasureTargetSQL)
 	for i, h := range p.Handlers {
 		if !h.Tables {
 			livetest.Exec(t, w.owner, h.ddl(h.name(i)))

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/snapshot"
@@ -75,6 +76,12 @@ type tokenApp struct {
 	wrapped *tokenRepository
 	views   map[string]projection.View[string, tokenCount]
 	hold    atomic.Pointer[tokenHold]
+	mirrors map[string]*tokenMirror // by view
+}
+
+type tokenMirror struct {
+	*projection.Mirror
+	target mirrortest.Target[string, tokenCount]
 }
 
 func tokenNewApp(pool *pgxpool.Pool, cfg daybook.Config) *tokenApp {
@@ -114,10 +121,17 @@ func tokenNewApp(pool *pgxpool.Pool, cfg daybook.Config) *tokenApp {
 }
 
 // tokenOpenApp returns a migrated App with its routes. It runs no workers.
-func tokenOpenApp(t *testing.T, tenants bool, viewInterval time.Duration) *tokenApp {
+func tokenOpenApp(t *testing.T, tenants bool, viewInterval time.Duration, mirrored ...string) *tokenApp {
 	cfg := daybook.Config{Tenants: tenants}
 	cfg.Store.ViewInterval = viewInterval
 	a := tokenNewApp(pgtest.New(t), cfg)
+	a.mirrors = map[string]*tokenMirror{}
+	for _, view := range mirrored {
+		m := new(tokenMirror)
+		m.Mirror = projection.NewMirror(view, a.views[view], m.target.Apply)
+		a.Mirror(m.Mirror)
+		a.mirrors[view] = m
+	}
 	t.Cleanup(a.Close)
 	livetest.Check(t, a.Migrate(t.Context()))
 	if tenants {

@@ -34,7 +34,7 @@ func TestTokenCoversCommands(t *testing.T) {
 }
 
 func tokenCheckCommands(t *testing.T, interval time.Duration) {
-	apps := map[bool]*tokenApp{false: tokenOpenApp(t, false, interval), true: tokenOpenApp(t, true, interval)}
+	apps := map[bool]*tokenApp{false: tokenOpenApp(t, false, interval, "one"), true: tokenOpenApp(t, true, interval, "four", "inline")}
 	for _, a := range apps {
 		livetest.Start(t, func(ctx context.Context) error { return a.Run(ctx) })
 	}
@@ -120,7 +120,24 @@ func (p tokenProgram) run(ctx context.Context, a *tokenApp, enqueued func()) err
 		}
 		release()
 	}
+	if m := a.mirrors[p.View]; m != nil && p.Client == tokenMerges {
+		return m.wantOwed(ctx, client, model)
+	}
 	return nil
+}
+
+func (m *tokenMirror) wantOwed(ctx context.Context, client *tokenClient, model tokenModel) error {
+	token, err := client.merged()
+	if err == nil {
+		err = m.WaitFor(ctx, client.app.pool, token)
+	}
+	rows := m.target.Rows(eventstore.MetadataFrom(ctx).Tenant)
+	for item, owed := range model.owed {
+		if err == nil && rows[item.id()].N < owed {
+			return fmt.Errorf("the mirror %q has %d events of %v, want %d", m.Name(), rows[item.id()].N, item, owed)
+		}
+	}
+	return err
 }
 
 func (c *tokenClient) perform(ctx context.Context, call tokenCall, key string, model tokenModel) error {

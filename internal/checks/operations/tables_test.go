@@ -37,6 +37,7 @@ func (w *world) wantEveryTableFilled() {
 		case exempt:
 		case !filled:
 			w.Errorf("the fixture leaves table %s empty: let a feature fill it", table.Name)
+		case table.Name == "mirror_marks": // a tenant has rows only until they are sent, and every operation would wait for that
 		case table.TenantRows != "":
 			for _, t := range w.tenants {
 				if len(t.rowsOf(pool, table)) == 0 {

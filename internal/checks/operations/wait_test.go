@@ -64,6 +64,7 @@ var dueWorkSQL = `
 SELECT 'erasure of ' || subject || ' at ' || phase FROM daybook.erasures WHERE completed_at IS NULL
 UNION ALL SELECT 'build of ' || consumer || ' ' || problem FROM daybook.projection_versions WHERE role NOT IN ('active', 'retired')
 UNION ALL SELECT 'queue of ' || consumer FROM daybook.projection_pending JOIN daybook.projection_versions USING (consumer, version) WHERE role = 'active'
+UNION ALL SELECT 'mirror ' || mirror FROM daybook.mirror_marks WHERE changed_at IS NOT NULL AND tenant NOT IN (SELECT daybook.unmirrored_tenants())
 UNION ALL SELECT 'verification of ' || consumer FROM daybook.projection_checks WHERE ended_at IS NULL
 UNION ALL SELECT 'key ' || sequence || ' of ' || consumer FROM daybook.parked WHERE state <> 'parked'
 UNION ALL SELECT 'redrive of ' || consumer FROM daybook.redrives WHERE state = 'running'
