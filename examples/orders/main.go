@@ -5,6 +5,7 @@
 //	go run ./examples/orders rebuild
 //	go run ./examples/orders report --before 2025-03-15T00:00:00Z -o json
 //	go run ./examples/orders revenue -o csv
+//	go run ./examples/orders index --meilisearch http://127.0.0.1:7700
 package main
 
 import (
@@ -12,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -41,6 +43,8 @@ func main() {
 // program is one invocation of the command.
 type program struct {
 	schema, before, output string // flags
+	meilisearch            string
+	resend                 bool
 
 	// Only tests set these.
 	url      string
@@ -54,12 +58,15 @@ func (p *program) command() *cobra.Command {
 	}
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.PersistentFlags().StringVar(&p.schema, "schema", defaultSchema, "PostgreSQL schema of the event store")
+	root.PersistentFlags().StringVar(&p.meilisearch, "meilisearch", "", "address of a Meilisearch server that gets the orders; $"+keyVariable+" is its key")
+	index := &cobra.Command{Use: "index", Short: "Bring the Meilisearch index up to date", Args: cobra.NoArgs, RunE: p.index}
+	index.Flags().BoolVar(&p.resend, "resend", false, "send all orders again, as for a new server")
 	report := &cobra.Command{Use: "report", Short: "Print totals", Args: cobra.NoArgs, RunE: p.report}
 	report.Flags().StringVar(&p.before, "before", "", "count only events before this RFC 3339 time")
 	report.Flags().StringVarP(&p.output, "output", "o", "text", "text or json")
 	revenue := &cobra.Command{Use: "revenue", Short: "Print the value of the orders placed per UTC day", Args: cobra.NoArgs, RunE: p.revenue}
 	revenue.Flags().StringVarP(&p.output, "output", "o", "text", "text, csv or json")
-	root.AddCommand(report, revenue,
+	root.AddCommand(report, revenue, index,
 		&cobra.Command{Use: "import FILE", Short: "Replay a CSV order log", RunE: p.importFile},
 		&cobra.Command{Use: "rebuild", Short: "Rebuild the read models", Args: cobra.NoArgs, RunE: p.rebuild},
 		&cobra.Command{Use: "work", Short: "Run the projection workers until interrupted", Args: cobra.NoArgs, RunE: p.work})
@@ -86,6 +93,13 @@ func (p *program) run(cmd *cobra.Command, task func(context.Context, *shop) erro
 		Lease:  3 * time.Second, // how long the next command waits if this one is killed
 		Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
+	if p.meilisearch != "" {
+		index, err := newSearchIndex(p.meilisearch, s.orders.StoreSchema)
+		if err != nil {
+			return err
+		}
+		s.mirrorTo(index)
+	}
 	if err := s.app.Migrate(ctx); err != nil { // in production, a deployment step
 		return err
 	}
@@ -166,6 +180,19 @@ func (p *program) revenue(cmd *cobra.Command, _ []string) error {
 
 func (p *program) rebuild(cmd *cobra.Command, _ []string) error {
 	return p.run(cmd, func(ctx context.Context, s *shop) error { return s.rebuild(ctx, cmd.OutOrStdout()) })
+}
+
+func (p *program) index(cmd *cobra.Command, _ []string) error {
+	if p.meilisearch == "" {
+		return errors.New("--meilisearch is missing: give the server's address, such as http://127.0.0.1:7700")
+	}
+	return p.run(cmd, func(ctx context.Context, s *shop) error {
+		if err := s.fillIndex(ctx, p.resend); err != nil {
+			return err
+		}
+		fmt.Fprintln(cmd.OutOrStdout(), "the index is up to date")
+		return nil
+	})
 }
 
 func (p *program) work(cmd *cobra.Command, _ []string) error {

@@ -27,6 +27,7 @@ type shop struct {
 	activity     projection.View[activityKey, int]
 	revenue      *window.View[decimal.Decimal]
 	projections  *admin.Projections
+	search       *projection.Mirror // nil without a search index
 }
 
 func newShop(pool *pgxpool.Pool, cfg daybook.Config) *shop {
