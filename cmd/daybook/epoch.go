@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 )
 
 func epochCommand(s *settings) *cobra.Command {
@@ -64,6 +67,9 @@ func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) er
 		} else if action != 0 {
 			s.releaseAfterEpoch(ctx, pool)
 		}
+		if action == postgres.EpochNew {
+			s.remindOfMirrors(ctx, pool)
+		}
 		if s.json {
 			err = printJSON(s.out, map[string]any{
 				"epoch": info.Epoch, "created_at": info.CreatedAt.UTC(), "partitions": info.Partitions,
@@ -77,4 +83,12 @@ func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) er
 		}
 		return err
 	})
+}
+
+// remindOfMirrors names the mirrors whose targets may have rows from the lost commits.
+func (s *settings) remindOfMirrors(ctx context.Context, pool *pgxpool.Pool) {
+	views, _ := mirror.Views(ctx, pool, s.schema) // the epoch has changed, whatever this returns
+	for _, name := range slices.Sorted(maps.Keys(views)) {
+		printf(s.errOut, "the target of mirror %s may have rows that its view has lost: call Resend, then delete the rows with an earlier Revision\n", name)
+	}
 }

@@ -35,6 +35,7 @@ func newSearchIndex(address, schema string) (*searchIndex, error) {
 	return &searchIndex{server: strings.TrimRight(address, "/"), name: url.PathEscape(name), key: os.Getenv(keyVariable)}, nil
 }
 
+// region task
 // runTask posts a request, and waits for its result. Meilisearch accepts a request first, and can fail later.
 func (x *searchIndex) runTask(ctx context.Context, path string, body any) error {
 	var task struct {
@@ -52,6 +53,8 @@ func (x *searchIndex) runTask(ctx context.Context, path string, body any) error 
 	}
 	return err
 }
+
+// endregion
 
 func (x *searchIndex) call(ctx context.Context, method, path string, body, result any) error {
 	var encoded bytes.Buffer

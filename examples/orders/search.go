@@ -33,6 +33,7 @@ func (s *shop) mirrorTo(index *searchIndex) {
 	s.app.Mirror(s.search)
 }
 
+// region apply
 func (x *searchIndex) apply(ctx context.Context, batch []projection.Change[string, orderRow]) error {
 	documents, deleted := []orderDocument{}, []string{}
 	for _, c := range batch {
@@ -48,6 +49,8 @@ func (x *searchIndex) apply(ctx context.Context, batch []projection.Change[strin
 	}
 	return x.runTask(ctx, "/documents/delete-batch", deleted)
 }
+
+// endregion
 
 // fillIndex returns once the index equals the view. With resend, it first sends all orders again.
 func (s *shop) fillIndex(ctx context.Context, resend bool) error {
