@@ -117,7 +117,9 @@ func (m *Mirror) Install(ctx context.Context, pool *pgxpool.Pool) error {
 			return err
 		}
 		isNew, err := m.ref().Attach(ctx, tx, view.Name, active.MirrorTable())
-		repaired = !isNew
+		if repaired = !isNew; repaired && err == nil {
+			_, err = m.isInstalled(ctx, tx) // another view may have taken the name meanwhile
+		}
 		return err
 	})
 	if repaired && err == nil {

@@ -29,7 +29,11 @@ func (s *Side) unsent(ctx context.Context, db pgsql.DB, before time.Time) ([]pro
 		return nil, err
 	}
 	mirror.Ref{Store: s.Schema, Name: lack.Mirror}.Hurry(ctx, &demand.Asker{DB: db, Schema: s.Schema})
-	return []progress.Work{{Kind: progress.Other, Detail: lack.String()}}, nil
+	detail := lack.String()
+	if !lack.Advancing { // a text that changes with each failed row would count as progress
+		detail = fmt.Sprintf("mirror %q has rows to send (see `daybook status`)", lack.Mirror)
+	}
+	return []progress.Work{{Kind: progress.Other, Detail: detail}}, nil
 }
 
 // awaitMirrors waits for the changes so far. Every round does so, so that a target that is down costs the tenant no pause.

@@ -61,7 +61,12 @@ SELECT EXISTS (TABLE released)`, []any{c.revision, sent, len(c.marks) > 0}, &hel
 	if held || err != nil {
 		return err
 	}
-	return s.mark(ctx, c.marks, c.readAt) // this call may have overwritten a later one
+	if err := s.mark(ctx, c.marks, c.readAt); err != nil {
+		return err
+	}
+	s.Logger.Warn("projection: a mirror's call has outlasted its lease, and may have overwritten a later one; its rows are sent again",
+		"mirror", s.Name, "remedy", "if a tenant has moved meanwhile, call Resend on its new shard")
+	return nil
 }
 
 // passPage moves the copy beyond the rows of c, unless it has started again.

@@ -96,6 +96,10 @@ type shop struct {
 
 func newShop(t *testing.T) *shop {
 	t.Parallel()
+	return newLoneShop(t)
+}
+
+func newLoneShop(t *testing.T) *shop {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*livetest.Timeout)
 	t.Cleanup(cancel)
 	keyset := privacy.LocalKeyset(t.TempDir() + "/keyset.json")

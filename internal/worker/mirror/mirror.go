@@ -14,7 +14,11 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -72,6 +76,26 @@ const (
 	// unmirroredSQL selects the tenants whose rows this store must not send.
 	unmirroredSQL = `(SELECT * FROM {schema}.unmirrored_tenants())`
 )
+
+// scanByIndex scans the row of a frequent query. A plan from the time when there were no marks would otherwise read a whole
+// backlog. The setting would outlast the query in a caller's transaction, so only a pool gets it.
+func scanByIndex(ctx context.Context, db pgsql.DB, sql string, args []any, into ...any) error {
+	b := &pgx.Batch{}
+	if _, isPool := db.(*pgxpool.Pool); isPool {
+		b.Queue("SELECT " + pgsql.IndexScansSQL)
+	}
+	var scanErr error // an error of the batch would make pgx prepare its statements again
+	b.Queue(sql, args...).QueryRow(func(row pgx.Row) error {
+		if scanErr = row.Scan(into...); errors.Is(scanErr, pgx.ErrNoRows) {
+			return nil
+		}
+		return scanErr
+	})
+	if err := db.SendBatch(ctx, b).Close(); err != nil {
+		return err
+	}
+	return scanErr
+}
 
 // InUse reports whether the store has a mirror. It works on any schema version, and with the grants of any release.
 //

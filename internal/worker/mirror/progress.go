@@ -70,7 +70,7 @@ func (q Query) Lacking(ctx context.Context, db pgsql.DB) (l Lack, err error) {
 	if q.Before.IsZero() {
 		before.InfinityModifier = pgtype.Infinity
 	}
-	err = db.QueryRow(ctx, expand(`
+	err = scanByIndex(ctx, db, expand(`
 SELECT h.mirror, m.state, `+idSQL+`, h.copied, a.attached, a.attached AND `+refusedSQL+`,
        a.attached AND m.state NOT IN ('failed', 'rejected') AND (h.sent_at > clock_timestamp() - interval '5 seconds') IS TRUE
   FROM {schema}.mirror_marks h, LATERAL `+attachedSQL+` a(attached), LATERAL (
@@ -80,8 +80,8 @@ SELECT h.mirror, m.state, `+idSQL+`, h.copied, a.attached, a.attached AND `+refu
      WHERE m.mirror = h.mirror AND m.state IN ('changed', 'uncopied', 'failed', 'rejected') AND `+tenants+` AND m.changed_at <= $3
        AND NOT (`+refusedSQL+` AND m.id IN (SELECT unnest($4::text[])::uuid))
      LIMIT 1) m
- WHERE h.id = `+ownID+` AND $1 IN ('', h.mirror) LIMIT 1`, q.Store), q.Mirror, q.Tenant, before, pgsql.NotNull(q.Except)).
-		Scan(&l.Mirror, &l.state, &l.id, &l.copied, &l.attached, &l.Refused, &l.Advancing)
+ WHERE h.id = `+ownID+` AND $1 IN ('', h.mirror) LIMIT 1`, q.Store), []any{q.Mirror, q.Tenant, before, pgsql.NotNull(q.Except)},
+		&l.Mirror, &l.state, &l.id, &l.copied, &l.attached, &l.Refused, &l.Advancing)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return Lack{}, nil
 	}
@@ -102,9 +102,9 @@ func (q Query) FailedKeys(ctx context.Context, db pgsql.DB, t Table, columns str
 // ActiveVersion returns the version of its view that the mirror sends, and the time for [Query.Before].
 func (r Ref) ActiveVersion(ctx context.Context, db pgsql.DB) (version int, now time.Time, err error) {
 	var standby bool
-	err = db.QueryRow(ctx, r.sql(`
+	err = scanByIndex(ctx, db, r.sql(`
 SELECT v.version, clock_timestamp(), pg_is_in_recovery() FROM {schema}.mirror_marks JOIN {schema}.projection_versions v USING (consumer)
- WHERE `+ownRowSQL+` AND v.role = 'active'`), r.Name).Scan(&version, &now, &standby)
+ WHERE `+ownRowSQL+` AND v.role = 'active'`), []any{r.Name}, &version, &now, &standby)
 	if errors.Is(err, pgx.ErrNoRows) {
 		err = ErrNotInstalled
 	} else if standby { // it has another clock

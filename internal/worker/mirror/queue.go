@@ -7,7 +7,7 @@ const (
 	maxBatch = 500
 	// gatherTime lets changes collect after a batch that was not full, unless somebody waits for them.
 	gatherTime = 100 * time.Millisecond
-	// maxPause is the longest wait between two attempts of a queue, and between two looks for work.
+	// maxPause is the usual limit of the wait between two attempts of a queue, and between two looks for work.
 	maxPause = time.Second
 )
 
@@ -59,14 +59,18 @@ func (all queues) succeeded(q *queue, c *claim, now time.Time) {
 	q.notBefore = now.Add(gatherTime)
 }
 
-func (q *queue) failed(c *claim, now time.Time) {
+func (q *queue) failed(c *claim, began, now time.Time) {
 	if q.state != copying && c.size() > 1 { // a page is not halved, because its rows become marks
 		q.size = c.size() / 2
 		return
 	}
 	q.failures++
 	q.lastTenant = c.last.tenant
-	q.notBefore = now.Add(min(time.Duration(q.failures)*q.step, maxPause))
+	pause := min(time.Duration(q.failures)*q.step, maxPause)
+	if q.state == rejected { // a row that fails slowly takes a tenth of the time at most
+		pause = max(pause, 9*now.Sub(began))
+	}
+	q.notBefore = now.Add(pause)
 	if q.failures == 1 { // the row was probably the only cause
 		q.size = maxBatch
 	}

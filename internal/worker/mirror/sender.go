@@ -110,11 +110,11 @@ var ErrNotInstalled = errors.New("it is not installed: pass it to App.Mirror, an
 func (s *Sender) look(ctx context.Context) (waiting []string, _ error) {
 	var epoch string
 	var leased, failing bool
-	err := s.Pool.Background.QueryRow(ctx, s.sql(`
+	err := scanByIndex(ctx, s.Pool.Background, s.sql(`
 SELECT `+eventlog.EpochSQL+`, leased_until > clock_timestamp(), failing_since IS NOT NULL, ARRAY(
   SELECT s FROM unnest('{changed, uncopied, failed, rejected}'::text[]) s, {schema}.due_marks($1, s, '', false, 1)
   UNION ALL SELECT 'mirror' WHERE h.changed_at IS NOT NULL)
-  FROM {schema}.mirror_marks h WHERE `+ownRowSQL), s.Name).Scan(&epoch, &leased, &failing, &waiting)
+  FROM {schema}.mirror_marks h WHERE `+ownRowSQL), []any{s.Name}, &epoch, &leased, &failing, &waiting)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, report.Mark(ErrNotInstalled, report.MissingObject, "mirror "+s.Name)
 	} else if err != nil {
@@ -137,13 +137,14 @@ const shutdownGrace = 500 * time.Millisecond
 // lost its lease must mark its rows again.
 func (s *Sender) send(ctx context.Context, q *queue, c *claim) {
 	var failure error
+	began := time.Now()
 	if len(c.marks) > 0 {
 		failure = s.call(ctx, c)
 	}
 	if failure == nil {
 		s.queues.succeeded(q, c, time.Now())
 	} else if ctx.Err() == nil {
-		q.failed(c, time.Now())
+		q.failed(c, began, time.Now())
 		s.fail(failure, report.HandlerError)
 	}
 	for delay := (backoff.Exponential{Max: maxPause}); ; delay.Sleep(ctx) {
@@ -154,6 +155,10 @@ func (s *Sender) send(ctx context.Context, q *queue, c *claim) {
 		}
 		err := s.finish(attempt, c, failure == nil)
 		cancel()
+		if err != nil && last && time.Since(began) > s.Lease {
+			s.Logger.Warn("projection: a mirror's call has outlasted the shutdown, and may have overwritten a later one",
+				"mirror", s.Name, "remedy", "call Resend, and let the function return when its context ends")
+		}
 		if err == nil || last {
 			break
 		} else if ctx.Err() == nil && !pgsql.IsContention(err) {

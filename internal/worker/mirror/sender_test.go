@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/mirrortest"
@@ -268,4 +269,25 @@ func TestIDsOfStructKeysIgnoreTheSession(t *testing.T) {
 	if got, want := target.Rows(""), rowsOf(s, view); len(want) != 1 || !maps.Equal(got, want) {
 		t.Errorf("the target has %v, and the view %v", got, want)
 	}
+}
+
+func TestShutdownDuringACallLosesAndLeaksNothing(t *testing.T) {
+	s := newLoneShop(t)
+	s.check(s.build(books(1)).Migrate(s.ctx))
+	s.insert(3, "'Tides'")
+	entered := make(chan struct{}, 1)
+	s.index.Before(func(ctx context.Context, _ batch) error {
+		backoff.Wake(entered)
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	awaitGoroutines := livetest.Goroutines(t)
+	s.start(books(1))
+	<-entered
+	s.app.Close()
+	awaitGoroutines()
+
+	s.index.Before(nil)
+	s.start(books(1))
+	s.converge(books(1), 3)
 }
