@@ -20,10 +20,9 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -66,10 +65,12 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 		cfg.Configure(options)
 	}
 	cfg.MaxLen, cfg.MaxMessageBytes = cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)
-	return broker.Dial("redisstream", Classify, func(context.Context) (broker.Driver, error) {
+	client := broker.Dial("redisstream", Classify, func(context.Context) (broker.Driver, error) {
 		lifetime, disconnect := context.WithCancel(context.Background())
 		return &driver{cfg: cfg, options: *options, client: connect(lifetime, *options), disconnect: disconnect, calls: broker.NewCalls(1024)}, nil
-	}), nil
+	})
+	client.Batch = maxBatch
+	return client, nil
 }
 
 // connect returns a client whose commands fail at once when lifetime ends. go-redis honours only the deadline of a
@@ -94,34 +95,9 @@ type driver struct {
 	checks     broker.Checks
 	losses     broker.Losses
 	published  sync.Map // topic to *atomic.Uint64
-}
 
-var errTooLarge = errors.New("message too large")
-
-func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
-	for _, msg := range messages {
-		if size := broker.Size(msg); size > d.cfg.MaxMessageBytes {
-			return fmt.Errorf("%w: %d bytes, and Config.MaxMessageBytes is %d", errTooLarge, size, d.cfg.MaxMessageBytes)
-		}
-		values, err := redisstream.DefaultMarshallerUnmarshaller{}.Marshal(topic, msg)
-		if err != nil {
-			return err
-		}
-		if err := d.calls.Do(ctx, func() error { return d.add(ctx, &redis.XAddArgs{Stream: topic, Values: values}) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (d *driver) add(ctx context.Context, entry *redis.XAddArgs) error {
-	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.warnAboutSettings(ctx, entry.Stream) }); err != nil {
-		return err
-	}
-	if err := d.planTrim(ctx, entry); err != nil {
-		return err
-	}
-	return d.client.XAdd(ctx, entry).Err()
+	transactionCheck broker.Checks // has one entry, because it concerns no topic
+	noTransactions   atomic.Bool
 }
 
 func (d *driver) Close() error {

@@ -35,10 +35,13 @@ func millis(id string) int64 {
 	return ms
 }
 
-// planTrim adds trim options to every hundredth XADD. They remove the entries beyond MaxLen that no group needs.
-func (d *driver) planTrim(ctx context.Context, entry *redis.XAddArgs) error {
+// planTrim adds trim options to a batch with a hundredth XADD. They remove the entries beyond MaxLen that no group needs.
+// The last entry gets them, so that a server that refuses them stores nothing behind the refused entry.
+func (d *driver) planTrim(ctx context.Context, batch []*redis.XAddArgs) error {
+	entry := batch[len(batch)-1]
+	size := uint64(len(batch))
 	counter, _ := d.published.LoadOrStore(entry.Stream, new(atomic.Uint64))
-	if counter.(*atomic.Uint64).Add(1)%trimEvery != 1 {
+	if last := counter.(*atomic.Uint64).Add(size) - 1; last%trimEvery >= size {
 		return nil
 	}
 	entry.Approx = true
@@ -47,6 +50,9 @@ func (d *driver) planTrim(ctx context.Context, entry *redis.XAddArgs) error {
 		return nil
 	}
 	length, err := d.client.XLen(ctx, entry.Stream).Result()
+	if length > 0 { // the groups of a missing stream cannot be read
+		length += int64(size - 1)
+	}
 	if err == nil && length <= d.cfg.MaxLen {
 		return nil
 	}
