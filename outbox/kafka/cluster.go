@@ -102,12 +102,16 @@ func (t topic) find() error {
 	return nil
 }
 
+var errMayNotCreate = errors.New("grant Create on the topic, or create it yourself")
+
 // prepare creates a missing topic, and refuses a topic whose settings lose messages. verified is false if the settings
 // are unknown. The permission to create topics is needed only if the topic is missing.
 func (t topic) prepare(create, allowLoss bool) (verified bool, err error) {
 	if err = t.find(); create && errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
 		if err = t.create(); err == nil {
 			return true, nil
+		} else if errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrClusterAuthorizationFailed) {
+			return false, fmt.Errorf("create topic %q: %w: %w", t.name, errMayNotCreate, err)
 		} else if !errors.Is(err, sarama.ErrTopicAlreadyExists) {
 			return false, fmt.Errorf("create topic %q: %w", t.name, err)
 		}

@@ -8,6 +8,8 @@
 //	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
 // Messages are keyed by [outbox.PartitionKey], use the [outbox.KafkaBinding] and are confirmed by all in-sync replicas.
+// A message that no relay has published is keyed by its [outbox.HeaderPartitionKey], which may be empty.
+//
 // A missing topic is created with the cluster's default partition count, replication factor and retention. A durable
 // subscriber is the consumer group topic.name. A consumer needs only Read on the topic and on its group.
 //
@@ -159,6 +161,19 @@ func (d *driver) publish(ctx context.Context, name string, messages []*message.M
 	if !d.cfg.NoCreate && errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
 		d.checks.Forget(name)
 		return fmt.Errorf("the topic is not ready: %v", err) // not wrapped: the message is not at fault
+	}
+	return withMissingRight(err, name)
+}
+
+// withMissingRight names the right that a publisher lacks, which Kafka's errors do not.
+func withMissingRight(err error, topic string) error {
+	switch {
+	case errors.Is(err, errMayNotCreate):
+		return err
+	case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
+		return fmt.Errorf("grant Write on topic %q: %w", topic, err)
+	case errors.Is(err, sarama.ErrClusterAuthorizationFailed): // also the answer to a user who may write to no topic
+		return fmt.Errorf("grant Write on topic %q, and IdempotentWrite on the cluster (on MSK, WriteDataIdempotently): %w", topic, err)
 	}
 	return err
 }

@@ -72,7 +72,7 @@ func (p *producer) Publish(topic string, messages ...*message.Message) error {
 
 // prepare converts a message, and applies the interceptors, the size limit and the partitioner of the settings.
 func (p *producer) prepare(topic string, msg *message.Message) (record, error) {
-	m, err := kafka.NewWithPartitioningMarshaler(outbox.PartitionKey).Marshal(topic, msg)
+	m, err := kafka.NewWithPartitioningMarshaler(recordKey).Marshal(topic, msg)
 	if err != nil {
 		return record{}, err
 	}
@@ -88,6 +88,15 @@ func (p *producer) prepare(topic string, msg *message.Message) (record, error) {
 		return record{}, err
 	}
 	return newRecord(m)
+}
+
+// recordKey also accepts a message that no relay has published. All those without a key share the empty one, so that they
+// keep their order as on the other brokers.
+func recordKey(topic string, msg *message.Message) (string, error) {
+	if msg.Metadata[outbox.HeaderPartition] == "" {
+		return msg.Metadata[outbox.HeaderPartitionKey], nil
+	}
+	return outbox.PartitionKey(topic, msg)
 }
 
 // intercept survives a panic, as interceptors may expect from sarama.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
@@ -47,7 +48,8 @@ func (s *sender) send(ctx context.Context, records []record) error {
 			}
 			return nil
 		}
-		if isUnknownIdentity(err) {
+		// A compatible server may reject an identity with any code. A new one is harmless once the batch has failed.
+		if isUnknownIdentity(err) || !isRetriable(err) && Classify(err) == eventstore.Environment {
 			s.identity = nil
 		}
 		if !isRetriable(err) {
@@ -154,7 +156,8 @@ func (s *sender) disconnect() {
 // the same name.
 func isUnknownIdentity(err error) bool {
 	return errors.Is(err, sarama.ErrUnknownProducerID) || errors.Is(err, sarama.ErrOutOfOrderSequenceNumber) ||
-		errors.Is(err, sarama.ErrInvalidProducerEpoch)
+		errors.Is(err, sarama.ErrInvalidProducerEpoch) || errors.Is(err, sarama.ErrInvalidProducerIDMapping) ||
+		errors.Is(err, sarama.ErrProducerFenced)
 }
 
 // isRetriable reports whether the same batch may succeed in a moment.
