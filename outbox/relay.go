@@ -144,7 +144,7 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
 	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
 	for number := range min(segmentCount, rows.Partitions()) {
-		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCallLimit}}
+		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCallLimit, timeout: abilities.timeout}}
 		s.worker = lease.NewWorker(lease.Spec{Ref: r.ref, Segment: number, Run: s.publishOutbox, Obstacle: s.obstacle}, shared)
 		r.segments, r.workers = append(r.segments, s), append(r.workers, s.worker)
 	}

@@ -3,6 +3,7 @@ package outbox
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -16,10 +17,11 @@ type publisherAbilities struct {
 	classify eventstore.Classifier // nil if the relay must probe the broker
 	lanes    int                   // for small messages; 0 if the publisher has no preference
 	maxBatch int                   // 0 if the publisher takes one message at a time
+	timeout  time.Duration         // of one call; 0 if unknown
 	off      []ability.Off         // what a wrapper hides
 }
 
-// abilitiesOf takes only the lanes from a [Broker] behind a wrapper. The wrapper may expect one message in each call, and
+// abilitiesOf takes only the lanes and the timeout from a [Broker] behind a wrapper. The wrapper may expect one message in each call, and
 // may return errors of its own, which the Broker would take for an outage. classify is Config.Classify.
 func abilitiesOf(publisher message.Publisher, classify eventstore.Classifier) publisherAbilities {
 	a := publisherAbilities{classify: classify}
@@ -45,6 +47,7 @@ func abilitiesOf(publisher message.Publisher, classify eventstore.Classifier) pu
 	if client == nil {
 		return a
 	}
+	a.timeout = broker.Timeout
 	a.lanes = cmp.Or(a.lanes, client.SmallMessageLanes())
 	a.maxBatch = min(a.maxBatch, client.MaxBatch())
 	if client.MaxBatch() > 0 && !declared {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -93,28 +94,30 @@ func (s *segment) obstacle() (since time.Time, err error) {
 	defer s.mu.Unlock()
 	switch {
 	case late:
-		return c.began, report.Mark(errors.New(c.describe()), report.BrokerUnreachable, fmt.Sprintf("topic %q", c.topic))
+		return c.began, report.Mark(errors.New(s.watchdog.describe(c)), report.BrokerUnreachable, fmt.Sprintf("topic %q", c.topic))
 	case s.outageErr != nil:
 		return s.outageSince, subscribe.WithCause(s.outageErr, s.outageErr.Topic)
 	}
 	return time.Time{}, nil
 }
 
-// recordOutage records a publish error for Health, and logs the first error of an outage.
+// recordOutage records a publish error for Health, and logs the first error of an outage. It also logs a broker that is
+// closed during the outage, which then never ends.
 func (s *segment) recordOutage(err *PublishError) {
 	s.mu.Lock()
 	first := s.outageErr == nil
+	newCause := first || errors.Is(err, broker.ErrClosed) && !errors.Is(s.outageErr, broker.ErrClosed)
 	s.outageErr = err
 	if first {
 		s.outageSince = time.Now()
 	}
 	s.mu.Unlock()
-	if first {
+	if newCause {
 		log := s.log
 		if p := parking.PanicOf(err); p != nil {
 			log = log.With("stack", p.Stack)
 		}
-		log.Warn("relay waits for the broker", "reason", parking.ReasonOf(err))
+		log.Warn("relay waits for the broker", "reason", parking.ReasonOf(subscribe.WithCause(err, err.Topic)))
 	}
 }
 
@@ -137,7 +140,8 @@ func (s *segment) clearOutage() (was *PublishError, since time.Time) {
 // watchdog detects a call of Publish that does not return. It cannot interrupt the call, so it only logs when the call
 // becomes slow and when it ends. begin and end may be called on a nil watchdog.
 type watchdog struct {
-	limit time.Duration // how long one call of Publish may take
+	limit   time.Duration // how long one call of Publish may take
+	timeout time.Duration // after which the publisher gives up; 0 if unknown
 
 	mu      sync.Mutex
 	log     *slog.Logger
@@ -212,10 +216,15 @@ func (w *watchdog) check() {
 		return
 	}
 	w.logged = c
-	w.log.Warn("relay waits for the publisher", "reason", c.describe())
+	w.log.Warn("relay waits for the publisher", "reason", w.describe(c))
 }
 
-func (c publishCall) describe() string {
-	return fmt.Sprintf("publishing position %s on topic %q has not returned for %v: give the publisher a timeout",
-		c.position, c.topic, time.Since(c.began).Round(time.Millisecond))
+// describe blames the publisher only if it has no known timeout, or has clearly exceeded it, as a wrapper can.
+func (w *watchdog) describe(c publishCall) string {
+	waited := time.Since(c.began).Round(time.Millisecond)
+	advice := "give the publisher a timeout"
+	if waited < 2*w.timeout {
+		advice = fmt.Sprintf("the broker may be down, overloaded or electing a leader; the call times out after %v and is repeated", w.timeout)
+	}
+	return fmt.Sprintf("publishing position %s on topic %q has not returned for %v: %s", c.position, c.topic, waited, advice)
 }

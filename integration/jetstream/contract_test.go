@@ -6,6 +6,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/outbox/jetstream"
 )
@@ -52,5 +53,10 @@ func TestSharedStreamIsUsedAndDeletedStreamIsCreated(t *testing.T) {
 		t.Fatal(err)
 	}
 	msg := adaptertest.Send(t, b, "shop.orders")
-	adaptertest.Expect(t, adaptertest.Subscribe(t, stock, "shop.orders"), msg).Ack()
+	adaptertest.Expect(t, orders, msg).Ack()
+}
+
+func TestContractWithWatermill(t *testing.T) {
+	s := brokertest.Serve(t, ready)
+	adaptertest.Watermill(t, adaptertest.Server{Open: defaults, URL: "nats://" + s.Address()}, s.Restart)
 }

@@ -67,3 +67,15 @@ func TestPublishEndsDuringAnAlarm(t *testing.T) {
 		return errors.Is(err, context.DeadlineExceeded) && b.Classify(err) == eventstore.Environment
 	})
 }
+
+func TestContractWithWatermill(t *testing.T) {
+	for name, installed := range map[string]installation{"system": system, "version 4": version4} {
+		t.Run(name, func(t *testing.T) {
+			s := installed.serve(t, "")
+			adaptertest.Watermill(t, adaptertest.Server{Open: defaults, URL: s.Address()}, func() error {
+				s.restartCleanly(t) // a kill can leave a new queue without a leader
+				return nil
+			})
+		})
+	}
+}

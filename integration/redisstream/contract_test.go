@@ -3,12 +3,10 @@ package redisstream
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox/redisstream"
 )
 
@@ -22,7 +20,7 @@ func TestContract(t *testing.T) {
 	adaptertest.Run(t, open, "rediss://app:p%40ss%2F1@"+address+"/2")
 }
 
-func TestSubscriptionEndsWhenTheServerLosesItsData(t *testing.T) {
+func TestSubscriptionContinuesWhenTheServerLosesItsData(t *testing.T) {
 	s := serve(t, "--appendonly", "no")
 	b := defaults.Broker(t, s.Address())
 	messages := adaptertest.Subscribe(t, b.Durable("stock"), "orders")
@@ -30,16 +28,10 @@ func TestSubscriptionEndsWhenTheServerLosesItsData(t *testing.T) {
 	if err := s.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	select {
-	case <-messages:
-	case <-time.After(livetest.Timeout):
-		t.Fatal("the subscription outlived its consumer group")
-	}
+	adaptertest.Expect(t, messages, adaptertest.Send(t, b, "orders")).Ack()
 	if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {
 		t.Errorf("findings: %q", got)
 	}
-	msg := adaptertest.Send(t, b, "orders")
-	adaptertest.Expect(t, adaptertest.Subscribe(t, b.Durable("stock"), "orders"), msg).Ack()
 }
 
 func TestDeprecatedSubscriber(t *testing.T) {
@@ -49,4 +41,9 @@ func TestDeprecatedSubscriber(t *testing.T) {
 		t.Fatal(err)
 	}
 	topictest.Run(t, defaults.Broker(t, address), s)
+}
+
+func TestContractWithWatermill(t *testing.T) {
+	s := serve(t)
+	adaptertest.Watermill(t, adaptertest.Server{Open: defaults, URL: "redis://" + s.Address()}, s.Restart)
 }

@@ -32,3 +32,8 @@ func TestContract(t *testing.T) {
 		adaptertest.Send(t, b, "dropped")
 	})
 }
+
+func TestContractWithWatermill(t *testing.T) {
+	s := serve(t)
+	adaptertest.Watermill(t, adaptertest.Server{Open: defaults, URL: s.Address()}, s.Restart)
+}

@@ -5,6 +5,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -31,13 +32,24 @@ const (
 type Driver interface {
 	// Publish returns when the broker has confirmed the messages.
 	Publish(ctx context.Context, topic string, messages []*message.Message) error
-	// Subscribe returns once later messages are certain to reach the Receiver. durable is the name under which the
-	// broker stores the subscriber's progress. If it is nil, the subscriber receives only new messages.
+	// Subscribe returns once later messages are certain to reach the Receiver.
 	//
 	// A Receiver that outlasts an outage reports its cause and its end through package brokerstatus.
-	Subscribe(ctx context.Context, topic string, durable *string) (Receiver, error)
+	Subscribe(ctx context.Context, r Request) (Receiver, error)
 	// Close is called once, after all other calls and all Receivers have returned.
 	Close() error
+}
+
+// Request describes a subscription to a [Driver].
+type Request struct {
+	Topic string
+	// Durable is the name under which the broker stores the subscriber's progress. If it is nil, the subscriber receives
+	// only new messages.
+	Durable *string
+	// Ordered is set if the reader cannot restore the order of messages, as subscriptions and inboxes can.
+	Ordered bool
+	// Resumed is set if an earlier Receiver of the same reader has failed.
+	Resumed bool
 }
 
 // Auditor is implemented by a Driver that can read the settings of a topic.
@@ -52,6 +64,7 @@ type Client struct {
 	kind     string
 	classify eventstore.Classifier
 	driver   Lazy[Driver]
+	detached sync.Map // monitor to detachedConsumer
 
 	// Lanes is set before first use by a driver that shares one connection among many concurrent publishes.
 	Lanes int
@@ -80,7 +93,7 @@ func (c *Client) Publish(topic string, messages ...*message.Message) error {
 	if len(messages) == 0 {
 		return nil
 	}
-	ctx, done := c.calls.start(messages[0].Context())
+	ctx, done := c.calls.start(publishContext(messages[0]))
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()

@@ -52,7 +52,7 @@ func (c *callGroup) start(ctx context.Context) (_ context.Context, done func()) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		cancel(errClosed)
+		cancel(ErrClosed)
 		return ctx, func() {}
 	}
 	if c.cancels == nil {
@@ -73,7 +73,7 @@ func (c *callGroup) close() {
 	c.mu.Lock()
 	c.closed = true
 	for _, cancel := range c.cancels {
-		cancel(errClosed)
+		cancel(ErrClosed)
 	}
 	c.mu.Unlock()
 	c.running.Wait()

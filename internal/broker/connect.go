@@ -28,7 +28,8 @@ func ParseURL(text string, schemes ...string) (*url.URL, error) {
 	return u, nil
 }
 
-var errClosed = errors.New("the client is closed")
+// ErrClosed is the cause of a call after Close.
+var ErrClosed = errors.New("the client is closed")
 
 // Lazy opens a client on first use. It is safe for concurrent use.
 type Lazy[C io.Closer] struct {
@@ -51,7 +52,7 @@ func (l *Lazy[C]) Get(ctx context.Context) (c C, err error) {
 	}
 	switch {
 	case l.closed:
-		return c, errClosed
+		return c, ErrClosed
 	case l.opened:
 		return l.client, nil
 	case ctx.Err() != nil:

@@ -28,11 +28,18 @@ type Loss struct {
 	Unknown bool
 }
 
+// RefusedError says that a topic loses messages. Unlike an outage, that ends a plain subscription.
+type RefusedError struct{ Err error }
+
+func (e RefusedError) Error() string { return e.Err.Error() }
+
+func (e RefusedError) Unwrap() error { return e.Err }
+
 // Refusal returns an error for the first loss that has Refuse set, or nil.
 func Refusal(losses []Loss) error {
 	for _, l := range losses {
 		if l.Refuse {
-			return report.Mark(fmt.Errorf("%s: %s", l.Cause, l.Remedy), report.Other, "")
+			return report.Mark(RefusedError{fmt.Errorf("%s: %s", l.Cause, l.Remedy)}, report.Other, "")
 		}
 	}
 	return nil

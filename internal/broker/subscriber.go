@@ -31,14 +31,36 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if s.durable == nil {
 		brokerstatus.ReportTransient(ctx)
 	}
+	request := Request{Topic: topic, Durable: s.durable}
+	monitor, monitored := brokerstatus.From(ctx)
+	if monitored && monitor.Reader == brokerstatus.Consumer {
+		s.client.detached.Delete(monitor)
+		return s.open(ctx, request)
+	}
+	request.Ordered = true
+	plain := &plainSubscription{from: s, request: request, markers: monitored && monitor.Reader == brokerstatus.PlainWithMarkers}
+	return plain.start(ctx)
+}
+
+// enter returns a context that ends when the subscriber or its client is closed. Close waits for leave.
+func (s *subscriber) enter(ctx context.Context) (_ context.Context, leave func()) {
 	ctx, leaveClient := s.client.calls.start(ctx)
-	ctx, leave := s.calls.start(ctx)
+	ctx, leaveSubscriber := s.calls.start(ctx)
+	return ctx, func() {
+		leaveSubscriber()
+		leaveClient()
+	}
+}
+
+// open subscribes once. The channel is closed when the driver's Receiver returns.
+func (s *subscriber) open(ctx context.Context, r Request) (<-chan *message.Message, error) {
+	ctx, leave := s.enter(ctx)
 	ctx, cancel := context.WithCancelCause(ctx)
 	timeout := time.AfterFunc(Timeout, func() { cancel(errNoAnswer) })
 	var receive Receiver
 	driver, err := s.client.connected(ctx)
 	if err == nil {
-		receive, err = driver.Subscribe(ctx, topic, s.durable)
+		receive, err = driver.Subscribe(ctx, r)
 	}
 	timeout.Stop()
 	if err != nil {
@@ -46,12 +68,10 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
 		leave()
-		leaveClient()
-		return nil, fmt.Errorf("%s: subscribe to %q: %w", s.client.kind, topic, err)
+		return nil, fmt.Errorf("%s: subscribe to %q: %w", s.client.kind, r.Topic, err)
 	}
 	out := make(chan *message.Message)
 	go func() {
-		defer leaveClient()
 		defer leave()
 		defer close(out)
 		receive(out)

@@ -37,13 +37,15 @@ type puller struct {
 	conn     *nats.Conn
 	consumer *jetstream.ConsumerInfo
 	prefetch int
+	ordered  bool // the subscription ends rather than pass a lost delivery
 	replies  *nats.Subscription
 	incoming chan *nats.Msg
 
-	held       []*nats.Msg // received and not acknowledged; the first is being delivered
-	requested  int         // messages that the open pull request may still deliver
-	reconnects uint64      // of conn, at the last tick
-	failed     bool        // the subscription ends after the held messages
+	held        []*nats.Msg // received and not acknowledged; the first is being delivered
+	requested   int         // messages that the open pull request may still deliver
+	reconnects  uint64      // of conn, at the last tick
+	failed      bool        // the subscription ends after the held messages
+	interrupted bool        // deliveries may be lost, so an ordered puller leaves later ones to the server
 
 	violations  chan error
 	deniedUntil time.Time // a violation of permissions is reported until then
@@ -57,7 +59,7 @@ type puller struct {
 
 func newPuller(ctx context.Context, d *driver, consumer *jetstream.ConsumerInfo, prefetch int) (_ *puller, err error) {
 	conn := d.js.Conn()
-	report, _ := brokerstatus.Reporter(ctx)
+	report := brokerstatus.Reporter(ctx)
 	p := &puller{
 		driver: d, report: report, violations: make(chan error, 1),
 		conn: conn, consumer: consumer, prefetch: prefetch, reconnects: conn.Stats().Reconnects,
@@ -78,14 +80,15 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 	var current *message.Message
 	var unsent chan<- *message.Message
 	var acked, nacked <-chan struct{}
-	settle := func(answer string) {
-		p.acknowledge(p.held[0], answer)
+	var pause <-chan time.Time // before a redelivery
+	settle := func() {
+		p.acknowledge(p.held[0], "+ACK")
 		p.held[0] = nil
 		p.held, current, acked, nacked = p.held[1:], nil, nil, nil
 	}
 	for ctx.Err() == nil && (!p.failed || len(p.held) > 0) {
 		p.pull()
-		if current == nil && len(p.held) > 0 {
+		if current == nil && pause == nil && len(p.held) > 0 {
 			current, unsent = decode(p.held[0]), out
 			current.SetContext(ctx)
 		}
@@ -93,11 +96,12 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 		case unsent <- current:
 			unsent, acked, nacked = nil, current.Acked(), current.Nacked()
 		case <-acked:
-			settle("+ACK")
-		case <-nacked:
-			if ctx.Err() == nil { // otherwise release hands the message back
-				settle("-NAK")
-			}
+			settle()
+		case <-nacked: // the message stays first; the server would repeat it behind the prefetched ones
+			current, acked, nacked = nil, nil, nil
+			pause = time.After(broker.RedeliveryDelay)
+		case <-pause:
+			pause = nil
 		case reply := <-p.incoming:
 			p.receive(reply)
 		case err := <-p.violations:
@@ -109,7 +113,7 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 		}
 	}
 	if current != nil && !current.Nack() { // Nack fails only after Ack
-		settle("+ACK")
+		settle()
 	}
 }
 
@@ -132,14 +136,21 @@ func isMessage(reply *nats.Msg) bool { return strings.HasPrefix(reply.Reply, "$J
 func (p *puller) receive(reply *nats.Msg) {
 	p.sinceReply = 0
 	status, description := reply.Header.Get("Status"), strings.ToLower(reply.Header.Get("Description"))
+	if p.ordered && p.conn.Stats().Reconnects != p.reconnects {
+		p.interrupt()
+	}
 	switch {
+	case p.interrupted:
+		return
 	case isMessage(reply):
 		p.held, p.requested, p.sinceMessage = append(p.held, reply), max(p.requested-1, 0), 0
 		if meta, err := reply.Metadata(); err == nil {
 			p.seen = meta.Sequence.Stream
 		}
-	case status == "408", status == "409" && strings.Contains(description, "leadership change"):
+	case status == "408":
 		p.requested = 0
+	case status == "409" && strings.Contains(description, "leadership change"):
+		p.interrupt()
 	case status == "400", status == "409" && strings.Contains(description, "consumer deleted"):
 		p.failed = true
 	}
@@ -147,6 +158,15 @@ func (p *puller) receive(reply *nats.Msg) {
 		p.report(fmt.Errorf("consumer %q: status %s %s", p.consumer.Name, status, description))
 	} else if !p.failed && status != "503" && time.Now().After(p.deniedUntil) {
 		p.report(nil)
+	}
+}
+
+// interrupt notes that the open request is lost with its connection or server, and with it the deliveries under way.
+func (p *puller) interrupt() {
+	p.requested = 0
+	if p.ordered {
+		p.interrupted = true
+		p.failed = true
 	}
 }
 
@@ -171,7 +191,8 @@ func (p *puller) onTick() {
 		}
 	}
 	if reconnects := p.conn.Stats().Reconnects; reconnects != p.reconnects || p.conn.IsReconnecting() {
-		p.reconnects, p.requested = reconnects, 0 // the request is lost with the connection
+		p.reconnects = reconnects
+		p.interrupt()
 		if err := p.driver.disconnected(); err != nil {
 			p.report(err)
 		}

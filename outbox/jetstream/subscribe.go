@@ -11,12 +11,17 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
+// maxResumeDelay keeps an existing consumer with a long AckWait from prolonging an outage.
+const maxResumeDelay = time.Minute
+
 // Subscribe implements [broker.Driver]. It does not use watermill-nats v2.1.3, which panics if a subscription ends
 // while a message arrives.
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
+	topic := r.Topic
 	stream, err := d.findStream(ctx, topic)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		if _, err = d.ensureStream(ctx, topic); err == nil {
@@ -35,11 +40,11 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 		len(info.Config.Subjects) > 1 && slices.Contains(info.Config.Subjects, subject) {
 		cfg.FilterSubject = subject // the stream holds other topics too
 	}
-	if durable != nil {
+	if r.Durable != nil {
 		if err := broker.Refusal(losses(info.Config)); err != nil {
 			return nil, err
 		}
-		return d.subscribeDurable(ctx, topic, *durable, info.Config.Name, cfg)
+		return d.subscribeDurable(ctx, r, info.Config.Name, cfg)
 	}
 	cfg.DeliverPolicy, cfg.AckPolicy = jetstream.DeliverNewPolicy, jetstream.AckNonePolicy
 	cfg.MemoryStorage, cfg.InactiveThreshold = true, time.Minute
@@ -84,7 +89,8 @@ func (d *driver) findStream(ctx context.Context, topic string) (jetstream.Stream
 
 // subscribeDurable creates or updates the consumer only if it is missing or unsuitable. A user of an existing consumer
 // therefore needs no permission to change it.
-func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream string, cfg jetstream.ConsumerConfig) (broker.Receiver, error) {
+func (d *driver) subscribeDurable(ctx context.Context, r broker.Request, stream string, cfg jetstream.ConsumerConfig) (broker.Receiver, error) {
+	topic, durable := r.Topic, *r.Durable
 	cfg.Durable, cfg.AckWait = broker.NATSName(durable), 10*time.Second
 	if stream != broker.NATSName(topic) {
 		cfg.Durable = broker.DeriveName(durable + "\x00" + topic)
@@ -107,7 +113,14 @@ func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream st
 	if err != nil {
 		return nil, err
 	}
-	return func(out chan<- *message.Message) { p.run(ctx, out) }, nil
+	p.ordered = r.Ordered
+	return func(out chan<- *message.Message) {
+		// The server repeats the deliveries that an outage has lost only after AckWait. Until then it would send later ones.
+		if r.Resumed && consumer.NumAckPending > 0 {
+			backoff.Sleep(ctx, min(consumer.Config.AckWait, maxResumeDelay)+time.Second)
+		}
+		p.run(ctx, out)
+	}, nil
 }
 
 func (d *driver) putConsumer(ctx context.Context, stream string, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {

@@ -23,7 +23,7 @@ import (
 const (
 	// leaveTimeout is how long a subscription that ends may take to commit its offsets and leave its group.
 	leaveTimeout = 3 * time.Second
-	// probeInterval is the pause between two checks of a monitored subscription.
+	// probeInterval is the pause between two checks of a subscription.
 	probeInterval = 2 * time.Second
 )
 
@@ -44,7 +44,8 @@ type subscription struct {
 	trustedUntil time.Time
 }
 
-func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_ broker.Receiver, err error) {
+func (d *driver) Subscribe(ctx context.Context, r broker.Request) (_ broker.Receiver, err error) {
+	name, durable := r.Topic, r.Durable
 	lifetime, disconnect := context.WithCancel(context.Background())
 	defer context.AfterFunc(ctx, disconnect)() // until Subscribe returns
 	ctx, stop := context.WithCancel(ctx)
@@ -55,8 +56,7 @@ func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_
 		}
 	}()
 	s := &subscription{driver: d, cluster: connect(lifetime, d.servers, d.settings), topic: name, name: TopicName(name), stop: stop}
-	var monitored bool
-	s.report, monitored = brokerstatus.Reporter(ctx)
+	s.report = brokerstatus.Reporter(ctx)
 	settings := *s.cluster.settings
 	settings.Consumer.Return.Errors = durable != nil // Watermill reads only the errors of a group
 	cfg := kafka.SubscriberConfig{Brokers: d.servers, OverwriteSaramaConfig: &settings, Unmarshaler: s, Tracer: s}
@@ -80,9 +80,7 @@ func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_
 		defer probing.Wait()
 		defer stop()
 		defer disconnect()
-		if monitored {
-			probing.Go(func() { s.probe(ctx) })
-		}
+		probing.Go(func() { s.probe(ctx) })
 		broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)
 		receive(out)
 	}, nil
@@ -97,7 +95,7 @@ func (s *subscription) prepare(t topic) error {
 	if verified {
 		d.compacted.Delete(s.group)
 	} else if err, ok := d.compacted.Load(s.group); ok {
-		return err.(error)
+		return broker.RefusedError{Err: err.(error)}
 	}
 	return t.checkPermissions(s.group)
 }

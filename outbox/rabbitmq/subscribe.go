@@ -14,7 +14,8 @@ import (
 
 const prefetch = 100
 
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
+	topic, durable := r.Topic, r.Durable
 	c, err := d.dial(ctx)
 	if err != nil {
 		return nil, err

@@ -45,12 +45,18 @@ type subscription struct {
 
 	group, consumer string
 	nextClaim       time.Time
+	behind          bool // the server has assigned entries to this consumer that it has not received
 }
 
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
+	topic, durable := r.Topic, r.Durable
 	lifetime, disconnect := context.WithCancel(context.Background())
 	defer context.AfterFunc(ctx, disconnect)() // until Subscribe returns
-	s := &subscription{driver: d, client: connect(lifetime, d.options), lifetime: lifetime, stream: topic}
+	options := d.options
+	if options.ReadTimeout > 0 { // the client does not extend it for a read that blocks in a pipeline
+		options.ReadTimeout += blockTime
+	}
+	s := &subscription{driver: d, client: connect(lifetime, options), lifetime: lifetime, stream: topic}
 	start, step := s.findEnd, s.receiveNew
 	if durable != nil && *durable != "" {
 		s.group, s.consumer = *durable, uuid.NewString()
@@ -60,7 +66,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 		defer disconnect()
 		return nil, errors.Join(err, s.client.Close())
 	}
-	report, _ := brokerstatus.Reporter(ctx)
+	report := brokerstatus.Reporter(ctx)
 	return func(out chan<- *message.Message) {
 		defer disconnect()
 		defer s.client.Close()
@@ -167,15 +173,7 @@ func (s *subscription) checkPermissions(ctx context.Context) error {
 
 // receiveInGroup delivers one entry. It reads none ahead, because a prefetched entry would look abandoned.
 func (s *subscription) receiveInGroup(ctx context.Context, out chan<- *message.Message) error {
-	entries, err := s.claimAbandoned(ctx)
-	if err == nil && len(entries) == 0 {
-		var streams []redis.XStream
-		streams, err = s.client.XReadGroup(s.lifetime,
-			&redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, ">"}, Count: 1, Block: blockTime}).Result()
-		if len(streams) > 0 {
-			entries = streams[0].Messages
-		}
-	}
+	entries, err := s.nextInGroup()
 	if err != nil || len(entries) == 0 {
 		return err
 	}
@@ -192,17 +190,57 @@ func (s *subscription) receiveInGroup(ctx context.Context, out chan<- *message.M
 	return s.client.XAck(s.lifetime, s.stream, s.group, entry.ID).Err() // after an error, the entry is claimed again
 }
 
-// claimAbandoned takes over at most one entry.
+// nextInGroup returns at most one entry. Its deadline keeps the client's retries from hiding a silent server.
+func (s *subscription) nextInGroup() ([]redis.XMessage, error) {
+	ctx, cancel := context.WithTimeout(s.lifetime, max(broker.Silence, s.client.Options().ReadTimeout))
+	defer cancel()
+	entries, err := s.claimAbandoned(ctx)
+	if err == nil && len(entries) == 0 {
+		entries, err = s.readNext(ctx)
+	}
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
+		return nil, broker.ErrSilent
+	}
+	return entries, err
+}
+
+// readNext reads at most one new entry, and withholds it if an earlier one is pending for this consumer. That happens
+// when a reply is lost, also without an error, because the client repeats the read.
+func (s *subscription) readNext(ctx context.Context) (entries []redis.XMessage, _ error) {
+	pipe := s.client.Pipeline()
+	read := pipe.XReadGroup(ctx,
+		&redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, ">"}, Count: 1, Block: blockTime})
+	oldest := pipe.XPendingExt(ctx,
+		&redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Consumer: s.consumer, Start: "-", End: "+", Count: 1})
+	if _, err := pipe.Exec(ctx); err != nil && !errors.Is(err, redis.Nil) {
+		return nil, err
+	}
+	if streams := read.Val(); len(streams) > 0 {
+		entries = streams[0].Messages
+	}
+	if pending := oldest.Val(); len(pending) > 0 && (len(entries) == 0 || pending[0].ID != entries[0].ID) {
+		s.behind = true
+		return nil, nil
+	}
+	return entries, oldest.Err()
+}
+
+// claimAbandoned takes over at most one entry. While the consumer is behind, that is its own oldest.
 func (s *subscription) claimAbandoned(ctx context.Context) ([]redis.XMessage, error) {
-	for time.Now().After(s.nextClaim) {
-		pending, err := s.client.XPendingExt(ctx,
-			&redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Idle: abandonedAfter, Start: "-", End: "+", Count: 1}).Result()
+	for s.behind || time.Now().After(s.nextClaim) {
+		query := &redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Idle: abandonedAfter, Start: "-", End: "+", Count: 1}
+		if s.behind {
+			query.Consumer = s.consumer
+			query.Idle = 0
+		}
+		pending, err := s.client.XPendingExt(ctx, query).Result()
 		if err != nil || len(pending) == 0 {
+			s.behind = s.behind && err != nil
 			s.nextClaim = time.Now().Add(claimInterval)
 			return nil, err
 		}
 		entries, err := s.client.XClaim(ctx,
-			&redis.XClaimArgs{Stream: s.stream, Group: s.group, Consumer: s.consumer, MinIdle: abandonedAfter, Messages: []string{pending[0].ID}}).Result()
+			&redis.XClaimArgs{Stream: s.stream, Group: s.group, Consumer: s.consumer, MinIdle: query.Idle, Messages: []string{pending[0].ID}}).Result()
 		if errors.Is(err, redis.Nil) { // Redis 6 keeps a trimmed entry pending
 			err = s.client.XAck(ctx, s.stream, s.group, pending[0].ID).Err()
 		}

@@ -52,7 +52,8 @@ type subscription struct {
 	silence *time.Timer // reports a poll that hangs; it is stopped while the subscriber has a message
 }
 
-func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
+func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
+	topic, durable := r.Topic, r.Durable
 	d.known.Delete(topic) // the tables may have been dropped
 	name, err := d.ensureTables(ctx, topic)
 	if err != nil {
@@ -73,7 +74,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	if err := start(ctx); err != nil {
 		return nil, err
 	}
-	report, _ := brokerstatus.Reporter(ctx)
+	report := brokerstatus.Reporter(ctx)
 	return func(out chan<- *message.Message) {
 		s.silence = time.AfterFunc(broker.Silence, func() { report(broker.ErrSilent) })
 		defer s.silence.Stop()

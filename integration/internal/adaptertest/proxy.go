@@ -1,6 +1,7 @@
 package adaptertest
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -18,6 +19,7 @@ type Proxy struct {
 	addresses map[string]string // by target
 	thawed    chan struct{}     // nil unless frozen
 	stalled   int
+	cutAt     []byte          // empty unless a cut is due
 	up        context.Context // ends with SetDown(true) and with the test
 	goDown    context.CancelFunc
 }
@@ -102,6 +104,24 @@ func (p *Proxy) Thaw() {
 	p.thawed = nil
 }
 
+// CutAt closes the next connection on which a read contains text, and discards that read.
+func (p *Proxy) CutAt(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.cutAt = []byte(text)
+}
+
+// takeCut uses up the cut of CutAt, if it applies to data.
+func (p *Proxy) takeCut(data []byte) (taken bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.cutAt) == 0 || !bytes.Contains(data, p.cutAt) {
+		return false
+	}
+	p.cutAt = nil
+	return true
+}
+
 // Stalled counts the reads that have had to wait for Thaw.
 func (p *Proxy) Stalled() int {
 	p.mu.Lock()
@@ -130,6 +150,9 @@ func (p *Proxy) forward(to, from net.Conn) {
 	for {
 		n, readErr := from.Read(buffer)
 		p.waitWhileFrozen()
+		if p.takeCut(buffer[:n]) {
+			return
+		}
 		if _, err := to.Write(buffer[:n]); err != nil || readErr != nil {
 			return
 		}

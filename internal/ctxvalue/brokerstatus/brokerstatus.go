@@ -9,8 +9,23 @@ import (
 
 type key struct{}
 
-// Monitor receives the reports about one subscription.
+// Reader is the kind of code that reads a subscription's channel.
+type Reader int
+
+const (
+	// Plain relies on the broker's client to outlast outages, and to leave out head messages and skip markers.
+	Plain Reader = iota
+	// PlainWithMarkers is Plain, but receives head messages and skip markers.
+	PlainWithMarkers
+	// Consumer is a subscription or an inbox. It receives everything, and subscribes again by itself.
+	Consumer
+)
+
+// Monitor describes one subscription, and receives the reports about it.
 type Monitor struct {
+	Reader Reader
+	// Lifetime, if set, ends with the subscription. Middleware can end the context of a message earlier.
+	Lifetime context.Context
 	// Report receives the cause of a failure, or nil when messages can arrive. It must be safe for concurrent use.
 	Report func(error)
 	// OnTransient, if set, receives the calls of [ReportTransient].
@@ -24,25 +39,31 @@ func (m *Monitor) Attach(ctx context.Context) context.Context {
 	return context.WithValue(ctx, key{}, m)
 }
 
+// From returns the monitor in ctx.
+func From(ctx context.Context) (m *Monitor, ok bool) {
+	m, ok = ctx.Value(key{}).(*Monitor)
+	return m, ok
+}
+
 // Claimed reports whether an adapter has called [Reporter]. A successful Subscribe then does not prove that messages
 // can arrive; only a report of nil does.
 func (m *Monitor) Claimed() bool { return m.claimed.Load() }
 
-// Reporter returns the Report function of the monitor in ctx. Without a monitor, the function does nothing and ok is
-// false. An adapter calls Reporter before Subscribe returns, and then keeps reporting while the subscription is open.
-func Reporter(ctx context.Context) (report func(error), ok bool) {
-	m, ok := ctx.Value(key{}).(*Monitor)
+// Reporter returns the Report function of the monitor in ctx. Without a monitor, the function does nothing.
+// An adapter calls Reporter before Subscribe returns, and then keeps reporting while the subscription is open.
+func Reporter(ctx context.Context) (report func(error)) {
+	m, ok := From(ctx)
 	if !ok {
-		return func(error) {}, false
+		return func(error) {}
 	}
 	m.claimed.Store(true)
-	return m.Report, true
+	return m.Report
 }
 
 // ReportTransient tells the monitor in ctx, if there is one, that the broker keeps no messages for the subscription
 // while it is closed.
 func ReportTransient(ctx context.Context) {
-	if m, ok := ctx.Value(key{}).(*Monitor); ok && m.OnTransient != nil {
+	if m, ok := From(ctx); ok && m.OnTransient != nil {
 		m.OnTransient()
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -103,7 +104,8 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 		}
 	}
 	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
-		monitor := &brokerstatus.Monitor{Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
+		monitor := &brokerstatus.Monitor{Reader: brokerstatus.Consumer, Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
+		withdraw := broker.Announce(subscriber, topic, monitor)
 		reported := make(chan struct{})
 		slow := time.AfterFunc(slowAfter, func() { record(false, errSlow); close(reported) })
 		messages, err := open(monitor.Attach(ctx), subscriber, topic)
@@ -120,6 +122,7 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 			}
 			err = errClosed
 		}
+		withdraw()
 		record(false, err)
 	}
 }
@@ -134,11 +137,17 @@ func (s *Status) update(change func()) {
 // adapters of other brokers.
 var denied = regexp.MustCompile(`(?i)authenticat|authoriz|permission|password|forbidden|access.(denied|refused)|no access|NOPERM|NOAUTH|WRONGPASS`)
 
+const closedRemedy = "this process has called Close on the broker, as a Watermill router does when it ends: " +
+	"restart the process, and give a router a broker of its own"
+
 // WithCause marks an error of a broker's client for the worker's report, unless the adapter has marked it. Without the
 // mark, an error of a queue in PostgreSQL would be blamed on the store's database.
 func WithCause(err error, topic string) error {
 	cause := report.BrokerUnreachable
-	if known, _ := report.Classify(err, cause); known == report.Other {
+	if errors.Is(err, broker.ErrClosed) {
+		cause = report.Other
+		err = fmt.Errorf("%w: %s", err, closedRemedy)
+	} else if known, _ := report.Classify(err, cause); known == report.Other {
 		cause = known
 	} else if denied.MatchString(strings.NewReplacer(`"`+topic, "", topic+"/", "").Replace(err.Error())) { // without the topic's name
 		cause = report.BrokerDenied
