@@ -91,20 +91,37 @@ func buildTwice(ctx context.Context, program, commit, temp string) (own, release
 	}
 	// The release's module bench gets today's workloads.
 	module := filepath.Join(source, "bench")
-	for _, dir := range []string{"callers", "child", "flatsaga", "kit", "ledger", "memory", "service", "statements"} {
+	for _, dir := range []string{"callers", "child", "flatsaga", "kit", "ledger", "memory", "redisrelay", "service", "statements"} {
 		target := filepath.Join(module, dir)
 		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
 			return "", "", err
 		}
 	}
+	if err := shareChecksums(source, module); err != nil {
+		return "", "", err
+	}
 	own = filepath.Join(temp, "own")
 	released = filepath.Join(temp, "released")
-	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released))
+	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released, "-mod=mod"))
 }
 
-func buildProgram(ctx context.Context, module, program, binary string) error {
+// shareChecksums lets a build with -mod=mod link dependencies of the library that its module bench did not use.
+func shareChecksums(library, module string) error {
+	var all []byte
+	for _, dir := range []string{library, module} {
+		sums, err := os.ReadFile(filepath.Join(dir, "go.sum"))
+		if err != nil {
+			return err
+		}
+		all = append(all, sums...)
+	}
+	return os.WriteFile(filepath.Join(module, "go.sum"), all, 0o600)
+}
+
+func buildProgram(ctx context.Context, module, program, binary string, flags ...string) error {
 	// With -trimpath, runs share the compiled packages of an extracted release.
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program)
+	args := append([]string{"build", "-trimpath", "-buildvcs=false", "-o", binary}, flags...)
+	cmd := exec.CommandContext(ctx, "go", append(args, program)...)
 	cmd.Dir = module
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s in %s: %w: %s", program, module, err, out)

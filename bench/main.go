@@ -188,6 +188,7 @@ var groups = []group{
 	{"relays/free", withRoutedStore(relayIntoFreeBroker)},
 	{"relays/jetstream", withRoutedStore(relayIntoJetStream)},
 	{"relays/four", withRoutedStore(fourRelays)},
+	{"mirror/redis", redisRelayFigures},
 	{"letters", letterFigures},
 	{"timers", timerFigures},
 	{"evolution", evolutionFigures},

@@ -1,4 +1,4 @@
-// Package delay puts a slow network between a benchmark and PostgreSQL.
+// Package delay puts a slow network between a benchmark and a server.
 package delay
 
 import (
@@ -17,17 +17,29 @@ const oneWay = 500 * time.Microsecond
 // Proxy returns a pool that reaches the database of pool through a TCP proxy that delays all data. stop closes
 // both. Close all other connections to the proxy first.
 func Proxy(ctx context.Context, pool *pgxpool.Pool) (_ *pgxpool.Pool, stop func(), _ error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	cfg := pool.Config()
+	proxy, stopProxy, err := Listen(pgconn.NetworkAddress(cfg.ConnConfig.Host, cfg.ConnConfig.Port))
 	if err != nil {
 		return nil, nil, err
 	}
-	cfg := pool.Config()
-	network, address := pgconn.NetworkAddress(cfg.ConnConfig.Host, cfg.ConnConfig.Port)
-	cfg.ConnConfig.Host, cfg.ConnConfig.Port, cfg.ConnConfig.Fallbacks = "127.0.0.1", uint16(listener.Addr().(*net.TCPAddr).Port), nil
+	cfg.ConnConfig.Host, cfg.ConnConfig.Port, cfg.ConnConfig.Fallbacks = "127.0.0.1", uint16(proxy.Port), nil
 	cfg.ConnConfig.TLSConfig = nil
 	delayed, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
-		listener.Close()
+		stopProxy()
+		return nil, nil, err
+	}
+	return delayed, func() {
+		delayed.Close()
+		stopProxy()
+	}, nil
+}
+
+// Listen returns the address of a proxy that delays all data to and from a server. stop waits until the clients have
+// closed their connections.
+func Listen(network, address string) (_ *net.TCPAddr, stop func(), _ error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
 		return nil, nil, err
 	}
 	var all sync.WaitGroup
@@ -46,8 +58,7 @@ func Proxy(ctx context.Context, pool *pgxpool.Pool) (_ *pgxpool.Pool, stop func(
 			all.Go(func() { copyDelayed(client, server) })
 		}
 	})
-	return delayed, func() {
-		delayed.Close()
+	return listener.Addr().(*net.TCPAddr), func() {
 		listener.Close()
 		all.Wait()
 	}, nil
