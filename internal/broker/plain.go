@@ -56,7 +56,7 @@ func (p *plainSubscription) start(ctx context.Context) (<-chan *message.Message,
 }
 
 func (p *plainSubscription) open(ctx context.Context) (<-chan *message.Message, error) {
-	monitor := &brokerstatus.Monitor{Report: func(err error) { p.report(ctx, err) }, Lifetime: ctx}
+	monitor := &brokerstatus.Monitor{Report: func(err error) { p.report(ctx, err) }}
 	messages, err := p.from.open(monitor.Attach(ctx), p.request)
 	if err == nil && !monitor.Claimed() {
 		p.report(ctx, nil)
@@ -84,14 +84,17 @@ func (p *plainSubscription) reopen(ctx context.Context, retry *backoff.Exponenti
 // forward returns when messages is closed. A driver ends the context of a message when it stops waiting for the answer.
 func (p *plainSubscription) forward(ctx context.Context, messages <-chan *message.Message, out chan<- *message.Message) {
 	for msg := range messages {
+		delivery := msg.Context()
 		switch {
-		case ctx.Err() != nil, msg.Context().Err() != nil: // its predecessor may be unacknowledged
+		case ctx.Err() != nil, delivery.Err() != nil: // its predecessor may be unacknowledged
 		case isMarker(msg) && !p.markers && len(p.from.detachedConsumers()) == 0:
 			msg.Ack()
 		default:
+			monitor := &brokerstatus.Monitor{Delivery: delivery}
+			msg.SetContext(monitor.Attach(delivery))
 			select {
 			case out <- msg:
-			case <-msg.Context().Done():
+			case <-delivery.Done():
 			}
 		}
 	}
@@ -144,15 +147,15 @@ func (p *plainSubscription) log() *slog.Logger {
 const poisonHeader = "reason_poisoned"
 
 // publishContext returns the context within which msg is published. Watermill's middleware Timeout leaves a message with
-// a cancelled context, with which it could never reach the poison queue. Its subscription's context then applies.
+// a cancelled context, with which it could never reach the poison queue. The context of its delivery then applies.
 func publishContext(msg *message.Message) context.Context {
 	ctx := msg.Context()
 	if ctx.Err() == nil {
 		return ctx
 	}
 	_, poisoned := msg.Metadata[poisonHeader]
-	if monitor, ok := brokerstatus.From(ctx); ok && poisoned && monitor.Lifetime != nil {
-		return monitor.Lifetime
+	if monitor, ok := brokerstatus.From(ctx); ok && poisoned && monitor.Delivery != nil {
+		return monitor.Delivery
 	}
 	return ctx
 }

@@ -24,8 +24,9 @@ const (
 // Monitor describes one subscription, and receives the reports about it.
 type Monitor struct {
 	Reader Reader
-	// Lifetime, if set, ends with the subscription. Middleware can end the context of a message earlier.
-	Lifetime context.Context
+	// Delivery is set in the context of a plain reader's message. It ends when the adapter stops waiting for the answer,
+	// whereas middleware can end the message's context earlier.
+	Delivery context.Context
 	// Report receives the cause of a failure, or nil when messages can arrive. It must be safe for concurrent use.
 	Report func(error)
 	// OnTransient, if set, receives the calls of [ReportTransient].
