@@ -26,6 +26,7 @@ func Watermill(t *testing.T, s Server, restart func() error) {
 	t.Run("markers", s.markers)
 	t.Run("deliveries lost in a cut", s.lostDeliveries)
 	t.Run("outages", func(t *testing.T) { s.plainOutages(t, &log) })
+	t.Run("router", func(t *testing.T) { s.router(t, restart) })
 }
 
 func (s Server) nackKeepsOrder(t *testing.T) {

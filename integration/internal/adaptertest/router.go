@@ -1,0 +1,199 @@
+package adaptertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+const (
+	ledgerTopic  = "ledger"
+	receiptTopic = "receipts"
+	poisonTopic  = "poison"
+	retries      = 2
+	correlation  = "request-17"
+)
+
+// deposited tells its handler how to behave.
+type deposited struct {
+	Failures int
+	Poison   bool
+	Blocks   bool
+}
+
+var (
+	ledgerEvents = eventstore.NewCatalog(eventstore.TypeOf[deposited]("account.deposited"))
+
+	errBusy   = errors.New("busy")
+	errPoison = errors.New("a reason\r\nof two lines, 100% übel")
+
+	// depositRound has equal payloads, a failure that Retry absorbs, one that ends in a nack, and one for the poison queue.
+	depositRound = []deposited{{}, {}, {Blocks: true}, {Failures: 1}, {}, {Failures: retries + 1}, {Poison: true}, {}, {}, {}}
+)
+
+// routedService consumes the events of one account. Its state outlives its routers.
+type routedService struct {
+	t            *testing.T
+	deduplicator *middleware.Deduplicator
+	blocked      chan *message.Message
+	proceed      chan struct{}
+
+	mu       sync.Mutex
+	attempts map[eventstore.Version]int
+	handled  []eventstore.Version
+}
+
+func (r *routedService) handle(ctx context.Context, e *deposited) error {
+	msg := cqrs.OriginalMessageFromCtx(ctx)
+	got, err := outbox.Decode(msg)
+	if id := middleware.MessageCorrelationID(msg); err != nil || id != correlation {
+		r.t.Errorf("got the correlation ID %q; error %v", id, err)
+	}
+	if e.Blocks {
+		r.blocked <- msg.Copy()
+		select {
+		case <-r.proceed:
+		case <-r.t.Context().Done():
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.attempts[got.Version]++
+	if e.Poison {
+		return errPoison
+	}
+	if r.attempts[got.Version] <= e.Failures {
+		return errBusy
+	}
+	r.handled = append(r.handled, got.Version)
+	return nil
+}
+
+func (r *routedService) versions() []eventstore.Version {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.handled)
+}
+
+// receipt is a plain handler that publishes a message of its own.
+func (r *routedService) receipt(msg *message.Message) ([]*message.Message, error) {
+	if kind := msg.Metadata[outbox.HeaderKind]; kind != string(outbox.KindEvent) {
+		r.t.Errorf("a handler received the kind %q", kind)
+	}
+	return []*message.Message{message.NewMessage(msg.Metadata[outbox.HeaderStreamVersion], nil)}, nil
+}
+
+// start runs a router, which closes b when it ends.
+func (r *routedService) start(b outbox.Broker) *message.Router {
+	t, marshaler := r.t, outbox.NewMarshaler(ledgerEvents)
+	poisonQueue, err := middleware.PoisonQueueWithFilter(b, poisonTopic, func(err error) bool { return !errors.Is(err, errBusy) })
+	check(t, err)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	router.AddMiddleware(r.deduplicator.Middleware, poisonQueue, middleware.Timeout(time.Hour),
+		middleware.Retry{MaxRetries: retries, InitialInterval: time.Millisecond}.Middleware, middleware.Recoverer, marshaler.Middleware)
+	router.AddHandler("receipts", ledgerTopic, b.Durable("receipts"), receiptTopic, b, r.receipt)
+	processor, err := cqrs.NewEventProcessorWithConfig(router, cqrs.EventProcessorConfig{
+		Marshaler:              marshaler,
+		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) { return ledgerTopic, nil },
+		SubscriberConstructor: func(p cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return b.Durable(p.HandlerName), nil
+		},
+	})
+	check(t, err)
+	check(t, processor.AddHandlers(cqrs.NewEventHandler("balance", r.handle)))
+	livetest.Start(t, router.Run)
+	livetest.Eventually(t, "the router runs", router.IsRunning)
+	return router
+}
+
+// startLedger runs a relay, and returns a function that appends depositRound to one stream.
+func startLedger(t *testing.T, to outbox.Broker) (appendRound func()) {
+	pool := postgrestest.New(t)
+	store := livetest.Store(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: ledgerTopic}}})
+	relay, err := outbox.NewRelay(pool, store.Outbox(), to, outbox.Config{})
+	check(t, err)
+	livetest.Start(t, relay.Run)
+	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{CorrelationID: correlation})
+	return func() {
+		for _, e := range depositRound {
+			data, err := ledgerEvents.Encode(e)
+			check(t, err)
+			_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("account", "42"), eventstore.AnyVersion, data))
+			check(t, err)
+		}
+	}
+}
+
+// router causes each fault while a handler has a message. Every event must take effect once and in order, or reach the
+// poison queue.
+func (s Server) router(t *testing.T, restart func() error) {
+	p, direct := NewProxy(t), s.Open.Broker(t, s.URL)
+	keys, err := middleware.NewMapExpiringKeyRepository(time.Hour)
+	check(t, err)
+	service := &routedService{
+		t: t, attempts: map[eventstore.Version]int{}, blocked: make(chan *message.Message, 1), proceed: make(chan struct{}),
+		deduplicator: &middleware.Deduplicator{KeyFactory: outbox.NewDeduplicationKey(), Repository: keys, Timeout: time.Minute},
+	}
+	router := service.start(s.proxied(t, p))
+	appendRound := startLedger(t, direct)
+	var version eventstore.Version
+	var handled, poisoned []eventstore.Version
+	var receipts []*message.Message
+	round := func(name string, fault func(held *message.Message)) {
+		appendRound()
+		fault(Next(t, service.blocked))
+		service.proceed <- struct{}{}
+		for _, e := range depositRound {
+			version++
+			receipts = append(receipts, message.NewMessage(fmt.Sprint(int64(version)), nil))
+			if e.Poison {
+				poisoned = append(poisoned, version)
+			} else {
+				handled = append(handled, version)
+			}
+		}
+		livetest.Eventually(t, "the events are handled after "+name, func() bool { return slices.Equal(service.versions(), handled) },
+			func() string {
+				return fmt.Sprintf("got %v, want %v; router closed: %t", service.versions(), handled, router.IsClosed())
+			})
+	}
+	duplicate := func(held *message.Message) { check(t, direct.Publish(ledgerTopic, held)) }
+	round("a duplicate", duplicate)
+	round("a cut", func(*message.Message) { p.SetDown(false) }) // it also closes the connections
+	round("a restart of the server", func(*message.Message) { check(t, restart()) })
+	round("another duplicate", duplicate)
+	check(t, router.Close())
+	router = service.start(s.proxied(t, p))
+	round("a restart of the router", duplicate)
+
+	ExpectAll(t, Subscribe(t, direct.Durable("check"), receiptTopic), receipts...)
+	expectPoisoned(t, direct, poisoned)
+}
+
+func expectPoisoned(t *testing.T, b outbox.Broker, want []eventstore.Version) {
+	messages := Subscribe(t, b.Durable("check"), poisonTopic)
+	for seen := map[eventstore.Version]bool{}; len(seen) < len(want); {
+		msg := Next(t, messages)
+		got, err := outbox.Decode(msg)
+		if reason := msg.Metadata[middleware.ReasonForPoisonedKey]; err != nil || reason == "" || !slices.Contains(want, got.Version) {
+			t.Fatalf("the poison queue has version %d for the reason %q, want one of %v; error %v", got.Version, reason, want, err)
+		}
+		seen[got.Version] = true
+		msg.Ack()
+	}
+}
