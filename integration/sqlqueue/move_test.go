@@ -157,27 +157,22 @@ func TestMove(t *testing.T) {
 		adaptertest.ExpectAll(t, durable, unread...)
 		from.dump("live", to)
 		current.Store(to.pool.Config().ConnConfig)
-		livetest.Eventually(t, "both subscriptions end", func() bool {
-			livetest.Exec(t, from.pool, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'live'")
-			return ended(plain) && ended(durable)
+		livetest.Eventually(t, "the broker has left the old server", func() bool {
+			return livetest.Exec(t, from.pool, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'live'") == 0
 		})
-		// Each terminated connection fails one more call.
-		msg := brokertest.Message(1)
-		livetest.Eventually(t, "publishing works again", func() bool { return b.Publish("live", msg) == nil })
-		durable, err := brokertest.Connect(t.Context(), func() (<-chan *message.Message, error) { return b.Durable("stock").Subscribe(t.Context(), "live") })
-		livetest.Check(t, err)
-		adaptertest.ExpectAll(t, durable, msg)
+		// Each terminated connection fails one more call. Without a durable name, only messages after the move arrive.
+		var sent []*message.Message
+		livetest.Eventually(t, "the subscription without a name continues", func() bool {
+			if msg := brokertest.Message(1); b.Publish("live", msg) == nil {
+				sent = append(sent, msg)
+			}
+			select {
+			case got, open := <-plain:
+				return open && got.Ack() && slices.ContainsFunc(sent, got.Equals)
+			default:
+				return false
+			}
+		})
+		adaptertest.ExpectAll(t, durable, sent...)
 	})
-}
-
-func ended(messages <-chan *message.Message) bool {
-	select {
-	case msg, open := <-messages:
-		if open {
-			msg.Ack()
-		}
-		return !open
-	default:
-		return false
-	}
 }
