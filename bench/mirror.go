@@ -121,6 +121,10 @@ func mirrorCopyFigures(ctx context.Context, r rebuilds, n int) ([]figure, error)
 		if err != nil {
 			return nil, err
 		}
+		// The first Migrate of an App compares the whole log with its types, with or without a mirror.
+		if err := newMirroredApp(r.env, view, false).Migrate(ctx); err != nil {
+			return nil, err
+		}
 		copied, err := timeFirstCopy(ctx, r.env, view, n/20)
 		if err != nil {
 			return nil, err
