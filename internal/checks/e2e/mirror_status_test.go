@@ -48,6 +48,7 @@ SELECT EXISTS (SELECT FROM daybook.processes p, daybook.mirror_marks m WHERE str
 	for _, payloads := range []bool{false, true} {
 		ui, err := console.New(app, console.Config{Authorize: console.Loopback(console.User{Name: "vic", Role: console.Viewer, Payloads: payloads})})
 		livetest.Check(t, err)
+		defer ui.Close()
 		request, response := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil), httptest.NewRecorder()
 		request.RemoteAddr = "127.0.0.1:1"
 		ui.ServeHTTP(response, request)
