@@ -26,8 +26,12 @@ func runRouter(ctx context.Context, broker outbox.Broker, sendReceipt func(conte
 	if err != nil {
 		return err
 	}
+	seen, err := middleware.NewMapExpiringKeyRepository(10 * time.Minute)
+	if err != nil {
+		return err
+	}
+	deduplicator := &middleware.Deduplicator{KeyFactory: outbox.NewDeduplicationKey(), Repository: seen, Timeout: time.Second}
 	marshaler := outbox.NewMarshaler(Events)
-	deduplicator := &middleware.Deduplicator{KeyFactory: outbox.NewDeduplicationKey()}
 	router.AddMiddleware(
 		deduplicator.Middleware,
 		poisonQueue,
