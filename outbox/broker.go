@@ -1,13 +1,11 @@
 package outbox
 
 import (
-	"context"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
 
 // Broker is a client of a message broker. The subpackages jetstream, kafka, rabbitmq, redisstream and sqlqueue each
@@ -16,7 +14,10 @@ import (
 //
 // A Broker connects on first use and reconnects after an outage. The channel of a subscriber stays open meanwhile, and
 // the outage is logged through slog.Default. A message that gets a Nack is delivered again after 100 ms, before later
-// messages of its key. Head messages and skip markers reach only subscriptions, inboxes and [WithMarkers].
+// messages of its key.
+//
+// Every subscriber also receives a relay's head messages and skip markers. [Marshaler.Middleware] keeps them from the
+// handlers of a Watermill router.
 //
 // Close the Broker after its users have stopped. A Watermill router closes its handlers' publishers and subscribers when
 // it ends, so give it only results of Durable, or a Broker of its own.
@@ -31,23 +32,6 @@ type Broker interface {
 	Durable(name string) message.Subscriber
 	// Classify classifies an error of Publish. A relay uses it unless Config.Classify is set.
 	Classify(err error) eventstore.FailureKind
-}
-
-// WithMarkers returns a subscriber that also delivers the head messages and skip markers that a [Broker] leaves out. Use
-// it to detect gaps with [Decode], or to copy a topic to another broker on which an inbox reads it. s is a Broker, a result
-// of its Durable, or a wrapper that passes on the context of Subscribe.
-//
-// The result is as safe for concurrent use as s, and closing it closes s.
-func WithMarkers(s message.Subscriber) message.Subscriber { return withMarkers{s} }
-
-type withMarkers struct{ message.Subscriber }
-
-func (w withMarkers) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	if monitor, ok := brokerstatus.From(ctx); !ok || monitor.Reader == brokerstatus.Plain {
-		monitor = &brokerstatus.Monitor{Reader: brokerstatus.PlainWithMarkers, Report: func(error) {}}
-		ctx = monitor.Attach(ctx)
-	}
-	return w.Subscriber.Subscribe(ctx, topic)
 }
 
 // PartitionKey returns the key by which a broker must order msg: the number of its partition in the store. Pass the

@@ -69,15 +69,15 @@ func ackKinds(t *testing.T, messages <-chan *message.Message, kinds ...Kind) {
 	}
 }
 
-func TestPlainSubscriberOutlastsACutAndGetsNoMarkers(t *testing.T) {
+func TestPlainSubscriberOutlastsACutAndGetsMarkers(t *testing.T) {
 	t.Parallel()
 	d, b := newScriptedBroker(t)
 	durable := b.Durable("stock")
 	messages, err := durable.Subscribe(t.Context(), "o")
 	livetest.Check(t, err)
-	ackKinds(t, messages, KindEvent)
+	ackKinds(t, messages, scriptedKinds...)
 	d.cut <- struct{}{}
-	ackKinds(t, messages, KindEvent)
+	ackKinds(t, messages, scriptedKinds...)
 	d.down.Store(true)
 	d.cut <- struct{}{}
 	livetest.Check(t, durable.Close())
@@ -100,7 +100,6 @@ func TestConsumersGetMarkersAndOutagesBehindWrappers(t *testing.T) {
 	for name, wrap := range map[string]func(Broker) message.Subscriber{
 		"none":                     func(b Broker) message.Subscriber { return b },
 		"embedded":                 func(b Broker) message.Subscriber { return struct{ message.Subscriber }{b} },
-		"WithMarkers":              func(b Broker) message.Subscriber { return WithMarkers(b) },
 		"another context":          func(b Broker) message.Subscriber { return contextReplacer{b} },
 		"durable, another context": func(b Broker) message.Subscriber { return contextReplacer{b.Durable("stock")} },
 	} {

@@ -35,7 +35,6 @@ func startWitness(t *testing.T, c Clients, address string) *witness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	subscriber = outbox.WithMarkers(subscriber)
 	subscribeCtx, stop := context.WithCancel(context.Background())
 	messages, err := Connect(ctx, func() (<-chan *message.Message, error) { return subscriber.Subscribe(subscribeCtx, Topic) })
 	if err != nil {

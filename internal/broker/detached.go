@@ -7,7 +7,7 @@ import (
 )
 
 // detachedConsumer is a subscription or inbox whose monitor has not reached the client, because a wrapper has replaced the
-// context of Subscribe. Any plain subscription of the wrapped subscriber may feed it, so those keep their markers.
+// context of Subscribe. A plain subscription feeds it, and passes on the reports of outages.
 type detachedConsumer struct {
 	monitor *brokerstatus.Monitor
 	through *subscriber

@@ -19,11 +19,10 @@ const logInterval = time.Minute
 var errEnded = errors.New("the connection was lost, or the server ended the subscription")
 
 // plainSubscription serves a reader that is no subscription or inbox, such as a Watermill router. Such a reader takes a
-// closed channel for a shutdown, has no health in which to show an outage, and has no use for markers.
+// closed channel for a shutdown, and has no health in which to show an outage.
 type plainSubscription struct {
 	from    *subscriber
 	request Request
-	markers bool // the reader has asked for them
 
 	mu              sync.Mutex
 	logged          error // the last cause in the log; nil unless the subscription waits
@@ -85,25 +84,16 @@ func (p *plainSubscription) reopen(ctx context.Context, retry *backoff.Exponenti
 func (p *plainSubscription) forward(ctx context.Context, messages <-chan *message.Message, out chan<- *message.Message) {
 	for msg := range messages {
 		delivery := msg.Context()
-		switch {
-		case ctx.Err() != nil, delivery.Err() != nil: // its predecessor may be unacknowledged
-		case isMarker(msg) && !p.markers && len(p.from.detachedConsumers()) == 0:
-			msg.Ack()
-		default:
-			monitor := &brokerstatus.Monitor{Delivery: delivery}
-			msg.SetContext(monitor.Attach(delivery))
-			select {
-			case out <- msg:
-			case <-delivery.Done():
-			}
+		if ctx.Err() != nil || delivery.Err() != nil { // its predecessor may be unacknowledged
+			continue
+		}
+		monitor := &brokerstatus.Monitor{Delivery: delivery}
+		msg.SetContext(monitor.Attach(delivery))
+		select {
+		case out <- msg:
+		case <-delivery.Done():
 		}
 	}
-}
-
-// isMarker reports whether msg is a relay's head message or skip marker. Package outbox defines these headers.
-func isMarker(msg *message.Message) bool {
-	kind := msg.Metadata["ce_kind"]
-	return (kind == "head" || kind == "skip") && msg.Metadata["ce_epoch"] != ""
 }
 
 // report logs the beginning and the end of an outage. err is nil if messages can arrive.

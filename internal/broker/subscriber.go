@@ -32,13 +32,12 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		brokerstatus.ReportTransient(ctx)
 	}
 	request := Request{Topic: topic, Durable: s.durable}
-	monitor, monitored := brokerstatus.From(ctx)
-	if monitored && monitor.Reader == brokerstatus.Consumer {
+	if monitor, ok := brokerstatus.From(ctx); ok && monitor.Consumer {
 		s.client.detached.Delete(monitor)
 		return s.open(ctx, request)
 	}
 	request.Ordered = true
-	plain := &plainSubscription{from: s, request: request, markers: monitored && monitor.Reader == brokerstatus.PlainWithMarkers}
+	plain := &plainSubscription{from: s, request: request}
 	return plain.start(ctx)
 }
 

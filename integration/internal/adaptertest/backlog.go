@@ -64,7 +64,7 @@ func (b *Backlog) Publish(to outbox.Broker) {
 	if n := livetest.QueryValue[int](t, b.pool, "SELECT count(*) FROM daybook.letters"); n != b.refused {
 		t.Fatalf("got %d dead letters, want %d", n, b.refused)
 	}
-	messages := Subscribe(t, outbox.WithMarkers(to.Durable("check")), "orders")
+	messages := Subscribe(t, to.Durable("check"), "orders")
 	versions := map[string]int{}
 	for range b.events { // a blocked event has a skip marker
 		msg := Next(t, messages)

@@ -75,11 +75,9 @@ func (s Server) markers(t *testing.T) {
 		sent = append(sent, msg)
 	}
 	check(t, b.Publish(topic, sent...))
-	Expect(t, plain, sent[2]).Ack()
-	Expect(t, durable, sent[2]).Ack()
-	all := Subscribe(t, outbox.WithMarkers(decorated{b.Durable("bridge")}), topic)
 	for _, msg := range sent {
-		Expect(t, all, msg).Ack()
+		Expect(t, plain, msg).Ack()
+		Expect(t, durable, msg).Ack()
 	}
 }
 

@@ -39,8 +39,9 @@ type deposited struct {
 var (
 	ledgerEvents = eventstore.NewCatalog(eventstore.TypeOf[deposited]("account.deposited"))
 
-	errBusy   = errors.New("busy")
-	errPoison = errors.New("a reason\r\nof two lines, 100% übel")
+	errRefused = errors.New("refused")
+	errBusy    = errors.New("busy")
+	errPoison  = errors.New("a reason\r\nof two lines, 100% übel")
 
 	// depositRound has equal payloads, a failure that Retry absorbs, one that ends in a nack, and one for the poison queue.
 	depositRound = []deposited{{}, {}, {Blocks: true}, {Failures: 1}, {}, {Failures: retries + 1}, {Poison: true}, {}, {}, {}}
@@ -56,10 +57,72 @@ type routedService struct {
 	mu       sync.Mutex
 	attempts map[eventstore.Version]int
 	handled  []eventstore.Version
+	passed   map[handlerKind]bool
+}
+
+type handlerKind struct {
+	handler string
+	kind    outbox.Kind
+}
+
+func kindOf(msg *message.Message) outbox.Kind { return outbox.Kind(msg.Metadata[outbox.HeaderKind]) }
+
+// checkedPublisher publishes only if accept returns nil for each message.
+type checkedPublisher struct {
+	message.Publisher
+	accept func(*message.Message) error
+}
+
+func (p checkedPublisher) Publish(topic string, messages ...*message.Message) error {
+	for _, msg := range messages {
+		if err := p.accept(msg); err != nil {
+			return err
+		}
+	}
+	return p.Publisher.Publish(topic, messages...)
+}
+
+func (r *routedService) expectEvent(receiver string, msg *message.Message) {
+	if kind := kindOf(msg); kind != outbox.KindEvent {
+		r.t.Errorf("%s received the kind %q", receiver, kind)
+	}
+}
+
+// recordKinds is the outermost middleware. It notes the kinds that each handler's middleware has accepted.
+func (r *routedService) recordKinds(next message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		produced, err := next(msg)
+		if err == nil {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.passed[handlerKind{message.HandlerNameFromCtx(msg.Context()), kindOf(msg)}] = true
+		}
+		return produced, err
+	}
+}
+
+// awaitMarkers returns when a head and a skip marker have reached plain, and the middleware of both handlers.
+func (r *routedService) awaitMarkers(plain message.Subscriber) {
+	messages := Subscribe(r.t, plain, ledgerTopic)
+	seen := map[outbox.Kind]bool{}
+	for _, kind := range []outbox.Kind{outbox.KindHead, outbox.KindSkip} {
+		for !seen[kind] {
+			msg := Next(r.t, messages)
+			seen[kindOf(msg)] = true
+			msg.Ack()
+		}
+		livetest.Eventually(r.t, "the router accepts the kind "+string(kind), func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return r.passed[handlerKind{"balance", kind}] && r.passed[handlerKind{"receipts", kind}]
+		})
+	}
+	check(r.t, plain.Close())
 }
 
 func (r *routedService) handle(ctx context.Context, e *deposited) error {
 	msg := cqrs.OriginalMessageFromCtx(ctx)
+	r.expectEvent("the cqrs handler", msg)
 	got, err := outbox.Decode(msg)
 	if id := middleware.MessageCorrelationID(msg); err != nil || id != correlation {
 		r.t.Errorf("got the correlation ID %q; error %v", id, err)
@@ -92,19 +155,21 @@ func (r *routedService) versions() []eventstore.Version {
 
 // receipt is a plain handler that publishes a message of its own.
 func (r *routedService) receipt(msg *message.Message) ([]*message.Message, error) {
-	if kind := msg.Metadata[outbox.HeaderKind]; kind != string(outbox.KindEvent) {
-		r.t.Errorf("a handler received the kind %q", kind)
-	}
+	r.expectEvent("the plain handler", msg)
 	return []*message.Message{message.NewMessage(msg.Metadata[outbox.HeaderStreamVersion], nil)}, nil
 }
 
 // start runs a router, which closes b when it ends.
 func (r *routedService) start(b outbox.Broker) *message.Router {
 	t, marshaler := r.t, outbox.NewMarshaler(ledgerEvents)
-	poisonQueue, err := middleware.PoisonQueueWithFilter(b, poisonTopic, func(err error) bool { return !errors.Is(err, errBusy) })
+	poisoned := checkedPublisher{b, func(msg *message.Message) error {
+		r.expectEvent("the poison queue", msg)
+		return nil
+	}}
+	poisonQueue, err := middleware.PoisonQueueWithFilter(poisoned, poisonTopic, func(err error) bool { return !errors.Is(err, errBusy) })
 	check(t, err)
 	router := message.NewDefaultRouter(watermill.NopLogger{})
-	router.AddMiddleware(r.deduplicator.Middleware, poisonQueue, middleware.Timeout(time.Hour),
+	router.AddMiddleware(r.recordKinds, r.deduplicator.Middleware, poisonQueue, middleware.Timeout(time.Hour),
 		middleware.Retry{MaxRetries: retries, InitialInterval: time.Millisecond}.Middleware, middleware.Recoverer, marshaler.Middleware)
 	router.AddHandler("receipts", ledgerTopic, b.Durable("receipts"), receiptTopic, b, r.receipt)
 	processor, err := cqrs.NewEventProcessorWithConfig(router, cqrs.EventProcessorConfig{
@@ -121,36 +186,53 @@ func (r *routedService) start(b outbox.Broker) *message.Router {
 	return router
 }
 
-// startLedger runs a relay, and returns a function that appends depositRound to one stream.
+// startLedger runs a relay, and returns a function that appends depositRound to one stream. The relay sends heads,
+// and a skip marker for a refused event of another stream.
 func startLedger(t *testing.T, to outbox.Broker) (appendRound func()) {
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: ledgerTopic}}})
-	relay, err := outbox.NewRelay(pool, store.Outbox(), to, outbox.Config{})
+	refusing := checkedPublisher{to, func(msg *message.Message) error {
+		if got, err := outbox.Decode(msg); err == nil && got.Kind == outbox.KindEvent && got.Stream.ID == "refused" {
+			return errRefused
+		}
+		return nil
+	}}
+	classify := func(err error) eventstore.FailureKind {
+		if errors.Is(err, errRefused) {
+			return eventstore.Permanent
+		}
+		return to.Classify(err)
+	}
+	relay, err := outbox.NewRelay(pool, store.Outbox(), refusing, outbox.Config{HeadTopics: []string{ledgerTopic}, Classify: classify})
 	check(t, err)
 	livetest.Start(t, relay.Run)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{CorrelationID: correlation})
-	return func() {
-		for _, e := range depositRound {
+	deposit := func(account string, events ...deposited) {
+		for _, e := range events {
 			data, err := ledgerEvents.Encode(e)
 			check(t, err)
-			_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("account", "42"), eventstore.AnyVersion, data))
+			_, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("account", account), eventstore.AnyVersion, data))
 			check(t, err)
 		}
 	}
+	deposit("refused", deposited{})
+	return func() { deposit("42", depositRound...) }
 }
 
 // router causes each fault while a handler has a message. Every event must take effect once and in order, or reach the
-// poison queue.
+// poison queue. Heads and skip markers must reach neither a handler nor that queue.
 func (s Server) router(t *testing.T, restart func() error) {
 	p, direct := NewProxy(t), s.Open.Broker(t, s.URL)
 	keys, err := middleware.NewMapExpiringKeyRepository(time.Hour)
 	check(t, err)
 	service := &routedService{
 		t: t, attempts: map[eventstore.Version]int{}, blocked: make(chan *message.Message, 1), proceed: make(chan struct{}),
+		passed:       map[handlerKind]bool{},
 		deduplicator: &middleware.Deduplicator{KeyFactory: outbox.NewDeduplicationKey(), Repository: keys, Timeout: time.Minute},
 	}
 	router := service.start(s.proxied(t, p))
 	appendRound := startLedger(t, direct)
+	service.awaitMarkers(direct.Durable("plain"))
 	var version eventstore.Version
 	var handled, poisoned []eventstore.Version
 	var receipts []*message.Message

@@ -9,21 +9,11 @@ import (
 
 type key struct{}
 
-// Reader is the kind of code that reads a subscription's channel.
-type Reader int
-
-const (
-	// Plain relies on the broker's client to outlast outages, and to leave out head messages and skip markers.
-	Plain Reader = iota
-	// PlainWithMarkers is Plain, but receives head messages and skip markers.
-	PlainWithMarkers
-	// Consumer is a subscription or an inbox. It receives everything, and subscribes again by itself.
-	Consumer
-)
-
 // Monitor describes one subscription, and receives the reports about it.
 type Monitor struct {
-	Reader Reader
+	// Consumer is set by a subscription or an inbox, which subscribes again by itself. Any other reader is plain: it
+	// relies on the broker's client to outlast outages.
+	Consumer bool
 	// Delivery is set in the context of a plain reader's message. It ends when the adapter stops waiting for the answer,
 	// whereas middleware can end the message's context earlier.
 	Delivery context.Context

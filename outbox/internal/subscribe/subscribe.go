@@ -104,7 +104,7 @@ func (s *Status) Run(ctx context.Context, subscriber message.Subscriber, topic s
 		}
 	}
 	for retry := (backoff.Exponential{}); ctx.Err() == nil; retry.Sleep(ctx) {
-		monitor := &brokerstatus.Monitor{Reader: brokerstatus.Consumer, Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
+		monitor := &brokerstatus.Monitor{Consumer: true, Report: func(err error) { record(true, err) }, OnTransient: s.OnTransient}
 		withdraw := broker.Announce(subscriber, topic, monitor)
 		reported := make(chan struct{})
 		slow := time.AfterFunc(slowAfter, func() { record(false, errSlow); close(reported) })
