@@ -2,7 +2,6 @@ package trickletest
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"os"
@@ -30,12 +29,8 @@ func (j journal) Publish(_ string, messages ...*message.Message) error {
 // Close implements [message.Publisher].
 func (journal) Close() error { return nil }
 
-// follow records what a broker delivers until ctx ends.
-func (j journal) follow(ctx context.Context, from message.Subscriber, topic string) error {
-	messages, err := from.Subscribe(ctx, topic)
-	if err != nil {
-		return err
-	}
+// follow records what a broker delivers until messages is closed.
+func (j journal) follow(topic string, messages <-chan *message.Message) error {
 	for msg := range messages {
 		if err := j.Publish(topic, msg); err != nil {
 			return err

@@ -100,11 +100,19 @@ func (r *Run) publishedMessages() (published []content) {
 	return published
 }
 
+// awaitDelivery waits until the sagas have written their last events, and the broker has delivered every stored message.
+func (r *Run) awaitDelivery() {
+	livetest.Until(r.t, r.cfg.DB, "the sagas end", sagasEndedSQL)
+	missing := r.storedMessages()
+	livetest.Eventually(r.t, "the broker delivers every message", func() bool {
+		published := r.publishedMessages()
+		missing = slices.DeleteFunc(missing, func(m content) bool { return slices.Contains(published, m) })
+		return len(missing) == 0
+	}, func() string { return fmt.Sprintf("missing: %+v", missing) })
+}
+
 func (r *Run) verifyMessages() {
 	t, stored := r.t, r.storedMessages()
-	if r.cfg.Broker != nil {
-		livetest.Eventually(t, "the broker delivers every message", func() bool { return len(r.publishedMessages()) >= len(stored) })
-	}
 	timelineStart := livetest.QueryValue[int64](t, r.cfg.DB, "SELECT timeline_start FROM daybook.store")
 	published := r.publishedMessages()
 	seen, last := map[content]bool{}, map[string]int64{}
@@ -140,6 +148,8 @@ const (
 SELECT consumer || ' at ' || floor FROM daybook.segments
  WHERE floor < greatest((SELECT max(position) FROM daybook.events), (SELECT max(last_position) FROM daybook.outbox))
 UNION ALL SELECT 'a saga' FROM daybook.sagas WHERE ended_at IS NULL`
+
+	sagasEndedSQL = `SELECT count(ended_at) = (SELECT count(*) FROM daybook.events WHERE type = 'ordered') FROM daybook.sagas`
 
 	// faultsSQL lists the rows that differ from the log, and the steps of the saga that did not happen once per order.
 	faultsSQL = `

@@ -100,7 +100,10 @@ func New(t *testing.T, cfg Config) *Run {
 	t.Cleanup(func() { _ = r.pending.Wait() }) // calls are left only after a failure
 	livetest.Check(t, os.WriteFile(string(r.journal), nil, 0o600))
 	if cfg.Broker != nil {
-		livetest.Start(t, func(ctx context.Context) error { return r.journal.follow(ctx, cfg.Broker.Durable("trickle"), r.topic) })
+		// Subscribe before a node publishes. RabbitMQ can deliver a message twice if it arrives during a first Subscribe.
+		messages, err := cfg.Broker.Durable("trickle").Subscribe(t.Context(), r.topic)
+		livetest.Check(t, err)
+		livetest.Start(t, func(context.Context) error { return r.journal.follow(r.topic, messages) })
 	}
 	return r
 }
@@ -176,10 +179,16 @@ func (r *Run) Kill(i int) {
 }
 
 // Stop stops node i cleanly, once all commands have been answered.
+//
+// With a broker, it also waits for their messages. A relay that stops gives its page one second, and its successor repeats
+// an unfinished page. Stop does not wait for the checkpoint, which the relay must store as it stops.
 func (r *Run) Stop(i int) {
 	r.t.Helper()
 	if c := r.nodes[i]; c != nil {
 		livetest.Check(r.t, r.pending.Wait())
+		if r.cfg.Broker != nil {
+			r.awaitDelivery()
+		}
 		r.countMissed(c)
 		livetest.Check(r.t, c.Close())
 		livetest.Check(r.t, c.wait())
