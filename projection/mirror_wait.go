@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -25,8 +24,8 @@ import (
 // lead to the primary of the tenant's store. The mirror may run in another process.
 //
 // It first waits for the view, with the errors of [Waiter.WaitFor]. It then waits for the earlier changes of the tenant of
-// ctx, and for a copy that has begun. A row that the target rejects counts only if one of the token's streams may have
-// changed it. If ctx ends first, the error is a [*StaleError].
+// ctx, and for a copy that has begun. A rejected row, or any row while calls fail, counts only if one of the token's streams
+// may have changed it. If ctx ends first, the error is a [*StaleError].
 func (m *Mirror) WaitFor(ctx context.Context, pool *pgxpool.Pool, token eventstore.Token) error {
 	if err := m.validate(); err != nil || token.IsZero() {
 		return err
@@ -86,7 +85,7 @@ func (w *mirrorWait) awaitView(ctx context.Context) error {
 }
 
 func (w *mirrorWait) awaitTarget(ctx context.Context) error {
-	written := sync.OnceValue(func() *writtenRows { return w.findWritten(ctx) })
+	written := sync.OnceValue(func() []string { return w.findWritten(ctx) })
 	poll := backoff.Exponential{Min: 2 * afterDemand, Max: maxPoll}
 	for {
 		lack, err := w.query.Lacking(ctx, w.pool)
@@ -97,10 +96,8 @@ func (w *mirrorWait) awaitTarget(ctx context.Context) error {
 		if !poll.Active() {
 			w.ref().Hurry(ctx, &demand.Asker{DB: w.pool, Schema: w.query.Store, Epoch: w.token.Epoch()})
 		}
-		if lack.Refused && written() != nil {
-			if err := w.exceptOthers(ctx, written()); err != nil {
-				return err
-			}
+		if lack.Troubled {
+			w.query.Own = written()
 		}
 		if !poll.Sleep(ctx) {
 			return ctx.Err()
@@ -108,15 +105,9 @@ func (w *mirrorWait) awaitTarget(ctx context.Context) error {
 	}
 }
 
-// writtenRows has the keys of all rows that the writes of a token may have changed.
-type writtenRows struct {
-	view *compiled
-	keys map[rowKey]bool
-}
-
-// findWritten returns nil if the keys are unknown, as they are without the right to read or decrypt the events. Every row
-// then counts.
-func (w *mirrorWait) findWritten(ctx context.Context) *writtenRows {
+// findWritten returns the IDs of all rows that the writes of the token may have changed. It returns nil if they are unknown,
+// as they are without the right to read or decrypt the events. Every row then counts.
+func (w *mirrorWait) findWritten(ctx context.Context) []string {
 	view, err := w.view.compile()
 	if err != nil {
 		return nil
@@ -126,40 +117,27 @@ func (w *mirrorWait) findWritten(ctx context.Context) *writtenRows {
 	if active.Version != w.view.version {
 		return nil
 	}
-	written := &writtenRows{view: view.bound(active, nil), keys: map[rowKey]bool{}}
+	view = view.bound(active, nil)
+	written := []string{}
 	for events, err := range (eventlog.Reader{DB: w.pool, Schema: w.query.Store}).OfToken(ctx, w.token) {
-		if err != nil || written.add(events) != nil {
+		if err != nil {
 			return nil
 		}
+		ids, err := view.mirrorIDs(ctx, w.pool, events)
+		if err != nil {
+			return nil
+		}
+		written = append(written, ids...)
 	}
 	return written
 }
 
-func (r *writtenRows) add(events []eventstore.RecordedEvent) error {
-	events = slices.DeleteFunc(events, func(e eventstore.RecordedEvent) bool {
-		return !upcast.Selects(r.view.names, e.Type, e.Metadata.Headers)
-	})
-	p, err := r.view.plan(events)
-	if err != nil {
-		return err
+// mirrorIDs returns the IDs of the rows into which events are folded.
+func (c *compiled) mirrorIDs(ctx context.Context, pool *pgxpool.Pool, events []eventstore.RecordedEvent) ([]string, error) {
+	events = slices.DeleteFunc(events, func(e eventstore.RecordedEvent) bool { return !upcast.Selects(c.names, e.Type, e.Metadata.Headers) })
+	p, err := c.plan(events)
+	if err != nil || len(p.keys) == 0 {
+		return nil, err
 	}
-	for _, key := range p.keys {
-		r.keys[key] = true
-	}
-	return nil
-}
-
-// exceptOthers ends the wait for the failed rows that the token has not changed.
-func (w *mirrorWait) exceptOthers(ctx context.Context, written *writtenRows) error {
-	view := written.view
-	var id string
-	cells, targets := view.table.Columns().Cells()
-	rows, _ := w.query.FailedKeys(ctx, w.pool, view.build.MirrorTable(), view.table.SelectList) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, append([]any{&id}, targets...), func() error {
-		if key, err := view.restoreKey(cells); err == nil && !written.keys[key] {
-			w.query.Except = append(w.query.Except, id)
-		}
-		return nil
-	})
-	return err
+	return mirror.IDs(ctx, pool, c.build.Store, c.table.KeysSQL(), p.args)
 }

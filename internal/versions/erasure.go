@@ -138,8 +138,8 @@ const untaggedMessagesSQL = `{schema}.outbox o WHERE o.data IS NOT NULL AND o.to
 // "inbox mail", because the target may not have these consumers. The marks of projections stay behind: the target
 // computes its rows from events without the erased data.
 var (
-	// CarriedSQL selects the entries id that erasure e has brought from other stores.
-	CarriedSQL = `SELECT id FROM unnest(e.outside) id WHERE ` + registry.KindSQL("split_part(id, ' ', 1)", isNoProjection)
+	// CarriedSQL selects the entries id that erasure e has brought from other stores, and those of retired mirrors.
+	CarriedSQL = `SELECT id FROM unnest(e.outside) id WHERE split_part(id, ' ', 1) = '` + MirrorKind + `' OR ` + registry.KindSQL("split_part(id, ' ', 1)", isNoProjection)
 
 	// ToCarrySQL is the column outside that erasure e gets in the next store.
 	ToCarrySQL = `ARRAY(` + CarriedSQL + `

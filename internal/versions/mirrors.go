@@ -13,6 +13,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/mirror"
 )
 
+// MirrorKind stands for the kind of a consumer in the entries of [CarriedSQL] that name a mirror.
+const MirrorKind = "mirror"
+
 // MirrorTable describes the table of a view for its mirrors.
 func (b Build) MirrorTable() mirror.Table {
 	return mirror.Table{Quoted: pgsql.Quote(b.Home, b.Storage()), PerTenant: strings.HasPrefix(b.Fingerprint, control.PerTenantView)}

@@ -2,23 +2,32 @@ package erasure
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
 )
 
 // awaitMirrors takes erasures whose views are clean, and returns those whose changes have reached all mirrors. Later changes
 // do not count, so steady traffic holds up no erasure.
 func (e *Erasures) awaitMirrors(ctx context.Context, tx pgx.Tx, subjects []string) (ready []string, _ error) {
-	if used, err := mirror.InUse(ctx, tx, e.schema); !used {
+	views, err := mirror.Views(ctx, tx, e.schema)
+	if len(views) == 0 || err != nil {
 		return subjects, err
 	}
-	if _, err := tx.Exec(ctx, e.setSQL("clean_at = statement_timestamp()")+" AND clean_at IS NULL", subjects); err != nil {
+	var targets []string // they count as outside copies until they are current, in case their mirror is retired first
+	for name := range views {
+		targets = append(targets, versions.MirrorKind+" "+name)
+	}
+	_, err = tx.Exec(ctx, e.setSQL("clean_at = statement_timestamp(), outside = outside || $2::text[]")+" AND clean_at IS NULL", subjects, targets)
+	if err != nil {
 		return nil, err
 	}
 	waits, err := e.mirrorWaits(ctx, tx, subjects)
@@ -39,7 +48,21 @@ func (e *Erasures) awaitMirrors(ctx context.Context, tx pgx.Tx, subjects []strin
 			ready = append(ready, w.key())
 		}
 	}
-	return ready, nil
+	_, err = tx.Exec(ctx, e.setSQL("outside = ARRAY(SELECT unnest(outside) EXCEPT SELECT unnest($2::text[]))")+" AND outside && $2", ready, targets)
+	return ready, err
+}
+
+// retiredMirrorFinding is for a mirror that was retired while an erasure waited for it. Its target may have been emptied.
+func retiredMirrorFinding(name string, deletion bool) finding.Finding {
+	f := finding.Finding{
+		Code: "erasure-unchecked", Subject: "mirror/" + name, Guess: true, Suspicion: true,
+		Cause:  fmt.Sprintf("mirror %q was retired before it had sent all changes, so its target may still hold removed values", name),
+		Remedy: "empty that target, and accept this finding",
+	}
+	if deletion {
+		f.Code = "deletion-unchecked"
+	}
+	return f
 }
 
 // cleaning says when the views of a tenant were found clean. The erasures of one batch share it.
@@ -86,6 +109,8 @@ func (e *Erasures) describeMirrors(ctx context.Context, s *Status) error {
 	s.Pending = []string{lack.String()}
 	if !lack.Advancing {
 		s.outlook = stalled
+	}
+	if !lack.Advancing && !lack.Troubled {
 		s.Pending[0] += "; if the mirror was removed, empty its target and run `" + safetext.Command("daybook retire %s --reason WHY", lack.Mirror) + "`"
 	}
 	return nil

@@ -30,6 +30,9 @@ var uncheckedSQL = `
 
 // uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
 func uncheckedFinding(kind registry.Kind, ref registry.Ref, deletion string, untraced bool) finding.Finding {
+	if kind == versions.MirrorKind {
+		return retiredMirrorFinding(ref.Name, deletion != "")
+	}
 	if untraced {
 		return untracedFinding(kind, ref, deletion)
 	}

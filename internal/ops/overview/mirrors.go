@@ -77,6 +77,9 @@ func (r *Reading) checkMirror(m *Mirror) {
 		about.waits = true
 		r.report(about, Warning, MirrorBehind, fmt.Sprintf("Mirror %s is behind; %s.", m.Name, m.backlog()),
 			"Make its function faster, with one request for each batch, or give its target more capacity.")
+	case m.CallAge >= faultGrace:
+		r.report(about, Info, MirrorBehind, fmt.Sprintf("Mirror %s has waited %s for its target; %s.", m.Name, Span(m.CallAge), m.backlog()),
+			"Check that the target answers. The call fails at Config.Projections.Timeout.")
 	}
 }
 
@@ -88,10 +91,11 @@ func (r *Reading) reportFailingMirror(m *Mirror, about Problem, last report.Fail
 	// The target takes other rows, or has got no other.
 	if m.Failed > 0 && (m.FailingFor == 0 || m.Waiting == m.Failed && (m.Rejected || m.Failed == 1)) {
 		summary = fmt.Sprintf("Mirror %s has failed to send row %s for %s; %s.", m.Name, m.FailedID, Span(about.Age), m.backlog())
-		remedy = "Fix the error in the detail: in the target, in the mirror's function, or with a command that changes the row. Nothing is lost, but erasures wait for it."
+		remedy = "Restore its target. If that is up, fix the error in the detail: in its schema, in the mirror's function, or in the row. Nothing is lost, but erasures wait for it."
 	}
 	if m.Failed > 0 {
-		about.Detail = fmt.Sprintf("row %s has the key %s; the latest error: %s", m.FailedID, safetext.Shorten(m.FailedKey, 200), cmp.Or(last.Error, "not reported yet"))
+		about.Detail = fmt.Sprintf("row %s has the key %s; the latest error of any row: %s",
+			m.FailedID, safetext.Shorten(m.FailedKey, 200), cmp.Or(last.Error, "not reported yet"))
 	}
 	r.report(about, escalate(about.Age >= faultGrace, Info, Warning), MirrorBehind, summary, remedy)
 }

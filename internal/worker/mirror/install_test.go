@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -137,6 +138,9 @@ func TestRemovedMirrorIsReportedUntilItIsRetired(t *testing.T) {
 	s.check(err)
 	s.write("b", "Tides")
 	s.check(apptest.WaitIdle(t, s.app))
+	if status, err := s.app.Forget(s.ctx, "ada", "test", "request"); err != nil || !strings.Contains(fmt.Sprint(status.Unchecked), `mirror "search" was retired`) {
+		t.Errorf("the erasure lists %q as unchecked (error %v), want the target", status.Unchecked, err)
+	}
 	if used, err := mirror.InUse(s.ctx, s.pool, "daybook"); used || err != nil || s.marks() > 0 {
 		t.Errorf("the retired mirror is in use: %v, with %d marks (error %v)", used, s.marks(), err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -19,16 +20,16 @@ type Query struct {
 	Tenant string
 	// Before selects the changes that were committed before that time, by the database's clock.
 	Before time.Time
-	// Except lists the IDs of rows that do not count while they are refused; see [Lack.Refused].
-	Except []string
+	// Own, unless it is nil, lists the IDs of the only rows that count while they are troubled; see [Lack.Troubled].
+	Own []string
 }
 
 // Lack is something that a target lacks. It quotes no key or error.
 type Lack struct {
 	// Mirror is empty if nothing is lacking.
 	Mirror string
-	// Refused is set for a row that was rejected, or has failed alone since the last success.
-	Refused bool
+	// Troubled is set if the row was rejected, or the mirror's latest call has failed.
+	Troubled bool
 	// Advancing is set if the mirror has just sent other rows, and this one has not failed.
 	Advancing bool
 
@@ -47,7 +48,7 @@ func (l Lack) String() string {
 		return fmt.Sprintf("mirror %q has lost its triggers: call App.Migrate", l.Mirror)
 	case l.state == copying:
 		return fmt.Sprintf("mirror %q is copying its view (rows so far: %d)", l.Mirror, l.copied)
-	case l.state == failed, l.state == rejected:
+	case l.Troubled, l.state == failed:
 		return fmt.Sprintf("mirror %q has failed to send row %s: see `daybook status`", l.Mirror, l.id)
 	}
 	return fmt.Sprintf("mirror %q has yet to send row %s", l.Mirror, l.id)
@@ -56,8 +57,8 @@ func (l Lack) String() string {
 const (
 	// idSQL is the ID of mark m, as its target has it.
 	idSQL = `replace(m.id::text, '-', '')`
-	// refusedSQL is [Lack.Refused] for mark m of mirror h.
-	refusedSQL = `(m.state = 'rejected' OR m.state = 'failed' AND m.queued_at > coalesce(h.sent_at, '-infinity'))`
+	// troubledSQL is [Lack.Troubled] for mark m of mirror h.
+	troubledSQL = `(m.state = 'rejected' OR h.failing_since IS NOT NULL)`
 )
 
 // Lacking returns one thing that a target lacks. The store must have mirrors; see [InUse].
@@ -71,32 +72,33 @@ func (q Query) Lacking(ctx context.Context, db pgsql.DB) (l Lack, err error) {
 		before.InfinityModifier = pgtype.Infinity
 	}
 	err = scanByIndex(ctx, db, expand(`
-SELECT h.mirror, m.state, `+idSQL+`, h.copied, a.attached, a.attached AND `+refusedSQL+`,
+SELECT h.mirror, m.state, `+idSQL+`, h.copied, a.attached, `+troubledSQL+`,
        a.attached AND m.state NOT IN ('failed', 'rejected') AND (h.sent_at > clock_timestamp() - interval '5 seconds') IS TRUE
   FROM {schema}.mirror_marks h, LATERAL `+attachedSQL+` a(attached), LATERAL (
-    SELECT h.id, h.state, h.queued_at WHERE h.changed_at <= $3 OR NOT a.attached
+    SELECT h.id, h.state WHERE h.changed_at <= $3 OR NOT a.attached
     UNION ALL
-    SELECT m.id, m.state, m.queued_at FROM {schema}.mirror_marks m
+    SELECT m.id, m.state FROM {schema}.mirror_marks m WHERE m.id = ANY ($4::text[]::uuid[]) AND m.mirror = h.mirror AND m.changed_at <= $3
+    UNION ALL
+    SELECT m.id, m.state FROM {schema}.mirror_marks m
      WHERE m.mirror = h.mirror AND m.state IN ('changed', 'uncopied', 'failed', 'rejected') AND `+tenants+` AND m.changed_at <= $3
-       AND NOT (`+refusedSQL+` AND m.id IN (SELECT unnest($4::text[])::uuid))
+       AND ($4::text[] IS NULL OR NOT `+troubledSQL+`)
      LIMIT 1) m
- WHERE h.id = `+ownID+` AND $1 IN ('', h.mirror) LIMIT 1`, q.Store), []any{q.Mirror, q.Tenant, before, pgsql.NotNull(q.Except)},
-		&l.Mirror, &l.state, &l.id, &l.copied, &l.attached, &l.Refused, &l.Advancing)
+ WHERE h.id = `+ownID+` AND $1 IN ('', h.mirror) LIMIT 1`, q.Store), []any{q.Mirror, q.Tenant, before, q.Own},
+		&l.Mirror, &l.state, &l.id, &l.copied, &l.attached, &l.Troubled, &l.Advancing)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return Lack{}, nil
 	}
 	return l, err
 }
 
-// maxFailedKeys is the most keys that [Query.FailedKeys] returns.
-const maxFailedKeys = 10_000
-
-// FailedKeys selects the rows of q.Mirror that have failed alone, but for q.Except. Each has its ID, and then the given
-// columns of a row x of t that has only its key.
-func (q Query) FailedKeys(ctx context.Context, db pgsql.DB, t Table, columns string) (pgx.Rows, error) {
-	return db.Query(ctx, expand(`SELECT `+idSQL+`, `+columns+` FROM {schema}.mirror_marks m, jsonb_populate_record(NULL::`+t.Quoted+`, m.key) x
- WHERE m.mirror = $1 AND m.state IN ('failed', 'rejected') AND ($2 = '' OR m.tenant IN ('', $2)) AND m.id NOT IN (SELECT unnest($3::text[])::uuid)
- LIMIT $4`, q.Store), q.Mirror, q.Tenant, pgsql.NotNull(q.Except), maxFailedKeys-len(q.Except))
+// IDs returns the IDs of the keys that a query selects, with the columns of their table's primary key.
+func IDs(ctx context.Context, pool *pgxpool.Pool, store, keysSQL string, args []any) (ids []string, err error) {
+	b := &pgx.Batch{}
+	b.Queue("SELECT " + utcSQL)
+	b.Queue(expand("SELECT array_agg({schema}.mirror_id(to_jsonb(k.*))::text) FROM ("+keysSQL+") k", store), args...).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&ids) })
+	err = pool.SendBatch(ctx, b).Close()
+	return ids, err
 }
 
 // ActiveVersion returns the version of its view that the mirror sends, and the time for [Query.Before].
@@ -144,6 +146,8 @@ type Status struct {
 	Copied  int64         `json:"copied,omitempty"`
 	// FailingFor is how long every call has failed.
 	FailingFor time.Duration `json:"failing_ns,omitempty"`
+	// CallAge is how long the running call has taken, or zero.
+	CallAge time.Duration `json:"call_age_ns,omitempty"`
 	// Revision is that of the latest call.
 	Revision int64 `json:"revision"`
 	Attached bool  `json:"-"`
@@ -161,7 +165,8 @@ func List(ctx context.Context, db pgsql.DB, store string) ([]Status, error) {
 	rows, _ := db.Query(ctx, expand(`
 SELECT h.mirror, h.consumer, coalesce((SELECT v.version FROM {schema}.projection_versions v WHERE v.consumer = h.consumer AND v.role = 'active'), 0),
        w.n, `+age("w.oldest")+`, coalesce(m.n, 0), coalesce(`+idSQL+`, ''), `+age("m.changed_at")+`, coalesce(m.key::text, ''), (m.state = 'rejected') IS TRUE,
-       `+age("h.changed_at")+`, h.copied, `+age("h.failing_since")+`, h.revision, `+attachedSQL+`
+       `+age("h.changed_at")+`, h.copied, `+age("h.failing_since")+`,
+       `+age("CASE WHEN h.leased_until > clock_timestamp() THEN to_timestamp(h.revision / 1e6) END")+`, h.revision, `+attachedSQL+`
   FROM {schema}.mirror_marks h
  CROSS JOIN LATERAL (SELECT count(*) AS n, min(changed_at) AS oldest FROM (`+marks+` ORDER BY state, tenant, queued_at LIMIT $1) m) w
   LEFT JOIN LATERAL (SELECT id, key, state, changed_at, count(*) OVER () AS n FROM (`+marks+` AND state IN ('failed', 'rejected') LIMIT $1) m

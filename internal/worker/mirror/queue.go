@@ -23,6 +23,8 @@ type queue struct {
 	failures   int // of single rows or pages, since a call succeeded
 	notBefore  time.Time
 	lastTenant string
+	// newest takes the next batch from the end of the queue, so that new rows pass a series of failing ones.
+	newest bool
 }
 
 type queues []*queue
@@ -37,11 +39,6 @@ func newQueues() queues {
 	}
 }
 
-// triesNewest reports whether the next batch comes from the end of the queue, where it is behind no failing row.
-func (q *queue) triesNewest() bool {
-	return (q.state == changed || q.state == uncopied) && q.size == 1 && q.failures%2 == 1
-}
-
 // succeeded notes a call that q has made. The target is up, so the other queues try again at once.
 func (all queues) succeeded(q *queue, c *claim, now time.Time) {
 	for _, other := range all {
@@ -51,7 +48,8 @@ func (all queues) succeeded(q *queue, c *claim, now time.Time) {
 		}
 	}
 	q.lastTenant = c.last.tenant
-	if c.full { // possibly by its bytes
+	q.newest = q.newest && c.full && c.size() == q.size && q.size < maxBatch // the oldest rows must not starve
+	if c.full {                                                              // possibly by its bytes
 		q.size = min(2*c.size(), maxBatch)
 		return
 	}
@@ -65,6 +63,7 @@ func (q *queue) failed(c *claim, began, now time.Time) {
 		return
 	}
 	q.failures++
+	q.newest = !q.newest && (q.state == changed || q.state == uncopied)
 	q.lastTenant = c.last.tenant
 	pause := min(time.Duration(q.failures)*q.step, maxPause)
 	if q.state == rejected { // a row that fails slowly takes a tenth of the time at most

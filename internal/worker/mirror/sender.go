@@ -145,6 +145,9 @@ func (s *Sender) send(ctx context.Context, q *queue, c *claim) {
 		s.queues.succeeded(q, c, time.Now())
 	} else if ctx.Err() == nil {
 		q.failed(c, began, time.Now())
+		if len(c.marks) == 1 {
+			failure = fmt.Errorf("key %s: %w", safetext.Shorten(c.marks[0].key, 200), failure)
+		}
 		s.fail(failure, report.HandlerError)
 	}
 	for delay := (backoff.Exponential{Max: maxPause}); ; delay.Sleep(ctx) {
@@ -223,7 +226,7 @@ func (s *Sender) fail(err error, fallback report.Cause) {
 	s.loggedAt = time.Now()
 	text := err.Error()
 	if panicked, ok := errors.AsType[*service.PanicError](err); ok {
-		text += "\n" + panicked.Stack
+		text = panicked.Error() + "\n" + panicked.Stack
 	} else if fallback == report.HandlerError {
 		text = "(not logged, because it may quote a row: see `daybook status`)"
 	}

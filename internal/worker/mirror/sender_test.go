@@ -60,7 +60,7 @@ func TestOutageCostsOneMarkPerKeyAndIsReported(t *testing.T) {
 	if h := s.app.Health(s.ctx); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, errDown.Error()) {
 		t.Errorf("the health is %+v", h)
 	}
-	apptest.WantPending(t, s.app, `mirror "search"`)
+	apptest.WantPending(t, s.app, errDown.Error())
 	s.wantStale(m, token)
 
 	s.index.Fail(nil)
@@ -113,6 +113,24 @@ func TestRejectedRowIsNamedAndDelaysNoOther(t *testing.T) {
 	}
 	s.check(m.WaitFor(s.ctx, s.pool, s.write("culprit", "corrected")))
 	s.wantEqual(books(1), 6)
+}
+
+// Trying each of them alone would take an hour.
+func TestThousandsOfRejectedRowsDelayNoWait(t *testing.T) {
+	testscale.Long(t)
+	s := newShop(t)
+	s.index.Before(rejectBadTitles)
+	m := s.start(books(1))
+	s.converge(books(1), 0)
+	s.insert(4000, "'bad'")
+	for i := range 3 {
+		s.check(m.WaitFor(s.ctx, s.pool, s.write(strconv.Itoa(i), "Tides")))
+		if n := len(s.index.Rows("")); n != i+1 {
+			t.Fatalf("the target has %d of %d good rows", n, i+1)
+		}
+	}
+	livetest.Exec(t, s.pool, "INSERT INTO readmodels.books_v1 SELECT 'good' || n, '', 'Tides', 1 FROM generate_series(1, 5000) n")
+	livetest.Eventually(t, "later rows pass them in batches", func() bool { return len(s.index.Rows("")) == 5003 })
 }
 
 func TestCopyPassesRowsThatFail(t *testing.T) {
@@ -199,6 +217,7 @@ func TestSlowCallKeepsItsLease(t *testing.T) {
 	s.write("b", "second")
 	const lease = " FROM daybook.mirror_marks WHERE state = 'mirror'"
 	livetest.Until(t, s.pool, "the lease is renewed", "SELECT leased_until > $1"+lease, livetest.QueryValue[time.Time](t, s.pool, "SELECT leased_until"+lease))
+	s.problem("has waited")
 	if rows := s.index.Rows(""); len(rows) > 0 {
 		t.Errorf("a second call has sent %v", rows)
 	}
@@ -232,6 +251,7 @@ func TestHotKeyStarvesNoWait(t *testing.T) {
 }
 
 func TestIDsOfStructKeysIgnoreTheSession(t *testing.T) {
+	testscale.Long(t)
 	s := newShop(t)
 	type key struct {
 		Order string
@@ -269,6 +289,18 @@ func TestIDsOfStructKeysIgnoreTheSession(t *testing.T) {
 	if got, want := target.Rows(""), rowsOf(s, view); len(want) != 1 || !maps.Equal(got, want) {
 		t.Errorf("the target has %v, and the view %v", got, want)
 	}
+
+	target.Fail(errDown)
+	token = s.write("a", "Tides")
+	s.check(m.WaitFor(s.ctx, s.pool, s.send("b", Withdraw{}))) // it changes no row
+	s.wantStale(m, token)
+	target.Before(func(_ context.Context, changes []projection.Change[key, int]) error {
+		if len(changes) > 1 || changes[0].Key.Order == "Tides" {
+			return errDown
+		}
+		return nil
+	})
+	s.check(m.WaitFor(s.ctx, s.pool, s.write("c", "Notes")))
 }
 
 func TestShutdownDuringACallLosesAndLeaksNothing(t *testing.T) {

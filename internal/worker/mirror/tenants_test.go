@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -24,7 +25,10 @@ func (s *shop) eraseThroughOutage(erase func() (erasure.Status, error)) {
 	s.index.Fail(errors.New("cannot store Ada Lovelace"))
 	done := make(chan error, 1)
 	go func() {
-		_, err := erase()
+		status, err := erase()
+		if strings.Contains(fmt.Sprint(status.Unchecked), `mirror "search"`) {
+			err = fmt.Errorf("the target counts as unchecked: %q", status.Unchecked)
+		}
 		done <- err
 	}()
 	s.awaitPending()
@@ -106,9 +110,16 @@ SELECT tenant, n, '', title, 1 FROM (VALUES ('acme', 'bad'), ('other', 'Tides'))
 	s.check(m.Resend(s.ctx, s.pool))
 	other := s.of("other")
 	s.check(m.WaitFor(other.ctx, s.pool, other.send("a", Write{Author: "ada", Name: "Ada"})))
-	other.wantEqual(books(1), 2001)
 	_, err := s.app.Forget(other.ctx, "ada", "test", "request")
 	s.check(err)
+	other.wantEqual(books(1), 2001)
+
+	acme := s.of("acme")
+	acme.wantStale(m, acme.write("a", "bad"))
+	s.check(m.WaitFor(acme.ctx, s.pool, acme.write("b", "Tides")))
+	if rows := s.index.Rows("acme"); len(rows) != 1 {
+		t.Errorf("the target has %v, want the tenant's one good row", rows)
+	}
 }
 
 func TestMoveDeletesNothingInTheTarget(t *testing.T) {

@@ -188,6 +188,16 @@ func (t *Table) build() {
 	}
 }
 
+// KeysSQL selects the keys of the arguments of LoadSQL, with the names and types of their columns.
+func (t *Table) KeysSQL() string {
+	columns := make([]string, len(t.Keys))
+	for i := range t.Keys {
+		c := &t.Keys[i]
+		columns[i] = c.Cast("unnest("+c.parameter(i)+")") + " AS " + c.quoted()
+	}
+	return "SELECT " + strings.Join(columns, ", ")
+}
+
 // SkipEqualRows changes UpsertSQL, so that it does not rewrite a row that already has the same values.
 func (t *Table) SkipEqualRows() {
 	var stored, sent []string

@@ -57,6 +57,11 @@ func (load *Workload) explainPending(ctx context.Context, work progress.Work) st
 			}
 		}
 	}
+	for _, p := range reading.Problems { // the log omits this error, and a test's database is dropped next
+		if p.Subject.Mirror != "" && p.Detail != "" {
+			pending += fmt.Sprintf("; mirror %q is failing: %s", p.Subject.Mirror, p.Detail)
+		}
+	}
 	if reading.Log.Stall >= 100*time.Millisecond { // every append is a blocker for a moment
 		if blocker, held, _ := load.Store.Blocker(ctx); held && work.Kind != progress.HeadHeld {
 			return blocker.String() + "; meanwhile " + pending
