@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -13,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/reset"
 	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 )
 
 const resetHelp = `Drop a store with all its events, and the tables of its projections. This cannot
@@ -59,6 +62,7 @@ func requireDevelopment(ctx context.Context, pool *pgxpool.Pool) error {
 }
 
 func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed string) error {
+	mirrors, _ := mirror.Views(ctx, pool, s.schema) // a missing or damaged store can be reset too
 	plan, err := reset.Run(ctx, pool, s.schema, confirmed)
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) { // not wrapped, because the usual advice to apply the grants cannot help
 		return &exitError{exitRefused, fmt.Errorf("nothing was dropped: %v: connect as the role that owns the store and its projections", err)}
@@ -73,6 +77,9 @@ func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed stri
 	printf(s.out, "%s is %s.\n", databaseAddress(pool.Config()), kind)
 	if plan.HasStore {
 		printReset(s.out, plan)
+		for _, name := range slices.Sorted(maps.Keys(mirrors)) {
+			printf(s.out, "The target of mirror %q keeps its rows: empty it before the mirror runs again.\n", name)
+		}
 	} else {
 		printf(s.out, "Schema %q has no store, so there is nothing to drop.\n", s.schema)
 	}
