@@ -35,7 +35,7 @@ func runRouter(ctx context.Context, broker outbox.Broker, sendReceipt func(conte
 	router.AddMiddleware(
 		deduplicator.Middleware,
 		poisonQueue,
-		middleware.Retry{MaxRetries: 3, InitialInterval: 100 * time.Millisecond, MaxInterval: time.Second, Multiplier: 2}.Middleware,
+		middleware.Retry{MaxRetries: 3, InitialInterval: 100 * time.Millisecond, MaxInterval: time.Second, Multiplier: 2, Logger: router.Logger()}.Middleware,
 		middleware.Recoverer,
 		marshaler.Middleware,
 	)
