@@ -12,7 +12,7 @@
 //
 // Package brokertest holds the crash test that they share. docs/reference/brokers.md lists each broker's guarantees.
 // The directories pgbouncer, failover and demo test Daybook behind a pooler, across a failover, and in a browser.
-// The directory history queries history files with DuckDB, and copies them through S3.
+// The directory history queries history files with DuckDB and Spark, and copies them through S3.
 // The directory watermill runs Watermill's router and package cqrs on published events.
 // The directory testdb tests postgrestest and its container, so that the main module's tests need not compile
 // testcontainers.

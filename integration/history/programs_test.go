@@ -19,10 +19,11 @@ import (
 const root = "../.."
 
 // program is a program in a conda environment.
-type program struct{ name, variable, defaultPrefix, condaPackage string }
+type program struct{ name, variable, defaultPrefix, condaPackages string }
 
 var (
 	duckdb  = program{"duckdb", "DAYBOOK_DUCKDB", "/opt/daybook-test/duckdb", "duckdb-cli=1.5"}
+	pyspark = program{"python", "DAYBOOK_SPARK", "/opt/daybook-test/spark", "pyspark=4 openjdk=21"}
 	rclone  = program{"rclone", "DAYBOOK_RCLONE", "/opt/daybook-test/rclone", "rclone=1"}
 	seaweed = program{"weed", "DAYBOOK_SEAWEEDFS", "/opt/daybook-test/seaweedfs", "seaweedfs=4.18"}
 )
@@ -35,7 +36,7 @@ func (p program) command(t *testing.T, dir string, args ...string) *exec.Cmd {
 	path := filepath.Join(prefix, "bin", p.name)
 	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("%s is not installed (%v): set %s to its conda environment, or run: %s", p.name, err, p.variable,
-			safetext.Command("micromamba create -y -p %s -c conda-forge %s", prefix, p.condaPackage))
+			safetext.Command("micromamba create -y -p %s -c conda-forge "+p.condaPackages, prefix))
 	}
 	cmd := exec.CommandContext(t.Context(), path, args...)
 	cmd.Dir = dir

@@ -3,85 +3,104 @@
 package history
 
 import (
-	"compress/gzip"
-	"encoding/json"
-	"maps"
-	"os"
+	"bufio"
+	"io"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The test needs no Spark. It checks what the guide's recipe relies on: its pattern selects exactly the data files, its
-// columns are those of a line, and a changed file has another size or time.
-func TestSparkRecipeCountsEachEventOnce(t *testing.T) {
-	t.Parallel()
-	recipe := guideBlock(t, "python", "COLUMNS =")
-	pattern := regexp.MustCompile(`FILES = "(.*)"`).FindStringSubmatch(recipe)[1]
-	var columns []string
-	for column := range strings.SplitSeq(strings.Split(recipe, `"""`)[1], ",") {
-		columns = append(columns, strings.Fields(column)[0])
-	}
-	slices.Sort(columns)
+const (
+	sparkSession = `
+import sys
+from pyspark.sql import SparkSession
 
-	o := newOffice(t)
-	type stamp struct{ size, modified int64 }
-	copied, permits := map[string]stamp{}, map[string]int{}
-	want := func(n int) {
+spark = (SparkSession.builder.master("local[1]")
+    .config("spark.driver.bindAddress", "127.0.0.1").config("spark.driver.host", "127.0.0.1")
+    .config("spark.ui.enabled", "false").config("spark.sql.shuffle.partitions", "1").getOrCreate())
+`
+	// sparkAnswers prints a line for each that it reads. Of the next two batches, the second begins after the request.
+	sparkAnswers = `
+def latest_batch():
+    return query.lastProgress["batchId"] if query.lastProgress else -1
+
+def fees(events):
+    permits = events.where("type = 'permit.issued'").selectExpr("get_json_object(payload, '$.Fee')")
+    return sorted(int(row[0]) for row in permits.collect())
+
+for _ in sys.stdin:
+    asked = latest_batch()
+    while latest_batch() < asked + 2:
+        query.awaitTermination(1)
+    files, copy = history(), spark.read.parquet("events").drop("file")
+    empty = sum(1 for row in files.collect() if None in (row.position, row.id, row.stream_id, row.type, row.recorded_at))
+    differences = files.exceptAll(copy).count() + copy.exceptAll(files).count()
+    print("answer:", fees(files), "with", empty, "empty rows and", differences, "differences", flush=True)
+query.stop()
+spark.stop()
+`
+)
+
+// startSpark runs the guide's two recipes in dir. ask returns what they see of the present files.
+func startSpark(t *testing.T, dir string) (ask func() string) {
+	follow := strings.Replace(guideBlock(t, "python", "foreachBatch"), `"1 minute"`, `"1 second"`, 1)
+	cmd := pyspark.command(t, dir, "-c", sparkSession+guideBlock(t, "python", "COLUMNS =")+follow+sparkAnswers)
+	cmd.Env = append(cmd.Env, "PATH="+filepath.Dir(cmd.Path)+":/usr/bin:/bin", "TMPDIR="+dir, "SPARK_LOCAL_DIRS="+dir,
+		"SPARK_LOCAL_IP=127.0.0.1", "SPARK_LOCAL_HOSTNAME=localhost")
+	cmd.Stderr = t.Output()
+	requests, err := cmd.StdinPipe()
+	livetest.Check(t, err)
+	answers, err := cmd.StdoutPipe()
+	livetest.Check(t, err)
+	cmd.Cancel = requests.Close // the script then stops its JVM
+	livetest.Check(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() })
+	lines := bufio.NewScanner(answers)
+	return func() string {
 		t.Helper()
-		o.export()
-		paths, err := filepath.Glob(filepath.Join(o.dir, pattern))
+		_, err := io.WriteString(requests, "\n")
 		livetest.Check(t, err)
-		for _, path := range paths {
-			info, err := os.Stat(path)
-			livetest.Check(t, err)
-			if now := (stamp{info.Size(), info.ModTime().UnixMilli()}); copied[path] != now {
-				permits[path] = countPermits(t, path, columns)
-				copied[path] = now
+		for lines.Scan() {
+			if answer, ok := strings.CutPrefix(lines.Text(), "answer: "); ok {
+				return answer
 			}
 		}
-		got := 0
-		for _, count := range permits {
-			got += count
-		}
-		if got != n {
-			t.Errorf("the copy has %d permits, want %d", got, n)
-		}
+		t.Fatalf("Spark has ended without an answer; error %v", lines.Err())
+		return ""
 	}
-	want(0)
-	town := apptest.AddTenant(t, o.app, "town")
-	o.record(town, "kept", issued{"north", 1})
-	want(1)
-	o.record(town, "kept", issued{"north", 2})
-	o.continueInNextFile()
-	o.record(town, "deleted", issued{"north", 3})
-	o.continueInNextFile()
-	want(3)
-	_, err := o.app.DeleteStream(town, eventstore.NewStreamID("permit", "deleted"), "ann", "test")
-	livetest.Check(t, err)
-	want(2)
 }
 
-// countPermits counts the issued permits in a data file, each of whose lines must have the columns.
-func countPermits(t *testing.T, path string, columns []string) (n int) {
-	t.Helper()
-	text, err := gzip.NewReader(strings.NewReader(readFile(t, path)))
-	livetest.Check(t, err)
-	for lines := json.NewDecoder(text); lines.More(); {
-		var line map[string]any
-		livetest.Check(t, lines.Decode(&line))
-		if got := slices.Sorted(maps.Keys(line)); !slices.Equal(got, columns) {
-			t.Fatalf("a line has the columns %v, and the guide %v", got, columns)
-		}
-		if line["type"] == "permit.issued" {
-			n++
+func TestSparkRecipesCountEachEventOnce(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	o := newOffice(t)
+	town := apptest.AddTenant(t, o.app, "town")
+	o.record(town, "kept", issued{"north", 1})
+	o.export()
+	ask := startSpark(t, o.dir)
+	want := func(fees string) {
+		t.Helper()
+		if got, want := ask(), fees+" with 0 empty rows and 0 differences"; got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	return n
+	want("[1]")
+
+	o.record(town, "kept", issued{"north", 2}) // a file grows
+	o.continueInNextFile()
+	o.record(town, "deleted", issued{"north", 3}) // the deletion empties this file
+	o.continueInNextFile()
+	o.record(town, "kept", issued{"north", 4})
+	o.export()
+	want("[1, 2, 3, 4]")
+
+	_, err := o.app.DeleteStream(town, eventstore.NewStreamID("permit", "deleted"), "ann", "test")
+	livetest.Check(t, err)
+	o.export()
+	want("[1, 2, 4]")
 }
