@@ -46,6 +46,7 @@ type puller struct {
 	reconnects  uint64      // of conn, at the last tick
 	failed      bool        // the subscription ends after the held messages
 	interrupted bool        // deliveries may be lost, so an ordered puller leaves later ones to the server
+	inherited   inheritance // zero unless the puller is ordered
 
 	violations  chan error
 	deniedUntil time.Time // a violation of permissions is reported until then
@@ -142,7 +143,11 @@ func (p *puller) receive(reply *nats.Msg) {
 	switch {
 	case p.interrupted:
 		return
+	case isMessage(reply) && p.inherited.isOvertakenBy(reply): // its AckWait ends after theirs
+		p.interrupt()
+		p.report(errUnreturned)
 	case isMessage(reply):
+		p.inherited.count(reply)
 		p.held, p.requested, p.sinceMessage = append(p.held, reply), max(p.requested-1, 0), 0
 		if meta, err := reply.Metadata(); err == nil {
 			p.seen = meta.Sequence.Stream
@@ -161,7 +166,7 @@ func (p *puller) receive(reply *nats.Msg) {
 	}
 }
 
-// interrupt notes that the open request is lost with its connection or server, and with it the deliveries under way.
+// interrupt gives up the open request and its deliveries, which a failure of the connection or server may have lost.
 func (p *puller) interrupt() {
 	p.requested = 0
 	if p.ordered {
@@ -214,22 +219,6 @@ func (p *puller) onTick() {
 func (p *puller) acknowledge(msg *nats.Msg, text string) {
 	if p.consumer.Config.AckPolicy != jetstream.AckNonePolicy {
 		_ = p.conn.Publish(msg.Reply, []byte(text))
-	}
-}
-
-// release hands the prefetched messages back to the server, so that the next subscriber does not wait for AckWait.
-func (p *puller) release() {
-	if p.consumer.Config.AckPolicy == jetstream.AckNonePolicy {
-		_ = p.replies.Unsubscribe()
-		return
-	}
-	_ = p.replies.Drain() // first, or the messages could come back to this subscriber
-	_ = p.conn.FlushTimeout(cleanupTimeout)
-	for len(p.incoming) > 0 {
-		p.receive(<-p.incoming)
-	}
-	for _, msg := range p.held {
-		p.acknowledge(msg, "-NAK")
 	}
 }
 

@@ -15,9 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// maxResumeDelay keeps an existing consumer with a long AckWait from prolonging an outage.
-const maxResumeDelay = time.Minute
-
 // Subscribe implements [broker.Driver]. It does not use watermill-nats v2.1.3, which panics if a subscription ends
 // while a message arrives.
 func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
@@ -114,10 +111,12 @@ func (d *driver) subscribeDurable(ctx context.Context, r broker.Request, stream 
 		return nil, err
 	}
 	p.ordered = r.Ordered
+	if r.Ordered && !r.Resumed {
+		p.inherited = inherit(consumer)
+	}
 	return func(out chan<- *message.Message) {
-		// The server repeats the deliveries that an outage has lost only after AckWait. Until then it would send later ones.
 		if r.Resumed && consumer.NumAckPending > 0 {
-			backoff.Sleep(ctx, min(consumer.Config.AckWait, maxResumeDelay)+time.Second)
+			backoff.Sleep(ctx, redeliveryTime(consumer))
 		}
 		p.run(ctx, out)
 	}, nil

@@ -46,6 +46,8 @@ type subscription struct {
 	group, consumer string
 	nextClaim       time.Time
 	behind          bool // the server has assigned entries to this consumer that it has not received
+	// joined is set while an ordered subscription may lack entries that a crashed member has left.
+	joined time.Time
 }
 
 func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiver, error) {
@@ -65,6 +67,9 @@ func (d *driver) Subscribe(ctx context.Context, r broker.Request) (broker.Receiv
 	if err := start(ctx); err != nil {
 		defer disconnect()
 		return nil, errors.Join(err, s.client.Close())
+	}
+	if r.Ordered {
+		s.joined = time.Now()
 	}
 	report := brokerstatus.Reporter(ctx)
 	return func(out chan<- *message.Message) {
@@ -195,13 +200,32 @@ func (s *subscription) nextInGroup() ([]redis.XMessage, error) {
 	ctx, cancel := context.WithTimeout(s.lifetime, max(broker.Silence, s.client.Options().ReadTimeout))
 	defer cancel()
 	entries, err := s.claimAbandoned(ctx)
-	if err == nil && len(entries) == 0 {
+	if err == nil && len(entries) == 0 && !s.joined.IsZero() {
+		err = s.awaitPredecessors(ctx)
+	} else if err == nil && len(entries) == 0 {
 		entries, err = s.readNext(ctx)
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
 		return nil, broker.ErrSilent
 	}
 	return entries, err
+}
+
+// awaitPredecessors clears s.joined once every pending entry has been claimed or renewed since then, and otherwise pauses.
+// A live member renews its entry within [claimInterval], and that of a dead one becomes abandoned.
+func (s *subscription) awaitPredecessors(ctx context.Context) error {
+	idle := max(time.Since(s.joined), time.Millisecond) // the client logs a shorter time
+	untouched, err := s.client.XPendingExt(ctx,
+		&redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Idle: idle, Start: "-", End: "+", Count: 1}).Result()
+	if err != nil && !errors.Is(err, redis.Nil) {
+		return err
+	}
+	if len(untouched) == 0 {
+		s.joined = time.Time{}
+	} else {
+		backoff.Sleep(ctx, blockTime)
+	}
+	return nil
 }
 
 // readNext reads at most one new entry, and withholds it if an earlier one is pending for this consumer. That happens

@@ -25,6 +25,8 @@ func Watermill(t *testing.T, s Server, restart func() error) {
 	t.Run("messages of a handler", s.ownMessages)
 	t.Run("markers", s.markers)
 	t.Run("deliveries lost in a cut", s.lostDeliveries)
+	t.Run("a restart keeps the order", s.restartKeepsOrder)
+	t.Run("a crash keeps the order", s.crashKeepsOrder)
 	t.Run("outages", func(t *testing.T) { s.plainOutages(t, &log) })
 	t.Run("router", func(t *testing.T) { s.router(t, restart) })
 }
@@ -91,8 +93,46 @@ func (s Server) lostDeliveries(t *testing.T) {
 	lost := brokertest.Message(1)
 	p.CutAt(lost.UUID)
 	brokertest.Taken(t, direct, topic, lost)
-	seen := map[string]bool{first.UUID: true}
-	for i, want := range append([]*message.Message{lost}, SendN(t, direct, topic, 50)...) {
+	expectInOrder(t, messages, first, append([]*message.Message{lost}, SendN(t, direct, topic, 50)...))
+}
+
+// restartKeepsOrder replaces a subscriber that keeps failing, as the deployment of a fix does.
+func (s Server) restartKeepsOrder(t *testing.T) {
+	const topic = "restart"
+	b := s.Open.Broker(t, s.URL)
+	subscriber := b.Durable("stock")
+	messages := Subscribe(t, subscriber, topic)
+	for range 3 {
+		first := Send(t, b, topic)
+		ExpectAll(t, messages, first)
+		sent := SendN(t, b, topic, 4)
+		Expect(t, messages, sent[0]).Nack()
+		Expect(t, messages, sent[0]).Nack()
+		check(t, subscriber.Close())
+		subscriber = b.Durable("stock")
+		messages = Subscribe(t, subscriber, topic)
+		expectInOrder(t, messages, first, sent)
+	}
+}
+
+// crashKeepsOrder replaces a subscriber that has died with unacknowledged messages.
+func (s Server) crashKeepsOrder(t *testing.T) {
+	const topic = "crash"
+	p, direct := NewProxy(t), s.Open.Broker(t, s.URL)
+	messages := Subscribe(t, s.proxied(t, p).Durable("stock"), topic)
+	first := Send(t, direct, topic)
+	Expect(t, messages, first).Ack()
+	sent := SendN(t, direct, topic, 50)
+	Expect(t, messages, sent[0])
+	p.SetDown(true)
+	expectInOrder(t, Subscribe(t, direct.Durable("stock"), topic), first, sent)
+}
+
+// expectInOrder acknowledges messages until all that were sent have arrived. They and an earlier one may be repeated.
+func expectInOrder(t *testing.T, messages <-chan *message.Message, earlier *message.Message, sent []*message.Message) {
+	t.Helper()
+	seen := map[string]bool{earlier.UUID: true}
+	for i, want := range sent {
 		for !seen[want.UUID] {
 			got := Next(t, messages)
 			if !seen[got.UUID] && got.UUID != want.UUID {
