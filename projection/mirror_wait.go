@@ -77,7 +77,7 @@ func (w *mirrorWait) awaitView(ctx context.Context) error {
 		active, now, err := w.ref().ActiveVersion(ctx, w.pool)
 		if err != nil || active == ref.Version {
 			w.query.Before = now
-			return err
+			return explainAccess(err, ref.Store)
 		}
 		ref.Version = active
 		awaited = named(ref)
@@ -90,7 +90,7 @@ func (w *mirrorWait) awaitTarget(ctx context.Context) error {
 	for {
 		lack, err := w.query.Lacking(ctx, w.pool)
 		if err != nil || lack.Mirror == "" {
-			return err
+			return explainAccess(err, w.query.Store)
 		}
 		w.lack = lack
 		if !poll.Active() {

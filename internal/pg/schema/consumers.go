@@ -75,6 +75,7 @@ var consumerTables = []Table{
 	},
 	{
 		Name: "mirror_marks", Owner: "internal/worker/mirror", Since: 64, Worker: readWrite,
+		Reader:     "SELECT (id, mirror, state, tenant, changed_at, consumer, copied, sent_at, failing_since)",
 		TenantRows: inTenantColumn,
 		Columns:    Columns{Identifier: "tenant key", Label: "mirror state consumer"},
 		Treatments: Treatments{

@@ -12,7 +12,7 @@ var moveErrors = Treatment{Unaffected, "the workers remove the error of a move a
 // tenantTables hold the states of tenants, and their places on shards.
 var tenantTables = []Table{
 	{
-		Name: "tenants", Owner: tenantsOwner, Worker: noDelete, Reader: "SELECT (name, state, arrival)",
+		Name: "tenants", Owner: tenantsOwner, Worker: noDelete, Reader: "SELECT (name, state, arrival, fence)",
 		TenantRows: "name = $1",
 		Columns:    Columns{Identifier: "name", OperatorText: "actor reason", Secret: "secret", Label: "state fence fenced_state arrival"},
 		Treatments: Treatments{

@@ -64,8 +64,8 @@ const (
 // Lacking returns one thing that a target lacks. The store must have mirrors; see [InUse].
 func (q Query) Lacking(ctx context.Context, db pgsql.DB) (l Lack, err error) {
 	tenants := "m.tenant IN ('', $2)"
-	if q.Tenant == "" {
-		tenants = "$2::text = '' AND m.tenant NOT IN " + unmirroredSQL
+	if q.Tenant == "" { // in this form, only a mark with a tenant needs the right to read the tenants
+		tenants = "$2::text = '' AND (m.tenant = '' OR m.tenant NOT IN (SELECT {schema}.unmirrored_tenants()))"
 	}
 	before := pgtype.Timestamptz{Time: q.Before, Valid: true}
 	if q.Before.IsZero() {
