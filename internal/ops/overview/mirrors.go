@@ -94,8 +94,8 @@ func (r *Reading) reportFailingMirror(m *Mirror, about Problem, last report.Fail
 		remedy = "Restore its target. If that is up, fix the error in the detail: in its schema, in the mirror's function, or in the row. Nothing is lost, but erasures wait for it."
 	}
 	if m.Failed > 0 {
-		about.Detail = fmt.Sprintf("row %s has the key %s; the latest error of any row: %s",
-			m.FailedID, safetext.Shorten(m.FailedKey, 200), cmp.Or(last.Error, "not reported yet"))
+		about.Detail = fmt.Sprintf("%s; row %s has the key %s", // the status shortens a long detail
+			cmp.Or(last.Error, "no error is reported yet"), m.FailedID, safetext.Shorten(m.FailedKey, 200))
 	}
 	r.report(about, escalate(about.Age >= faultGrace, Info, Warning), MirrorBehind, summary, remedy)
 }
