@@ -32,6 +32,7 @@ func TestCommandsThatConcernAMirror(t *testing.T) {
 		{0, "status -o json", `"mirrors"`},
 		{0, "retire mirror/cache --actor ann --reason unused", "mirror cache is removed"},
 		{exitRefused, "retire cache --actor ann --reason unused", "no such consumer"},
+		{exitRefused, "retire serch --actor ann --reason unused", "known consumers: search"},
 		{0, "retire order_status --actor ann --reason unused", "mirror order_status is removed"},
 		{0, "reset --confirm " + pool.Config().ConnConfig.Database, `The target of mirror "search" keeps its rows`},
 	} {

@@ -71,7 +71,7 @@ func retireMirror(ctx context.Context, s *settings, db *pgxpool.Pool, name strin
 	case err != nil:
 		return err
 	case !found:
-		s.suggest(browse.ConsumerNames, name)
+		s.suggest(browse.RetirableNames, name)
 		return &exitError{exitRefused, fmt.Errorf("cannot retire %q: %s", name, whyNotRetired(kind))}
 	}
 	printf(s.out, "mirror %s is removed; no change or erasure reaches its target any more, so delete the rows there\n", ref.Name)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -30,6 +32,7 @@ type NameKind struct {
 // written as "orders v1". A subject exists if it has or had a key.
 var (
 	ConsumerNames    = NameKind{"consumer", "consumers", `SELECT consumer FROM (` + registry.RegisteredSQL() + `) c`, nil}
+	RetirableNames   = NameKind{"consumer", "consumers", ConsumerNames.sql, Reader.mirrors}
 	VersionNames     = NameKind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM (` + registry.RegisteredSQL() + `) c`, nil}
 	ProjectionNames  = NameKind{"projection", "projections", `SELECT consumer FROM (` + registry.RegisteredSQL(registry.Projection, registry.Inline) + `) c`, nil}
 	TenantNames      = NameKind{"tenant", "tenants", tenantsql.ExceptSQL(), nil}
@@ -72,6 +75,11 @@ func (r Reader) declaredEvents(ctx context.Context) (names []string, _ error) {
 		names = append(names, t.Type)
 	}
 	return names, err
+}
+
+func (r Reader) mirrors(ctx context.Context) ([]string, error) {
+	views, err := mirror.Views(ctx, r.DB, r.Schema)
+	return slices.Collect(maps.Keys(views)), err
 }
 
 // LookUp returns "" if name exists. Otherwise it returns a text that lists the nearest names. It also returns "" if the
