@@ -62,6 +62,18 @@ func runRouter(ctx context.Context, broker outbox.Broker, sendReceipt func(conte
 	// endregion
 }
 
+// region own
+func onlyOwn(next message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if msg.Metadata[middleware.PoisonedHandlerKey] != message.HandlerNameFromCtx(msg.Context()) {
+			return nil, nil // another handler has failed on it
+		}
+		return next(msg)
+	}
+}
+
+// endregion
+
 func publishDeposit(ctx context.Context, broker message.Publisher, topic string) error {
 	// region bus
 	bus, err := cqrs.NewEventBusWithConfig(broker, cqrs.EventBusConfig{
