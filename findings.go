@@ -3,7 +3,7 @@ package daybook
 import (
 	"context"
 
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/preflight"
 	"github.com/daybook-go/daybook/internal/replaycheck"
 )

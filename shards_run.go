@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/ops/mover"
 	"github.com/daybook-go/daybook/internal/ops/mover/carrier"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"

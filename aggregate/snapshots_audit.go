@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
 

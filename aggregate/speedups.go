@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 func uncopyableType(err error) ability.Reason {

@@ -3,7 +3,7 @@ package aggregate
 import (
 	"reflect"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // The generic types of this package are thin shells around an untyped core. The compiler builds every method of a

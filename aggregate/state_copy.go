@@ -8,7 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // stateCopier makes private copies of aggregate state. Neither a caller nor an Evolve that modifies maps in place can

@@ -15,7 +15,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // Role determines the pages and actions that a [User] may use. The zero value grants no access.

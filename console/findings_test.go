@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )

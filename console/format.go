@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/overview"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // maxJSONBytes limits one JSON block on a page.

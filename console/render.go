@@ -17,7 +17,7 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // route is a page or an action.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

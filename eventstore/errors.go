@@ -7,9 +7,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/base/outage"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/pg/outage"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Match these errors with [errors.Is]. Use [errors.As] to get the details from the error types that they mention.

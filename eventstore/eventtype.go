@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 

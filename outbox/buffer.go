@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Fingerprint returns a hash, as 32 hexadecimal digits, of everything that determines a snapshot's encoding: the state

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 )
 
 // ErrOverloaded means that a gate rejected the request before any of it ran. The request can be retried later.

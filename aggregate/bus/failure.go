@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/internal/safetext"
-	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 )
 
 // maxCode is the length of the longest code that an operation stores, in bytes.

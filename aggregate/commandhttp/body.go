@@ -17,8 +17,8 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // slowBodyThreshold is the upload time above which a request's duration says more about the client than about the

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 )
 
 // Read configures the route of a query that loads a T. Only Load is required. Its functions must be safe for concurrent

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // reminderInterval is the time after which a route that still ignores tokens is logged again, with its new count.

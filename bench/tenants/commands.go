@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/bench/callers"
 	"github.com/daybook-go/daybook/bench/statements"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 const (

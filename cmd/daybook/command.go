@@ -15,9 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 func (s *settings) withCommands(ctx context.Context, requireExplicit bool, f func(commandadmin.Admin) error) error {

@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // commandAction is a retry or cancellation of asynchronous commands, with its flags.

@@ -20,8 +20,8 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/placement"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 func scheduleCommand(s *settings) *cobra.Command {

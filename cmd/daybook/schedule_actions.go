@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // scheduleAction is an action on a scheduled job, with its flags.

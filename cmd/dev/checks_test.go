@@ -122,7 +122,7 @@ func TestGateSelectsEveryPackageOnce(t *testing.T) {
 func TestLongNeverDropsTheRaceDetector(t *testing.T) {
 	t.Setenv("CGO_ENABLED", "0")
 	var out strings.Builder
-	code := run(t.Context(), []string{"long", "--race", "--", "./internal/backoff"}, &out, &out)
+	code := run(t.Context(), []string{"long", "--race", "--", "./internal/base/backoff"}, &out, &out)
 	if code != 1 || !strings.Contains(out.String(), "the race detector cannot run") {
 		t.Errorf("got exit code %d and %q, want a refusal", code, &out)
 	}

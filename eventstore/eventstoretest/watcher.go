@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // Reading is the read function of a [Watcher]. It returns the events that follow after, and the position at which to

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // finalWait limits the wait of awaitFinal, because the open transaction may be the caller's own.

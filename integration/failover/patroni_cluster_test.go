@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

@@ -18,7 +18,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/integration/brokertest"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // A [Collector] keeps maxEntries entries of each speed-up, and maxText bytes of each text.

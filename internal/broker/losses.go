@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

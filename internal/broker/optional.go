@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 )
 
 // Relays and inboxes accept any Watermill publisher or subscriber, so the following methods are optional.

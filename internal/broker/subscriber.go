@@ -8,9 +8,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 var errNoAnswer = fmt.Errorf("the server did not answer within %v", Timeout)

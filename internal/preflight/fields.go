@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/development"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // auditShapes reports the stored events that this release cannot read in full. The start-up check tolerates them after

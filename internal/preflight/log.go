@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 )
 
 // findingLog logs each finding once in the life of an App.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // clockWatch exposes a fold that reads the clock coarsely, as with time.Now().Unix(). Two replays in a row would agree. If a

@@ -8,7 +8,7 @@ package replaycheck
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 )
 
 // The codes of the findings.

@@ -10,7 +10,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // A state beyond these limits is not compared.

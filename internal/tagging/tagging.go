@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (

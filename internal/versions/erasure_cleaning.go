@@ -11,11 +11,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/base/control"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

@@ -1,6 +1,6 @@
 package versions
 
-import "github.com/daybook-go/daybook/internal/control"
+import "github.com/daybook-go/daybook/internal/base/control"
 
 // This file has the questions that other packages ask about builds inside their own statements. The arguments of the
 // functions are SQL expressions, never values.

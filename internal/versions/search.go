@@ -1,7 +1,7 @@
 package versions
 
 import (
-	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/limits"
 	"github.com/daybook-go/daybook/internal/worker/queue"

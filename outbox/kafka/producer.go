@@ -11,8 +11,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/outbox"
 )
 

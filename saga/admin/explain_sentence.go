@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // sentenceCommands bounds the commands named in one sentence.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // sanitize shortens stored text and makes it safe for a terminal.

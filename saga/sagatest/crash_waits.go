@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	shapes "github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // Shape implements [shapes.Describer].

@@ -14,8 +14,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // JSON is an eventstore.Codec that wraps encoding/json. Before encoding, it rejects values that JSON would alter. After

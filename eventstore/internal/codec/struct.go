@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 type fieldTag struct {

@@ -28,7 +28,7 @@ func checkCopyable(p listedPackage) (faults []string) {
 
 func TestReferenceApplicationsMayImportNothingInternal(t *testing.T) {
 	for _, p := range []listedPackage{
-		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/backoff"}},
+		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/base/backoff"}},
 		{ImportPath: module + "examples/ledger/api", XTestImports: []string{module + "internal/testkit/pgtest"}},
 		{ImportPath: module + "examples/checkout", TestImports: []string{module + "examples/shared/internal/table"}},
 		{ImportPath: module + "examples/orders", Imports: []string{module + "examples/ledger/journal"}},

@@ -179,7 +179,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "examples/ledger", Imports: []string{module + "examples/shared/database", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
 		{ImportPath: module + "saga/schedule", Deps: []string{module + "saga", module + "eventstore", "github.com/adhocore/gronx"}},
 		{ImportPath: module + "eventstore", Deps: []string{module + "internal/novelty"}},
-		{ImportPath: module + "internal/novelty", Deps: []string{module + "outbox", module + "internal/backoff"}},
+		{ImportPath: module + "internal/novelty", Deps: []string{module + "outbox", module + "internal/base/backoff"}},
 		{ImportPath: module + "saga/sagatest", Deps: []string{module + "internal/testkit/pgtest"}},
 		{ImportPath: module + "outbox", Imports: []string{"github.com/ThreeDotsLabs/watermill/message", "github.com/jackc/pgx/v5"}},
 		{ImportPath: module + "outbox/inbox", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},

@@ -152,8 +152,8 @@ func TestWeightCheckFindsFaults(t *testing.T) {
 		inTest       bool
 		want         string
 	}{
-		{"internal/backoff", heavy, false, "internal/backoff → " + heavy},
-		{"internal/backoff", heavy, true, "internal/backoff → its tests → " + heavy},
+		{"internal/base/backoff", heavy, false, "internal/base/backoff → " + heavy},
+		{"internal/base/backoff", heavy, true, "internal/base/backoff → its tests → " + heavy},
 		{"cmd/daybook", postgrestest, true, "adds more: cmd/daybook → its tests → " + toContainer},
 		{"saga/sagatest", postgrestest, false, "testcontainers: saga/sagatest → " + toContainer},
 		{"projection/projectiontest", postgrestest, true, "testcontainers: projection/projectiontest → its tests → " + toContainer},

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/base/control"
 )
 
 // Adopt turns an event of a store without tenants into one of tenant.

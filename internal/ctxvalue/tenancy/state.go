@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/outage"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/outage"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // State says whether a store serves a tenant. It is stored.

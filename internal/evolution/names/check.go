@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/ops/finding"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // ledgerScope is the key of the row in the shapes table that stores the ledger.

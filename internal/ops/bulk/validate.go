@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // Validator checks an operator's input. Its value is the prefix of its errors, which wrap [eventstore.InvalidError].

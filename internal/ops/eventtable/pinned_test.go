@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 type pinnedBase struct {

@@ -20,8 +20,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
 // These limits keep a payload within the 256 MiB of a jsonb value, and within the server's default stack.

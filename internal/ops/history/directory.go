@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 const (

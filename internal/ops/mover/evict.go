@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // ErrKept marks the error of an [Evict] that would have lost data.

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/development"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )

@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // OnShard adds --shard to a command line, or to the commands in backquotes in a text, unless shard is empty.

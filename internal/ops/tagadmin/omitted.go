@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 

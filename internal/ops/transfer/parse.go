@@ -21,8 +21,8 @@ import (
 	"golang.org/x/text/transform"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // scanLines returns the lines of r in UTF-8. It detects gzip and UTF-16.

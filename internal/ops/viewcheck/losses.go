@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // maxLosses limits the losses of one view, because a recursive type has any number of paths.

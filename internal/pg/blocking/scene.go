@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // Lasting is the time after which a lock matters. Migrations, the upkeep of partitions and switches hold theirs for less.

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Erase returns a copy of payload in which personal strings are [Erased] and other personal values are zero. Unlike

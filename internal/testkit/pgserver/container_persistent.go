@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // passwordFile holds the password of the persistent container, in the persistent server's directory.

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // initdb creates a data directory that the account owns, with the given superuser password. The account must own the

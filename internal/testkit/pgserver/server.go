@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // Options configures a temporary server. The zero value gives a fast server for tests, from the preferred installation.

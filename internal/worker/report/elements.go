@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // maxResults is the number of results in a row. Those with faults come first.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // The limits of the texts in a [Failure], in bytes.

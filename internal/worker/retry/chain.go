@@ -3,7 +3,7 @@ package retry
 import (
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // maxHashedBytes limits how much of an error's text goes into a fingerprint.

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 

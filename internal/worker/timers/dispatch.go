@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/base/backoff"
 )
 
 // entry is a timer that this process has claimed. Its times are on the clock of Runner.now.

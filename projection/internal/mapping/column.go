@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 

@@ -3,7 +3,7 @@ package watch
 import (
 	"errors"
 
-	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 

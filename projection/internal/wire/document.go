@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // A document is the value of a jsonb column. After each event it is normalized: it is encoded as JSON and decoded

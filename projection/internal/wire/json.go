@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // jsonCodec returns the codec that stores a value as a jsonb document.

@@ -3,7 +3,7 @@ package wire
 import (
 	"reflect"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Locate returns the path to the innermost part of v that jsonb cannot hold, such as ".Lines[].Note". It has no map keys.

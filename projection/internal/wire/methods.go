@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // sqlValue is a pointer to a type that converts itself for database/sql.

@@ -3,7 +3,7 @@ package wire
 import (
 	"reflect"
 
-	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // largeLength is the length above which a [Pass] may skip a list or a map. Only elements without pointers, lists and maps

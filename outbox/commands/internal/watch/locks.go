@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/base/outage"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
