@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/preflight"
-	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 // Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at

@@ -9,11 +9,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/replaycheck"
-	"github.com/daybook-go/daybook/internal/tagging"
-	"github.com/daybook-go/daybook/internal/tagging/verdict"
-	"github.com/daybook-go/daybook/internal/tokens"
+	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
+	"github.com/daybook-go/daybook/internal/command/tokens"
 )
 
 // Boundary is a dynamic consistency boundary: a state that is folded from the events with one tag, in any streams. It

@@ -11,10 +11,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/command/tokens"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/tagging"
-	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 const (

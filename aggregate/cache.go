@@ -7,7 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // WithCache keeps states in memory between calls. maxBytes limits their estimated size, including overhead, and the

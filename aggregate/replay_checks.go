@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/replaycheck"
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // checker returns nil, except under a test kit and on a development database. An App learns the kind of its database

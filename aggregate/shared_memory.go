@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/chain"
 )
 
 // memory lets one decision take states from the process's memory instead of the store.

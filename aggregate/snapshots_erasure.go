@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // The functions in this file keep a snapshot from outliving an erasure or a deletion.

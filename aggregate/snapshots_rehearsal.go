@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/streamfold"
+	"github.com/daybook-go/daybook/internal/command/streamfold"
 	"github.com/daybook-go/daybook/snapshot"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // An append names the last event that its decision has seen, so that it fails if a failover has replaced that event.

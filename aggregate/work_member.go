@@ -7,9 +7,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/streamend"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/replaycheck"
-	"github.com/daybook-go/daybook/internal/streamend"
 )
 
 // member is the untyped core of a [Member]. It holds the pending events for one attempt only, so a later command

@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Catalog maps Go event types to their stored names, and encodes and decodes their values. Declare one catalog per

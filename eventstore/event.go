@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // Flags is a bit set that describes how an event is stored. See [FlagTenant] and [FlagMoved]. The other bits are

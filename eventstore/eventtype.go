@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // EventType associates a Go type with the name under which its values are stored. Create it with [TypeOf]. It is

@@ -1,6 +1,6 @@
 package eventstore
 
-import "github.com/daybook-go/daybook/internal/tagging"
+import "github.com/daybook-go/daybook/internal/command/tagging"
 
 // ObservingStore is a wrapper of a store that only observes, for example to log, count or trace. It passes each call on
 // once, with the same arguments and a context derived from the caller's, and returns the result unchanged. With an App,

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/streamend"
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/streamend"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // Write is the part of an append that concerns one stream. Create it with [To] or [Check].

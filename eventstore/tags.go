@@ -8,8 +8,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
-	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 var (

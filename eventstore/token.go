@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/internal/tokens/wide"
+	"github.com/daybook-go/daybook/internal/command/tokens/wide"
 )
 
 // maxTokenStreams is the maximum number of stream hashes in a mark. A mark with more streams matches any stream.

@@ -3,8 +3,8 @@ package saga
 import (
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // weighRefusal returns the reply that a flow receives for the refusal of an awaited command. ReplyRefused promises that

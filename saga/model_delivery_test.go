@@ -3,8 +3,8 @@ package saga_test
 import (
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // deliver delivers a random message in flight. Some messages are delivered twice.

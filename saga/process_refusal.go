@@ -2,8 +2,8 @@ package saga
 
 import (
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // refusedExtra plus the name of a step is set in Instance.Extra while the step is undone after its refusal. The value

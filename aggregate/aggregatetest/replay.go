@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
 )
 
 func reportFaults(t testing.TB, faults []replaycheck.Fault) {

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
 )
 
 // WorkScenario tests a unit of work against events in any streams. It runs [aggregate.Transact] on a memory store, so

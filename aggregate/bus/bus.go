@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/conduct"
-	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/command/conduct"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
 // Config configures a [Bus]. The zero value is ready to use.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/command/conduct"
 )
 
 func TestOnlyDeclaredMiddlewareHasALevel(t *testing.T) {

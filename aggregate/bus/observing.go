@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/command/conduct"
 )
 
 // Observing declares that m only observes commands, as middleware for metrics, traces or logs does. Sagas then keep their

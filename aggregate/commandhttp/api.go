@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
-	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
 // API is an [http.Handler] that serves commands and queries. Add all endpoints before serving requests; it is then safe

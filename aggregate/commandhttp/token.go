@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/tokens"
+	"github.com/daybook-go/daybook/internal/command/tokens"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
-	"github.com/daybook-go/daybook/internal/tagging"
-	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
 
 // WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.StreamLocker]. Callers that

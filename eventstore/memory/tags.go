@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/tagging"
-	"github.com/daybook-go/daybook/internal/tagging/verdict"
+	"github.com/daybook-go/daybook/internal/command/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
 )
 
 // tagIndex holds the tags of the log, and the values of unique keys. Store.mu guards it.

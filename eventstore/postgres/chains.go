@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/chain"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
-	"github.com/daybook-go/daybook/internal/refusals"
 )
 
 // Ref identifies one run of a saga instance.

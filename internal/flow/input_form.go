@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
 // inputForm is the stored form of an input. Its tags must not change.

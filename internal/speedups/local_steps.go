@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/conduct"
+	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/conduct"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )

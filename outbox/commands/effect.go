@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
 // effectError is the error of a command whose handler may have had an effect.

@@ -3,7 +3,7 @@ package projectiontest
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/replaycheck"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/projection"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/sentinel"
+	"github.com/daybook-go/daybook/internal/command/tokens"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/tokens"
 )
 
 // tokenTimeout is below the heartbeat, which begins the response.

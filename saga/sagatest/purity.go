@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/replaycheck"
 )
 
 func (s *Scenario) subject() replaycheck.Subject {

@@ -37,7 +37,7 @@ const shared = "shared"
 
 // testedWithoutApp lists the packages that App passes values to. The layers keep them from importing the root package, and
 // their tests must not import it either.
-var testedWithoutApp = []string{"internal/ability", "internal/preflight", "internal/speedups", "internal/wiring"}
+var testedWithoutApp = []string{"internal/command/ability", "internal/preflight", "internal/speedups", "internal/wiring"}
 
 // referenceApplications lists the examples that users copy into a module of their own, with their tests.
 var referenceApplications = []string{"examples/checkout", "examples/ledger", "examples/orders"}
@@ -51,8 +51,8 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", pgx, "a domain's tests run without PostgreSQL"},
 	{"aggregate/bus", pgx, "the command bus is independent of PostgreSQL"},
 	{"aggregate/commandhttp", pgx, "the HTTP API is independent of PostgreSQL"},
-	{"internal/ability", pgx, "package aggregate asks it what a store can do"},
-	{"internal/ability", module + "aggregate", "stores declare their abilities without knowing repositories"},
+	{"internal/command/ability", pgx, "package aggregate asks it what a store can do"},
+	{"internal/command/ability", module + "aggregate", "stores declare their abilities without knowing repositories"},
 	{"", openTelemetry, "only programs that import package telemetry link OpenTelemetry"},
 	{"telemetry", openTelemetry + "/sdk", "the application chooses the SDK"},
 	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},

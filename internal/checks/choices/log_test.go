@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // speedupLog keeps the lines of a JSON log, and decodes those that name a speed-up.

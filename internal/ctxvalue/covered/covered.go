@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/tokens"
+	"github.com/daybook-go/daybook/internal/command/tokens"
 )
 
 // Set is the collection of one command. It is safe for concurrent use. A nil Set ignores what it is told.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/refusals"
+	"github.com/daybook-go/daybook/internal/command/refusals"
 )
 
 // maxFailures bounds the errors that one handler's calls leave in a [Declared]. It keeps the first ones and the latest.

@@ -10,7 +10,7 @@ import (
 	"reflect"
 	"sync"
 
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // Kind says whether a step was declared with eventstore.RenameField, DropField or Upcast.

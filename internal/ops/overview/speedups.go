@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

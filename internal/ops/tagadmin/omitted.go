@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // Omitted reports the event types that lack a name, although they have the fields from which another type of their

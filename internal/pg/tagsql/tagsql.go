@@ -22,9 +22,9 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
+	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Tags gives access to the tags of one store. It is safe for concurrent use.

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // maxResults is the number of results in a row. Those with faults come first.

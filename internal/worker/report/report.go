@@ -17,7 +17,7 @@ package report
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // Process is the report of one process. All times are by the database's clock.

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/internal/ability"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 

@@ -3,7 +3,7 @@ package report
 import (
 	"slices"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 // IncludeSpeedups adds the entries of c, also later ones, to the report that has the results of t. They start no report:

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/ability"
+	"github.com/daybook-go/daybook/internal/command/ability"
 )
 
 func uncached(subject, cause string) ability.Off {

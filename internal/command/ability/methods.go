@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
-	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // These are the optional methods of a store. They are released, so an application's wrapper may forward or replace them.

@@ -3,7 +3,7 @@ package groupcommit
 import (
 	"time"
 
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/chain"
 )
 
 // Reserve keeps the place of an item that takes time to prepare, so that later calls can follow it meanwhile. Pass the

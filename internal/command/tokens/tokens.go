@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/tokens/wide"
+	"github.com/daybook-go/daybook/internal/command/tokens/wide"
 )
 
 const (

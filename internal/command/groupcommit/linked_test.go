@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/chain"
 )
 
 // A connection that hangs must not stop a stream for as long as the callers of its batch are willing to wait.

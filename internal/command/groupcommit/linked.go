@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/chain"
 )
 
 // gatherTimeout limits how long a call waits for those that will follow it.

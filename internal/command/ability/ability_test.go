@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
-	"github.com/daybook-go/daybook/internal/ability"
-	"github.com/daybook-go/daybook/internal/chain"
+	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/command/chain"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 

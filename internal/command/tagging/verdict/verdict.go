@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/command/tagging"
 )
 
 // Of returns the tags and conditions of writes. It returns nil if they have no conditions and no event of a tagged type.
