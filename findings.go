@@ -3,9 +3,9 @@ package daybook
 import (
 	"context"
 
+	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
-	"github.com/daybook-go/daybook/internal/preflight"
 )
 
 // Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at

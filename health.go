@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/app/idle"
 	"github.com/daybook-go/daybook/internal/appview"
-	"github.com/daybook-go/daybook/internal/ops/progress/idle"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 

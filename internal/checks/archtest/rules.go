@@ -37,7 +37,7 @@ const shared = "shared"
 
 // testedWithoutApp lists the packages that App passes values to. The layers keep them from importing the root package, and
 // their tests must not import it either.
-var testedWithoutApp = []string{"internal/command/ability", "internal/preflight", "internal/speedups", "internal/wiring"}
+var testedWithoutApp = []string{"internal/command/ability", "internal/app/preflight", "internal/app/speedups", "internal/app/wiring"}
 
 // referenceApplications lists the examples that users copy into a module of their own, with their tests.
 var referenceApplications = []string{"examples/checkout", "examples/ledger", "examples/orders"}
@@ -80,5 +80,5 @@ var restrictedModules = []struct {
 	{cobra, []string{"cmd", "examples"}, nil},
 	{openTelemetry, []string{"telemetry", "examples"}, []string{"internal/checks"}},
 	// Only App, the outbox packages, programs and test helpers use a message broker.
-	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/broker", "internal/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga", "internal/preflight"}},
+	{watermill, []string{"", "daybooktest", "outbox", "examples", "internal/broker", "internal/app/wiring", "internal/checks", "internal/testkit"}, []string{"projection", "saga", "internal/app/preflight"}},
 }

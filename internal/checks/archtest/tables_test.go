@@ -79,7 +79,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations outbox queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
 	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
-	"internal/ops/rehearsal":        {reads: "stream_snapshots"},
+	"internal/app/rehearsal":        {reads: "stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},
 	"outbox":                        {reads: "store"},
