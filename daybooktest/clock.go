@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/instrument/appview"
 )
 
 // maxStops limits the due times of one call of Advance, each of which takes tens of milliseconds.

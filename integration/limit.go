@@ -5,7 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 // TooLargeError reports a message that [Limit] has rejected.

@@ -3,7 +3,7 @@ package integration_test
 import (
 	"testing"
 
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 func TestNamesAreStable(t *testing.T) {

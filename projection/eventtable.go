@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/eventtable"
-	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
 // eventTable is installed, rebuilt and switched like a [Projection] with Tables, but receives events of every type.

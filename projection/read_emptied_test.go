@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
-	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
 // beforeTableRead is a Querier that calls the function then before each query of a table.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 func TestTopics(t *testing.T) {

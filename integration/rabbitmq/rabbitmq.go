@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration"
 	"github.com/daybook-go/daybook/integration/internal/legacy"
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 	"github.com/daybook-go/daybook/outbox/rabbitmq"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 const prefetch = 100

@@ -13,7 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 const (

@@ -7,10 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/internal/pg/privileges"
 	"github.com/daybook-go/daybook/internal/pg/schema"
-	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/broker"
+	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
 // grantPoll is how often an App checks whether an open grant has been revoked.

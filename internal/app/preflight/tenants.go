@@ -11,7 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/eventtable"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
 // tenantFindings reports the projections whose tables may mix the rows of tenants, or show them to the wrong readers.

@@ -39,7 +39,7 @@ var tableRules = map[string]tableRule{
 		reads: "command_lanes command_types operations outbox outcomes queued_commands saga_commands",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
-	"internal/ops/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},
+	"internal/worker/progress": {reads: "consumers failed_commands outbox_tails parked projection_pending projection_versions segments"},
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
@@ -78,7 +78,7 @@ var tableRules = map[string]tableRule{
 	"internal/testkit/trickletest":  {reads: "events outbox sagas segments store"},
 	"internal/worker/timers":        {reads: "tenants"},
 	"internal/evolution/shapecheck": {reads: "letters operations outbox queued_commands saga_commands saga_history saga_inputs saga_names sagas stream_snapshots"},
-	"internal/versions":             {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
+	"internal/worker/versions":      {reads: "consumers erasures outbox parked projection_checks segments subject_keys", calls: "repeat_statistics"}, // it must commit with OnForget
 	"internal/app/rehearsal":        {reads: "stream_snapshots"},
 	"internal/ops/viewcheck":        {reads: "projection_actions"},
 	"internal/ops/transfer":         {reads: "erasures events keyring streams subject_keys"},

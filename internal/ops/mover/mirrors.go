@@ -9,10 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 )
 
 // errUnsent means that a mirror has got more to send since the pause waited for it.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/internal/ops/progress"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/progress"
 )
 
 // A tenant's waiting work moves as it is in one snapshot of the source. Nothing starts there while the tenant is leaving,

@@ -2,7 +2,7 @@ package schema
 
 const (
 	registryOwner = "internal/worker/registry"
-	versionsOwner = "internal/versions"
+	versionsOwner = "internal/worker/versions"
 )
 
 var (

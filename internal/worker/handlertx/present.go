@@ -8,8 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
 // PresentReporter turns reads of the present into a finding. It is the field Checks of an [instrument.App].
