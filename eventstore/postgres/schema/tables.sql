@@ -2,7 +2,7 @@
 --
 -- The tables of a new store, in alphabetical order. This file is for reading: the migrations install the schema.
 -- {schema} is the quoted name of the store's schema, and {tag} is a hash of that name.
--- The comments are copied from the migrations. docs/format.md has later changes of meaning.
+-- The comments are copied from the migrations, with a few corrections. docs/format.md has later changes of meaning.
 --
 -- These objects are not shown, because functions create them later:
 --   add_range       the table partitions of events and outbox, with their indexes and triggers
@@ -483,7 +483,7 @@ CREATE INDEX operations_by_tenant ON {schema}.operations (scope) WHERE scope >= 
 CREATE INDEX operations_finished ON {schema}.operations (finished_at) WHERE finished_at IS NOT NULL;
 
 CREATE TABLE {schema}.outbox (
-  first_position bigint NOT NULL DEFAULT nextval('{schema}.log_position'::regclass),  -- partition key and page key
+  first_position bigint NOT NULL DEFAULT nextval('{schema}.log_position'::regclass),  -- selects the table partition, and orders the pages of a read
   last_position  bigint NOT NULL,
   from_version   bigint,
   to_version     bigint,
@@ -494,7 +494,7 @@ CREATE TABLE {schema}.outbox (
   topic          text COLLATE "C" NOT NULL,
   key            text COLLATE "C" NOT NULL,
   stream_id      text COLLATE "C",  -- thin row: a run of events
-  type           text COLLATE "C",  -- row with its own bytes: type, data and envelope
+  type           text COLLATE "C",  -- NULL in a thin row
   content_type   text COLLATE "C",
   tenant         text COLLATE "C" NOT NULL DEFAULT ''::text,
   correlation_id text COLLATE "C" NOT NULL DEFAULT ''::text,
@@ -1184,7 +1184,7 @@ CREATE TABLE {schema}.streams (
   truncated_before bigint NOT NULL DEFAULT 0,
   floor_position   bigint NOT NULL DEFAULT 0,  -- no event of the stream lies at or below: prunes old ranges
   partition_key    text COLLATE "C" NOT NULL DEFAULT ''::text,  -- '' stands for the stream itself
-  last_event       uuid,  -- the last event that a group commit stored; later ones may exist
+  last_event       uuid,  -- the last event that an append or import stored; older releases may leave it behind
   PRIMARY KEY (stream_id)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
 CREATE INDEX streams_key ON {schema}.streams (partition_key) WHERE partition_key <> ''::text;

@@ -3,6 +3,7 @@ package schema_test
 import (
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ const tablesHeader = `-- Generated from a migrated database. To change it, add a
 --
 -- The tables of a new store, in alphabetical order. This file is for reading: the migrations install the schema.
 -- {schema} is the quoted name of the store's schema, and {tag} is a hash of that name.
--- The comments are copied from the migrations. docs/format.md has later changes of meaning.
+-- The comments are copied from the migrations, with a few corrections. docs/format.md has later changes of meaning.
 --
 -- These objects are not shown, because functions create them later:
 --   add_range       the table partitions of events and outbox, with their indexes and triggers
@@ -178,7 +179,14 @@ var (
 	continuation   = regexp.MustCompile(`\n +--`)
 )
 
-// columnComments returns the comments that the migrations have after columns, by "table.column".
+// correctedComments replaces the comments of migrations that are wrong or misleading. A released migration never changes.
+var correctedComments = map[string]string{
+	"streams.last_event":    "the last event that an append or import stored; older releases may leave it behind",
+	"outbox.first_position": "selects the table partition, and orders the pages of a read",
+	"outbox.type":           "NULL in a thin row",
+}
+
+// columnComments returns the comments that the migrations have after columns, by "table.column", with their corrections.
 func (r renderer) columnComments() map[string]string {
 	comments := map[string]string{}
 	for _, statement := range tableStatement.FindAllStringSubmatch(r.history, -1) {
@@ -186,6 +194,7 @@ func (r renderer) columnComments() map[string]string {
 			comments[statement[1]+"."+m[1]] = continuation.ReplaceAllString(m[2], "")
 		}
 	}
+	maps.Copy(comments, correctedComments)
 	return comments
 }
 
