@@ -264,13 +264,11 @@ func (r *reader) wrapError(err error) error {
 		return &RebuildingError{r.ref.Name, r.ref.Version, r.ref.Version, "it has not caught up"}
 	case pgsql.IsMissing(err):
 		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table does not exist"}
-	case pgsql.Is(err, codeUndefinedColumn):
+	case pgsql.Is(err, pgsql.UndefinedColumn):
 		err = fmt.Errorf("%w: if the view's fields or Search have changed, raise its Version and migrate", err)
 	}
 	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, explainAccess(standby.MarkOutage(pgsql.MarkOutage(err)), r.ref.Store))
 }
-
-const codeUndefinedColumn = "42703"
 
 // readySQL is a cheap check for the usual case, in which the version is active and complete.
 const readySQL = `

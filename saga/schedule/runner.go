@@ -151,7 +151,7 @@ func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, errNoTenants) {
 		return err
 	}
-	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, "42703") {
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.UndefinedColumn) {
 		return fmt.Errorf("schedule: run: the store is missing, outdated or not accessible to the role: migrate it, and grant the privileges in its grants file: %w", err)
 	}
 	r.cfg.Logger.Warn("registering schedules failed; retrying", "error", err.Error())

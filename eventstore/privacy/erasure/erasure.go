@@ -231,7 +231,7 @@ func (e *Erasures) wrapError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case pgsql.IsMissing(err), pgsql.Is(err, "42703", "42883"): // undefined column or function
+	case pgsql.IsMissing(err), pgsql.Is(err, pgsql.UndefinedColumn, "42883"): // undefined function
 		return fmt.Errorf("erasure: schema %q has no store, or an outdated one: run `daybook migrate`: %w", e.schema, err)
 	case pgsql.Is(err, tenantsql.RefusedCode):
 		return fmt.Errorf("erasure: %w after the move, or cancel that with `daybook tenant move TENANT --cancel`", tenantsql.Explain(err))

@@ -29,16 +29,13 @@ type TenantBacklog struct {
 // maxTenantsNamed limits the problems about the backlogs of one consumer.
 const maxTenantsNamed = 3
 
-// undefinedColumn is the SQLSTATE on a schema that has no backlogs yet.
-const undefinedColumn = "42703"
-
 func (r *reader) readTenantBacklogs(ctx context.Context) error {
 	var all []progress.TenantBacklog
 	err := pgx.BeginFunc(ctx, r.tx, func(savepoint pgx.Tx) (err error) {
 		all, err = progress.TenantBacklogs(ctx, savepoint, r.Schema, "")
 		return err
 	})
-	if pgsql.Is(err, undefinedColumn) {
+	if pgsql.Is(err, pgsql.UndefinedColumn) { // the schema has no backlogs yet
 		return nil
 	}
 	for _, b := range all {

@@ -23,8 +23,7 @@ func (r *reader) readMoves(ctx context.Context) (err error) {
 	if r.Shard == "" {
 		return nil
 	}
-	const undefinedColumn = "42703" // the schema is older
-	if r.Moves, err = placement.OpenMoves(ctx, r.pool, r.Schema); pgsql.Is(err, undefinedColumn) {
+	if r.Moves, err = placement.OpenMoves(ctx, r.pool, r.Schema); pgsql.Is(err, pgsql.UndefinedColumn) { // the schema is older
 		return nil
 	}
 	return r.tolerate(err, "placements")

@@ -39,13 +39,11 @@ SELECT c.consumer, c.version, c.scope, coalesce(c.repair_key, ''), l.held,
 		p.Idle = time.Duration(max(idle, 0)) * time.Millisecond
 		return p, err
 	})
-	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, undefinedColumn) {
+	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.UndefinedColumn) {
 		return nil, nil
 	}
 	return all, err
 }
-
-const undefinedColumn = "42703"
 
 // isScoped reports whether c is a request of [SubmitRebuild].
 func (c *check) isScoped() bool { return c.width == OneStream || c.width == OneTenant }

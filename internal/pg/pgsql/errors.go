@@ -21,6 +21,7 @@ const (
 	SerializationFailure  = "40001"
 	Deadlock              = "40P01"
 	InsufficientPrivilege = "42501"
+	UndefinedColumn       = "42703"
 	LockNotAvailable      = "55P03"
 	QueryCanceled         = "57014"
 )

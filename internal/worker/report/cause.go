@@ -117,7 +117,7 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 	case fallback == HandlerError && !fromServer && !errors.Is(err, outage.ErrUnavailable): // the handler may call any service
 	case pgsql.IsOutage(err):
 		return DatabaseUnavailable, refusedRole(err)
-	case pgsql.IsMissing(err), pgsql.Is(err, "42703"):
+	case pgsql.IsMissing(err), pgsql.Is(err, pgsql.UndefinedColumn):
 		return MissingObject, find(missingObject)
 	}
 	return fallback, ""

@@ -38,7 +38,7 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method s
 		return nil
 	}
 	err := exec(ctx, db, ref, "UPDATE {schema}.projection_versions SET on_erasure = $3 WHERE consumer = $1 AND version = $2 AND on_erasure <> $3", method)
-	if pgsql.Is(err, "42703") { // undefined column
+	if pgsql.Is(err, pgsql.UndefinedColumn) {
 		return fmt.Errorf("projection %s has OnForget or personal fields, which need a newer schema: run `daybook migrate`: %w", ref, err)
 	}
 	return err
