@@ -144,38 +144,18 @@ type staleView struct {
 
 const staleViewSQL = `x.consumer, ` + control.IsDeletionSQL + `, bool_or(x.id = ANY (e.outside)) IS NOT TRUE, array_agg(DISTINCT ` + remedySQL + `)` + staleSQL
 
-// addStaleIndexes adds those views to the statuses of the given subjects.
-func (e *Erasures) addStaleIndexes(ctx context.Context, subjects []string, bySubject map[string]*Status) error {
-	var subject string
-	var v staleView
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(
-		indexesSQL+" SELECT e.subject, "+staleViewSQL+" AND e.subject = ANY ($1) GROUP BY 1, 2 ORDER BY 2"), subjects)
-	_, err := pgx.ForEachRow(rows, []any{&subject, &v.name, &v.deletion, &v.guess, &v.remedies}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, v.finding())
-		return nil
-	})
-	return err
+var staleViews = remains{
+	ofSubjectsSQL: indexesSQL + " SELECT e.subject, " + staleViewSQL + " AND e.subject = ANY ($1) GROUP BY 1, 2 ORDER BY 2",
+	summarySQL:    indexesSQL + " SELECT " + staleViewSQL + " AND e.completed_at IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2",
+	newPlace:      func() place { return new(staleView) },
 }
 
-// indexFindings reports those views for all completed erasures.
-func (e *Erasures) indexFindings(ctx context.Context) ([]finding.Finding, error) {
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(
-		indexesSQL+" SELECT "+staleViewSQL+" AND e.completed_at IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2"))
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
-		var v staleView
-		err := row.Scan(&v.name, &v.deletion, &v.guess, &v.remedies)
-		return v.finding(), err
-	})
-}
+func (v *staleView) targets() []any { return []any{&v.name, &v.deletion, &v.guess, &v.remedies} }
 
-func (v staleView) finding() finding.Finding {
-	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "search/" + v.name, Guess: v.guess, Suspicion: v.guess,
+func (v *staleView) finding() finding.Finding {
+	return finding.Finding{
+		Code: uncheckedCode(v.deletion), Subject: "search/" + v.name, Guess: v.guess, Suspicion: v.guess,
 		Cause:  fmt.Sprintf("the file of a search index of view %q may still hold removed words, although no query returns them", v.name),
 		Remedy: "as the owner of its tables, run " + strings.Join(v.remedies, ", and then "),
 	}
-	if v.deletion {
-		f.Code = "deletion-unchecked"
-	}
-	return f
 }

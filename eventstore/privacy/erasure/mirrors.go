@@ -54,15 +54,11 @@ func (e *Erasures) awaitMirrors(ctx context.Context, tx pgx.Tx, subjects []strin
 
 // retiredMirrorFinding is for a mirror that was retired while an erasure waited for it. Its target may have been emptied.
 func retiredMirrorFinding(name string, deletion bool) finding.Finding {
-	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "mirror/" + name, Guess: true, Suspicion: true,
+	return finding.Finding{
+		Code: uncheckedCode(deletion), Subject: "mirror/" + name, Guess: true, Suspicion: true,
 		Cause:  fmt.Sprintf("mirror %q was retired before it had sent all changes, so its target may still hold removed values", name),
 		Remedy: "empty that target, and accept this finding",
 	}
-	if deletion {
-		f.Code = "deletion-unchecked"
-	}
-	return f
 }
 
 // cleaning says when the views of a tenant were found clean. The erasures of one batch share it.

@@ -212,31 +212,18 @@ type keptTable struct {
 
 const keptTableSQL = "t, " + control.IsDeletionSQL + ", NOT pg_has_role(" + storeOwnerSQL + ", c.relowner, 'USAGE')"
 
-// addKeptStatistics adds those tables to the statuses of the given subjects.
-func (e *Erasures) addKeptStatistics(ctx context.Context, subjects []string, bySubject map[string]*Status) error {
-	var subject string
-	var t keptTable
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT subject, "+keptTableSQL+keptSQL+" AND subject = ANY ($1) ORDER BY 2"), subjects)
-	_, err := pgx.ForEachRow(rows, []any{&subject, &t.name, &t.deletion, &t.foreign}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, t.finding())
-		return nil
-	})
-	return err
+var keptTables = remains{
+	ofSubjectsSQL: "SELECT subject, " + keptTableSQL + keptSQL + " AND subject = ANY ($1) ORDER BY 2",
+	summarySQL:    "SELECT DISTINCT " + keptTableSQL + keptSQL + " ORDER BY 1, 2",
+	newPlace:      func() place { return new(keptTable) },
 }
 
-// statisticsFindings reports those tables for all completed erasures, and grants that do not allow a renewal.
-func (e *Erasures) statisticsFindings(ctx context.Context) ([]finding.Finding, error) {
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT "+keptTableSQL+keptSQL+" ORDER BY 1, 2"))
-	found, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (finding.Finding, error) {
-		var t keptTable
-		err := row.Scan(&t.name, &t.deletion, &t.foreign)
-		return t.finding(), err
-	})
-	if err != nil {
-		return nil, err
-	}
+func (t *keptTable) targets() []any { return []any{&t.name, &t.deletion, &t.foreign} }
+
+// appendDeniedRenewal appends a finding to found if the role's grants do not allow a renewal.
+func (e *Erasures) appendDeniedRenewal(ctx context.Context, found []finding.Finding) ([]finding.Finding, error) {
 	var denied bool
-	err = pgsql.Maintenance(e.pool).QueryRow(ctx, e.sql(`
+	err := pgsql.Maintenance(e.pool).QueryRow(ctx, e.sql(`
 SELECT (`+string(inventory.TrackReaders)+`) IS TRUE AND (`+string(inventory.RenewStatistics)+`) IS FALSE
    AND EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NOT NULL AND to_jsonb(e) -> 'statistics_due' <> '[]')`)).Scan(&denied)
 	if denied {
@@ -250,17 +237,14 @@ SELECT (`+string(inventory.TrackReaders)+`) IS TRUE AND (`+string(inventory.Rene
 }
 
 // finding is a guess, because statistics hold only a sample of the values.
-func (t keptTable) finding() finding.Finding {
+func (t *keptTable) finding() finding.Finding {
 	f := finding.Finding{
-		Code: "erasure-unchecked", Subject: "statistics/" + t.name, Guess: true, Suspicion: true,
+		Code: uncheckedCode(t.deletion), Subject: "statistics/" + t.name, Guess: true, Suspicion: true,
 		Cause:  fmt.Sprintf("the planner's statistics of table %s may still hold removed values", t.name),
 		Remedy: "repeat the erasure once the table has rows and no maintenance is running on it, or as a superuser; the workers also try again",
 	}
 	if t.foreign {
 		f.Remedy = "as its owner, and while it has rows, run ANALYZE " + t.name
-	}
-	if t.deletion {
-		f.Code = "deletion-unchecked"
 	}
 	return f
 }

@@ -91,36 +91,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	if len(subjects) == 0 {
 		return nil
 	}
-	var subject, deletion string
-	var kind registry.Kind
-	var ref registry.Ref
-	var untraced bool
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT DISTINCT subject, m.kind, consumer, "+registry.NumberSQL("version")+", k.deletion, k.untraced"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
-	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion, &untraced}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion, untraced))
-		return nil
-	}); err != nil {
-		return err
-	}
-	if err := e.addIdleCallbacks(ctx, subjects, bySubject); err != nil {
-		return err
-	}
-	if err := e.addStaleIndexes(ctx, subjects, bySubject); err != nil {
-		return err
-	}
-	if err := e.addKeptStatistics(ctx, subjects, bySubject); err != nil {
-		return err
-	}
-	if err := e.addUncleanedSnapshots(ctx, subjects, bySubject); err != nil {
-		return err
-	}
-	var c outsideCopy
-	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
-SELECT subject, o.name, o.consumer IS NULL FROM {schema}.erasures e, outside o WHERE subject = ANY ($1) AND `+stillHoldsCopiesSQL+` ORDER BY 2`), subjects)
-	_, err := pgx.ForEachRow(rows, []any{&subject, &c.Name, &c.IsView}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, c.finding())
-		return nil
-	})
+	err := e.addRemains(ctx, subjects, bySubject, uncheckedConsumers, idleCallbacks, staleViews, keptTables, uncleanedSnapshots, outsideCopies)
 	if err == nil && slices.ContainsFunc(page, Status.hasDeletedTenant) {
 		var left []finding.Finding
 		left, err = e.nullTenantFindings(ctx)
@@ -181,31 +152,13 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
-	snapshots, err := e.snapshotFindings(ctx)
-	if err != nil {
+	if found, err = e.appendRemains(ctx, found, uncleanedSnapshots, staleViews, idleCallbacks, keptTables); err != nil {
 		return nil, err
 	}
-	indexes, err := e.indexFindings(ctx)
-	if err != nil {
+	if found, err = e.appendDeniedRenewal(ctx, found); err != nil {
 		return nil, err
 	}
-	callbacks, err := e.callbackFindings(ctx)
-	if err != nil {
-		return nil, err
-	}
-	statistics, err := e.statisticsFindings(ctx)
-	if err != nil {
-		return nil, err
-	}
-	found = slices.Concat(found, snapshots, indexes, callbacks, statistics)
-	var c outsideCopy
-	rows, _ := pgsql.Maintenance(e.pool).Query(ctx, e.sql(outsideSQL+`
-SELECT o.name, o.consumer IS NULL FROM outside o
- WHERE EXISTS (SELECT FROM {schema}.erasures e WHERE e.completed_at IS NOT NULL AND `+stillHoldsCopiesSQL+`) ORDER BY 1`))
-	if _, err := pgx.ForEachRow(rows, []any{&c.Name, &c.IsView}, func() error {
-		found = append(found, c.finding())
-		return nil
-	}); err != nil {
+	if found, err = e.appendRemains(ctx, found, outsideCopies); err != nil {
 		return nil, err
 	}
 	if stale > 0 {
@@ -214,16 +167,31 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	if withCleartext > 0 {
 		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
-	var deletion string
-	var kind registry.Kind
-	var ref registry.Ref
-	var untraced bool
-	rows, _ = pgsql.Maintenance(e.pool).Query(ctx, e.sql("SELECT m.kind, consumer, max("+registry.NumberSQL("version")+"), k.deletion, bool_and(k.untraced)"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
-	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion, &untraced}, func() error {
-		found = append(found, uncheckedFinding(kind, ref, deletion, untraced))
-		return nil
-	})
-	return found, err
+	return e.appendRemains(ctx, found, uncheckedConsumers)
+}
+
+var uncheckedConsumers = remains{
+	ofSubjectsSQL: "SELECT DISTINCT subject, m.kind, consumer, " + registry.NumberSQL("version") + ", k.deletion, k.untraced" + uncheckedSQL +
+		" AND subject = ANY ($1) ORDER BY 2, 3, 4",
+	summarySQL: "SELECT m.kind, consumer, max(" + registry.NumberSQL("version") + "), k.deletion, bool_and(k.untraced)" + uncheckedSQL +
+		" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4",
+	newPlace: func() place { return new(uncheckedConsumer) },
+}
+
+// uncheckedConsumer is a row of uncheckedSQL.
+type uncheckedConsumer struct {
+	kind     registry.Kind
+	ref      registry.Ref
+	deletion string
+	untraced bool
+}
+
+func (c *uncheckedConsumer) targets() []any {
+	return []any{&c.kind, &c.ref.Name, &c.ref.Version, &c.deletion, &c.untraced}
+}
+
+func (c *uncheckedConsumer) finding() finding.Finding {
+	return uncheckedFinding(c.kind, c.ref, c.deletion, c.untraced)
 }
 
 // outsideSQL lists the copies of read models that PostgreSQL maintains outside Daybook: materialized views, including
@@ -258,13 +226,24 @@ const holdsCopiesSQL = `e.events > 0 AND o.missed AND (o.personal OR ` + control
 // stillHoldsCopiesSQL is like holdsCopiesSQL, for an erasure that has already completed.
 const stillHoldsCopiesSQL = `coalesce(o.id = ANY (e.outside), ` + holdsCopiesSQL + `)`
 
+var outsideCopies = remains{
+	ofSubjectsSQL: outsideSQL + `
+SELECT subject, o.name, o.consumer IS NULL FROM {schema}.erasures e, outside o WHERE subject = ANY ($1) AND ` + stillHoldsCopiesSQL + ` ORDER BY 2`,
+	summarySQL: outsideSQL + `
+SELECT o.name, o.consumer IS NULL FROM outside o
+ WHERE EXISTS (SELECT FROM {schema}.erasures e WHERE e.completed_at IS NOT NULL AND ` + stillHoldsCopiesSQL + `) ORDER BY 1`,
+	newPlace: func() place { return new(outsideCopy) },
+}
+
 // outsideCopy is a materialized view or a published table.
 type outsideCopy struct {
 	Name   string
 	IsView bool
 }
 
-func (c outsideCopy) finding() finding.Finding {
+func (c *outsideCopy) targets() []any { return []any{&c.Name, &c.IsView} }
+
+func (c *outsideCopy) finding() finding.Finding {
 	f := finding.Finding{Code: "erasure-unchecked", Subject: c.Name}
 	if c.IsView {
 		f.Cause = fmt.Sprintf("materialized view %s holds a copy of a read model from before an erasure", c.Name)
