@@ -4,6 +4,8 @@ import (
 	"context"
 	"reflect"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -186,4 +188,27 @@ func (v *untypedView) total(ctx context.Context, db Querier, opts []ReadOption, 
 	}
 	total.Store()
 	return total.Rows, nil
+}
+
+// statement is a statement of a [Query]. Its first column is never NULL.
+type statement struct {
+	sql  func(t *mapping.Table, guard string) string
+	args []any
+	plan mapping.TextPlan
+}
+
+// query runs s on the version that serves the read, and plans it as its text needs.
+func (r *reader) query(ctx context.Context, s statement, read func(pgx.Rows) error) error {
+	var early earlyRead
+	if s.plan != mapping.NoText {
+		early = func() (bool, error) { return r.searchIfReady(ctx, s, read) }
+	}
+	if done, err := r.locate(ctx, early); done || err != nil {
+		return err
+	}
+	sql, args := r.scope.Restrict(r.from.Quoted, s.sql(r.from, r.guard()), s.args)
+	if s.plan == mapping.NoText {
+		return query(ctx, r.db, read, sql, args...)
+	}
+	return r.search(ctx, s.plan, read, sql, args)
 }

@@ -90,10 +90,10 @@ func (v *untypedView) get(ctx context.Context, db Querier, key, state any, opts 
 		return err
 	}
 	err = r.run(ctx, v, opts, func() (bool, error) {
-		done, err := r.locate(ctx, func(b *pgx.Batch) {
+		done, err := r.locate(ctx, r.betweenChecks(ctx, func(b *pgx.Batch) {
 			sql, args := r.scope.Restrict(t.Quoted, t.GetSQL, args)
 			queueQueryByIndex(b, r.db, scan, sql, args...)
-		})
+		}))
 		if err == nil && !done {
 			sql, args := r.scope.Restrict(r.from.Quoted, r.from.GetSQL+" AND "+r.condition(), args)
 			err = queryByIndex(ctx, r.db, scan, sql, args...)

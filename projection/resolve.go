@@ -167,9 +167,12 @@ func (r *reader) condition() string {
 // reads of those tables check their privileges first, so that PostgreSQL logs the error only once.
 var inaccessible sync.Map
 
-// locate chooses the table to read and sets r.from. If early is not nil, it queues a speculative read of the reader's
-// own table in the same round trip as the lookup. done is true if the result of that read is valid.
-func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
+// earlyRead reads the reader's own table, and checks in the same round trip that its version is ready. done is true if
+// the result of the read is valid.
+type earlyRead func() (done bool, err error)
+
+// locate tries early, which may be nil. Unless that is done, it chooses the table to read and sets r.from.
+func (r *reader) locate(ctx context.Context, early earlyRead) (done bool, err error) {
 	if r.from != nil {
 		return false, nil
 	}
@@ -177,7 +180,7 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 	// failed lookup would abort.
 	_, pooled := r.db.(*pgxpool.Pool)
 	if _, failed := inaccessible.Load(r.own.Quoted); pooled && !failed {
-		if done, err = r.lookup(ctx, early); !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		if done, err = r.lookup(ctx, early); done || !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
 			return done, err
 		}
 		inaccessible.Store(r.own.Quoted, true)
@@ -205,8 +208,24 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 }
 
 // lookup is locate for a role that may read the store's tables.
-func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
-	if send, ok := r.db.(batcher); ok {
+func (r *reader) lookup(ctx context.Context, early earlyRead) (done bool, err error) {
+	if early == nil {
+		early = r.betweenChecks(ctx, nil)
+	}
+	if done, err = early(); done || err != nil || r.from != nil {
+		return done, err
+	}
+	return false, r.choose(resolve(ctx, r.db, r.ref, r.own))
+}
+
+// betweenChecks returns an [earlyRead] of the statements that queue adds, if it is not nil. It sets r.from if the
+// reader's own version is ready.
+func (r *reader) betweenChecks(ctx context.Context, queue func(*pgx.Batch)) earlyRead {
+	return func() (done bool, err error) {
+		send, ok := r.db.(batcher)
+		if !ok {
+			return false, nil
+		}
 		var ready bool
 		stillReady, b, sql := true, &pgx.Batch{}, pgsql.Expand(readySQL, r.ref.Store)
 		check := func(result *bool) {
@@ -215,19 +234,16 @@ func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool,
 		// Each statement has its own snapshot. The first check excludes a build that finishes after the read, and the
 		// second a switch and an erasure that empty the table before it.
 		check(&ready)
-		if early != nil {
-			early(b)
+		if queue != nil {
+			queue(b)
 			check(&stillReady)
 		}
-		if err := send.SendBatch(ctx, b).Close(); err != nil {
+		if err := send.SendBatch(ctx, b).Close(); err != nil || !ready || !stillReady {
 			return false, err
 		}
-		if ready && stillReady {
-			r.from, r.active = r.own, true
-			return early != nil, nil
-		}
+		r.from, r.active = r.own, true
+		return queue != nil, nil
 	}
-	return false, r.choose(resolve(ctx, r.db, r.ref, r.own))
 }
 
 // choose sets r.from according to the result of resolve.

@@ -182,10 +182,10 @@ func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string
 	}
 	counted := countRead(ctx, s.pool, r.ref)
 	err := r.run(ctx, s.view, opts, func() (bool, error) {
-		done, err := r.locate(ctx, func(b *pgx.Batch) {
+		done, err := r.locate(ctx, r.betweenChecks(ctx, func(b *pgx.Batch) {
 			sql, args := watch.ChangesQuery(r.own, r.scope, keys, known, "true")
 			queueQueryByIndex(b, r.db, scan, sql, args...)
-		})
+		}))
 		if err == nil && !done {
 			sql, args := watch.ChangesQuery(r.from, r.scope, keys, known, r.condition())
 			err = queryByIndex(ctx, r.db, scan, sql, args...)
