@@ -32,8 +32,17 @@ type App struct {
 	// Logger and Accept are those of the App's Config, for the findings of an API on its bus.
 	Logger *slog.Logger
 	Accept []string
-	// Checks is the App's handlertx.PresentReporter.
-	Checks any
+	// ReportPresent turns a handler's reads of the present into a finding. It may be nil.
+	ReportPresent func(context.Context, PresentReads)
+}
+
+// PresentReads has all that the handlers of a projection version have read of the present.
+type PresentReads struct {
+	Projection string
+	Version    int
+	Sources    []string
+	// MayWait is false if the handler's transaction must not wait for another connection.
+	MayWait bool
 }
 
 // registry holds the open Apps of the process. Writers replace the slice, so readers can use it without the lock.

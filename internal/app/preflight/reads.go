@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/versions"
 )
@@ -27,8 +26,6 @@ const (
 	// presentReportTime limits one attempt to store that list.
 	presentReportTime = 2 * time.Second
 )
-
-var _ handlertx.PresentReporter = (*Checker)(nil)
 
 // presentReads has the reads of the present in this process. Their record may be uncommitted, or denied to the role.
 type presentReads struct {
@@ -60,7 +57,8 @@ func mergeSources(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
-// ReportPresent implements [handlertx.PresentReporter]. It ignores the projections of other Apps.
+// ReportPresent turns all reads of the present of a projection version into a finding. It ignores the projections of
+// other Apps. If pool is nil, it leaves storing the finding to [Checker.Watch].
 func (c *Checker) ReportPresent(ctx context.Context, pool *pgxpool.Pool, name string, version int, sources []string) {
 	ref, registered := c.release.newestVersions()[name]
 	if !registered || ref.Version != version || !c.present.add(ref, sources) {

@@ -12,13 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
-// PresentReporter turns reads of the present into a finding. It is the field Checks of an [instrument.App].
-type PresentReporter interface {
-	// ReportPresent receives all such sources of a projection version. pool is nil if the caller must not wait for
-	// another connection.
-	ReportPresent(ctx context.Context, pool *pgxpool.Pool, name string, version int, sources []string)
-}
-
 // NotePresent implements [copies.Recorder]. An inline handler never lags behind the log, and is never rebuilt.
 func (s *Session) NotePresent(category string) {
 	if !s.Handling().Inline {
@@ -61,10 +54,10 @@ func (r *Reads) recordPresent(ctx context.Context, t *Tap, db pgsql.DB, found in
 	if _, err := versions.RecordSources(ctx, db, r.Ref, sources, false); err != nil {
 		return err
 	}
-	background, _ := db.(*pgxpool.Pool)
+	_, pooled := db.(*pgxpool.Pool)
 	for _, app := range instrument.Owners(r.Ref.Store, service.LocateStore(t.Tx, r.Ref.Store)) {
-		if reporter, ok := app.Checks.(PresentReporter); ok {
-			reporter.ReportPresent(ctx, background, r.Ref.Name, r.Ref.Version, sources)
+		if app.ReportPresent != nil {
+			app.ReportPresent(ctx, instrument.PresentReads{Projection: r.Ref.Name, Version: r.Ref.Version, Sources: sources, MayWait: pooled})
 		}
 	}
 	r.mu.Lock()
