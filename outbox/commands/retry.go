@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/worker/queue"
 	"github.com/daybook-go/daybook/internal/worker/retry"
-	"github.com/daybook-go/daybook/internal/worker/retryclock"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -183,5 +182,5 @@ func newRetryClock(cfg Config) retryClock {
 	case cfg.ExactRetryClock:
 		return retryClock{now: cfg.RetryClock, simulated: true, exact: true}
 	}
-	return retryClock{now: retryclock.New(cfg.RetryClock), simulated: true}
+	return retryClock{now: retry.NewClock(cfg.RetryClock), simulated: true}
 }

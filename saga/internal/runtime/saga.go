@@ -21,7 +21,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/retry"
-	"github.com/daybook-go/daybook/internal/worker/retryclock"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -130,7 +129,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 		sg.timers, err = sg.newTimers()
 	}
 	if cfg.Clock != nil { // the consumers' backoff and redrives would never end on a test's stopped clock
-		cfg.Clock = retryclock.New(cfg.Clock)
+		cfg.Clock = retry.NewClock(cfg.Clock)
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)
 	cfg.Classify = sg.classifyReply

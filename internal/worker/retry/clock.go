@@ -1,14 +1,14 @@
-// Package retryclock measures the waits between attempts while a test simulates time.
-package retryclock
+package retry
 
 import (
 	"sync"
 	"time"
 )
 
-// New returns a clock that runs at real speed, and also jumps ahead when simulated does. A stopped simulated clock
-// therefore freezes no retry. The clock starts at the real time, and is safe for concurrent use.
-func New(simulated func() time.Time) func() time.Time {
+// NewClock returns a clock for the waits between attempts. It runs at real speed, and also jumps ahead when simulated
+// does. A stopped simulated clock therefore freezes no retry. The clock starts at the real time, and is safe for
+// concurrent use.
+func NewClock(simulated func() time.Time) func() time.Time {
 	return (&clock{simulated: simulated}).now
 }
 
