@@ -97,6 +97,12 @@ func buildTwice(ctx context.Context, program, commit, temp string) (own, release
 			return "", "", err
 		}
 	}
+	// They import this package, which older releases have under another path.
+	const backoff = "internal/base/backoff"
+	target := filepath.Join(source, backoff)
+	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join("..", backoff)))); err != nil {
+		return "", "", err
+	}
 	if err := shareChecksums(source, module); err != nil {
 		return "", "", err
 	}

@@ -191,10 +191,10 @@ var (
 		`internal/consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
 		`internal/ctxvalue/tenancy\.(\(\*)?State|` +
 		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
-		`internal/ops/finding\.(\(\*)?Finding|` +
-		`internal/ops/rehearsal\.(\(\*)?(Report|Part)|` +
+		`internal/(ops|base)/finding\.(\(\*)?Finding|` +
+		`internal/(ops|app)/rehearsal\.(\(\*)?(Report|Part)|` +
 		`internal/pg/tenantsql\.(\(\*)?(Row|Fence)|` +
-		`internal/streamend\.(\(\*)?Event|` +
+		`internal/(command/)?streamend\.(\(\*)?Event|` +
 		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason|Retry|Direction)|` +
 		`saga/internal/store\.(\(\*)?Installed)\b`)
 )

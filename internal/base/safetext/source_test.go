@@ -19,7 +19,7 @@ var openCommand = regexp.MustCompile("`daybook [^`]*(%[^d]|$)|daybook %s [a-z-]+
 
 func TestEveryPrintedCommandIsBuiltByCommand(t *testing.T) {
 	builders := []string{"Command", "storeCommand", "suggest"} // the others call Command
-	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../../..", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
