@@ -75,7 +75,7 @@ func TestImports(t *testing.T) {
 // checkImports returns a message for each import of p that rules.go forbids.
 func checkImports(p listedPackage) []string {
 	name := p.name()
-	faults := append(checkLayers(p), checkCopyable(p)...)
+	faults := slices.Concat(checkLayers(p), checkGroup(p), checkCopyable(p))
 	fault := func(parts ...string) {
 		faults = append(faults, display(name)+" "+strings.Join(parts, ""))
 	}
@@ -179,7 +179,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "examples/ledger", Imports: []string{module + "examples/shared/database", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
 		{ImportPath: module + "saga/schedule", Deps: []string{module + "saga", module + "eventstore", "github.com/adhocore/gronx"}},
 		{ImportPath: module + "eventstore", Deps: []string{module + "internal/novelty"}},
-		{ImportPath: module + "internal/novelty", Deps: []string{module + "outbox", module + "internal/base/backoff"}},
+		{ImportPath: module + "internal/ops/novelty", Deps: []string{module + "outbox", module + "internal/base/backoff"}},
 		{ImportPath: module + "saga/sagatest", Deps: []string{module + "internal/testkit/pgtest"}},
 		{ImportPath: module + "outbox", Imports: []string{"github.com/ThreeDotsLabs/watermill/message", "github.com/jackc/pgx/v5"}},
 		{ImportPath: module + "outbox/inbox", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},

@@ -28,14 +28,44 @@ var layers = []layer{
 	{"storage", []string{"eventstore/postgres", "eventstore/privacy"}},
 	{"workers", []string{"outbox", "projection", "saga"}},
 	{shared, []string{"internal"}},
-	{"wiring", []string{""}},
+	{"wiring", []string{"", "internal/app"}},
 	{"tools", []string{"console", "daybooktest", "telemetry"}},
 	{"programs", []string{"cmd", "examples", "internal/checks", "internal/testkit"}},
 }
 
 const shared = "shared"
 
-// testedWithoutApp lists the packages that App passes values to. The layers keep them from importing the root package, and
+// group is a folder of internal/, with the rule for what its packages may import besides each other.
+type group struct {
+	name string
+	// groups lists other folders of internal/, and public lists single packages outside it. Each may be anything.
+	groups, public string
+	withoutPgx     bool
+}
+
+const anything = "*"
+
+// groups lists every folder of internal/. Each folder's doc.go states its rule, and lists its packages.
+var groups = []group{
+	{name: "base", withoutPgx: true},
+	{name: "ctxvalue", groups: "base command", public: "eventstore snapshot", withoutPgx: true},
+	{name: "command", groups: "base ctxvalue instrument privacy", public: "eventstore snapshot", withoutPgx: true},
+	{name: "privacy", groups: "base ctxvalue pg"},
+	{name: "pg", groups: "base command ctxvalue evolution privacy", public: "eventstore"},
+	{name: "instrument", groups: "base command evolution pg", public: "eventstore aggregate/bus"},
+	{name: "evolution", groups: "base command ctxvalue flow pg privacy worker", public: "eventstore"},
+	{name: "flow", groups: "base command ctxvalue evolution privacy worker", public: "eventstore", withoutPgx: true},
+	{name: "consumer", groups: belowOps, public: "eventstore"},
+	{name: "worker", groups: belowOps, public: "eventstore"},
+	{name: "ops", groups: belowOps, public: anything},
+	{name: "app", groups: belowOps + " ops", public: anything},
+	{name: "testkit", groups: belowOps + " ops app", public: anything},
+	{name: "checks", groups: anything, public: anything},
+}
+
+const belowOps = "base command consumer ctxvalue evolution flow instrument pg privacy worker"
+
+// testedWithoutApp lists the packages that App passes values to. The rules keep them from importing the root package, and
 // their tests must not import it either.
 var testedWithoutApp = []string{"internal/command/ability", "internal/app/preflight", "internal/app/speedups", "internal/app/wiring"}
 
@@ -51,7 +81,6 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", pgx, "a domain's tests run without PostgreSQL"},
 	{"aggregate/bus", pgx, "the command bus is independent of PostgreSQL"},
 	{"aggregate/commandhttp", pgx, "the HTTP API is independent of PostgreSQL"},
-	{"internal/command/ability", pgx, "package aggregate asks it what a store can do"},
 	{"internal/command/ability", module + "aggregate", "stores declare their abilities without knowing repositories"},
 	{"", openTelemetry, "only programs that import package telemetry link OpenTelemetry"},
 	{"telemetry", openTelemetry + "/sdk", "the application chooses the SDK"},

@@ -1,0 +1,12 @@
+// Package base groups the leaves, which any package may use.
+//
+// These packages import nothing else of this module, and never reach pgx.
+//
+//   - backoff: delays.
+//   - safetext: text that is safe to store and print.
+//   - roundtrip: the JSON fields of a struct, and checks that encoding loses nothing.
+//   - sentinel: errors that commandhttp matches without importing pgx.
+//   - outage: recognizing a database outage.
+//   - finding: the type of a finding.
+//   - control: the names of the events that Daybook itself appends.
+package base

@@ -1,0 +1,18 @@
+// Package checks groups the tests of the whole module.
+//
+// These packages may import anything. No package of the library imports them.
+//
+//   - archtest: the structure of the module.
+//   - docs: the manual.
+//   - figures: the published figures.
+//   - e2e: features, through App.
+//   - tenants: tenants and shards, through App.
+//   - laws: the five laws, on generated programs.
+//   - operations: each feature under each operation on stored data.
+//   - choices: the results and the cost of each choice.
+//   - linearizability: concurrent commands against a sequential model.
+//   - boundaries: consistency boundaries and unique keys.
+//   - valuetest: common Go values in every place that stores them.
+//   - release: upgrades and rolling deployments, with their programs in its subfolders.
+//   - released: the tests of earlier releases.
+package checks

@@ -1,0 +1,19 @@
+// Package command groups the write path: what a command needs between the bus and the store.
+//
+// Package aggregate imports these packages, so they never reach it or pgx.
+//
+//   - ability: what a store can do, and why not; the speed-ups that are off.
+//   - conduct: what a bus middleware promises, which decides on private keys and local steps.
+//   - validation: calling a command's Validate.
+//   - refusals: the errors that the aggregates and commands of a bus declare, and what a handler may have done before a
+//     refusal.
+//   - chain: the uncommitted appends on which commands build, and the turns of processes on a hot stream.
+//   - groupcommit: the queue in which concurrent appends, or queued commands, share a commit.
+//   - streamend: the event that an append follows.
+//   - tagging: computing the tags and unique keys of events.
+//   - tagging/verdict: the errors with which all stores reject an append.
+//   - tokens: building, merging and shortening consistency tokens.
+//   - tokens/wide: the mark that stands for many partitions.
+//   - replaycheck: compares live states with replays, for the test kits and development databases.
+//   - streamfold: folding an aggregate's streams without its Go types, for rehearsals.
+package command

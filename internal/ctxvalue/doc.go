@@ -1,0 +1,16 @@
+// Package ctxvalue groups the context values that pass through user code, one package for each.
+//
+// Package aggregate imports these packages, so they never reach it or pgx. A value that need not pass through user
+// code is an argument instead.
+//
+//   - tenancy: the tenant of a context or an event, and the stored forms of its names.
+//   - joined: the application's transaction.
+//   - keydetail: details of an idempotent request, and the attempt of a retried function.
+//   - stage: a command's route, and a local step's link to its saga.
+//   - prefetch: the reads of Preload.
+//   - covered: what a command's handler has written or decided on, on its way to the token of the reply.
+//   - readtoken: the consistency tokens of an HTTP request, on their way to its reads.
+//   - replay: the replay mark.
+//   - copies: the streams that a projection's handler reads, for erasures and deletions.
+//   - brokerstatus: a broker subscription's kind of reader and failures.
+package ctxvalue

@@ -1,0 +1,31 @@
+// Package worker groups what background workers share: their life cycle, leases, retries, timers and stored progress.
+//
+// Of the public packages they import only eventstore, and they never import ops or app.
+//
+//   - service: the life cycle of workers, their shared pool, handler timeouts, periodic tasks, and the failures that
+//     they wait for.
+//   - registry: SQL for registration, leases, checkpoints and fencing; the kinds of consumer, and their stored names
+//     and notes.
+//   - lease: acquiring, renewing, balancing and releasing segments.
+//   - logtail: one read of the newest events and outbox messages for all consumers of a process, and who wakes for a
+//     commit.
+//   - demand: when workers store their progress, and how waiters ask for it.
+//   - progress: the state, lag and pending work of consumers.
+//   - report: the report in which each process stores the progress and failures of its workers; the ID of the running
+//     executable.
+//   - retry: backoff, the retry budget, the clock of retries, the grouping of errors and their released wording.
+//   - retry/retrytest: a workload for tests of retries.
+//   - parking: blocked keys, dead letters and discards; the retry, redrive and drain state machine of consumers and the
+//     relay.
+//   - crash: finding the message that kills a process.
+//   - versions: projection builds and the switch between versions.
+//   - handlertx: a projection handler's transaction: queued statements, and tables per version.
+//   - mirror: the marks of changed rows, and the sender that takes them to a mirror's target.
+//   - queue: the table of waiting commands.
+//   - limits: the leases and counters of bus.Limit.
+//   - timers: durable timers.
+//   - jobtimer: the names of the timers of scheduled jobs.
+//   - staging: what a saga needs to execute local steps.
+//   - sagadrops: the counts of the events that sagas have dropped.
+//   - broker: connecting, timeouts and shutdown for all broker packages.
+package worker
