@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
 var ErrFunds = errors.New("account: not enough money")
@@ -71,26 +75,36 @@ var Type = aggregate.Define("account", Account.Evolve, eventstore.NewCatalog(
 	eventstore.TypeOf[Opened]("account.opened"), eventstore.TypeOf[Deposited]("account.deposited"),
 	eventstore.TypeOf[Withdrawn]("account.withdrawn")))
 
-// This example defines an account with its events and commands. In a real program, everything up to Type belongs in a
-// domain package.
+// This example defines an account, and sends its commands through an App. In a real program, everything up to Type
+// belongs in a domain package.
 func Example() {
-	ctx := context.Background()
-	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		accounts := daybook.Aggregate(app, Type)
+		daybook.Command(app, "account.open", accounts, Open.Decide)
+		daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+		daybook.Command(app, "account.withdraw", accounts, Withdraw.Decide)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
 
-	for _, decide := range []func(Account) ([]Event, error){
-		Open{Owner: "ada"}.Decide,
-		Deposit{Cents: 100}.Decide,
-		Withdraw{Cents: 40}.Decide,
-		Withdraw{Cents: 500}.Decide,
-		Open{Owner: "ada"}.Decide,
-	} {
-		result, err := accounts.Handle(ctx, "42", decide)
-		fmt.Printf("version %d, %d written, balance %d, error: %v\n", result.Version, result.Written, result.State.Balance, err)
-	}
+		for _, command := range []any{Open{Owner: "ada"}, Deposit{Cents: 100}, Withdraw{Cents: 40}} {
+			if _, err := app.Send(ctx, "42", command); err != nil {
+				return err
+			}
+		}
+		_, err := app.Send(ctx, "42", Withdraw{Cents: 500})
+		fmt.Println("refused:", errors.Is(err, ErrFunds))
+
+		account, err := accounts.Load(ctx, "42")
+		if err != nil {
+			return err
+		}
+		fmt.Printf("version %d: %+v\n", account.Version, account.State)
+		return nil
+	})
 	// Output:
-	// version 1, 1 written, balance 0, error: <nil>
-	// version 2, 1 written, balance 100, error: <nil>
-	// version 3, 1 written, balance 60, error: <nil>
-	// version 3, 0 written, balance 60, error: account: not enough money
-	// version 3, 0 written, balance 60, error: <nil>
+	// refused: true
+	// version 3: {Owner:ada Balance:60}
 }

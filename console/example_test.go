@@ -14,7 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func ExampleNew() {
+// The console is mounted on the application's own server, and asks for a password.
+func Example() {
 	livetest.Example(func(_ context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		app, mux, password := daybook.New(pool, daybook.Config{}), http.NewServeMux(), "from a secret store"
 		defer app.Close()

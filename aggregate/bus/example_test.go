@@ -87,7 +87,7 @@ func newAccounts(middleware func(eventstore.OnceAppender) []bus.Middleware) *bus
 }
 
 // Send executes a command from a Go value, and Dispatch executes one from bytes.
-func Example() {
+func Example_withoutApp() {
 	ctx := context.Background()
 	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
 

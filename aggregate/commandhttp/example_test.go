@@ -48,7 +48,7 @@ var (
 
 // This example serves a command and a query without an App. The client sends its first request twice, as it would after
 // losing the response.
-func Example() {
+func Example_withoutApp() {
 	store := memory.New(memory.Config{})
 	seats := aggregate.NewRepository(store, seatType)
 	commands := bus.New(bus.Config{}, bus.Idempotent(store))

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -19,27 +21,45 @@ import (
 )
 
 type (
-	Deposited struct{ Cents int64 }
-	Balance   struct{ Cents int64 }
+	Account   struct{ Balance int64 } // the state
+	Deposit   struct{ Cents int64 }   // a command
+	Deposited struct{ Cents int64 }   // an event
 )
 
-var Events = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+func (a Account) Evolve(e Deposited) Account          { return Account{a.Balance + e.Cents} }
+func (c Deposit) Decide(Account) ([]Deposited, error) { return []Deposited{{c.Cents}}, nil }
+
+var (
+	Events      = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+	AccountType = aggregate.Define("account", Account.Evolve, Events)
+)
+
+// Balance is the row of one account.
+type Balance struct{ Cents int64 }
+
+func (b Balance) deposited(e projection.Event[Deposited]) Balance {
+	return Balance{b.Cents + e.Payload.Cents}
+}
 
 var Balances = projection.View[string, Balance]{
 	Name: "balances", Version: 1, Events: Events,
-	Folds: []projection.Fold[string, Balance]{
-		projection.On(projection.ByStream, func(b Balance, e projection.Event[Deposited]) Balance {
-			return Balance{b.Cents + e.Payload.Cents}
-		}),
-	},
+	Folds: []projection.Fold[string, Balance]{projection.On(projection.ByStream, Balance.deposited)},
 }
 
 // userOf stands in for the application's authentication.
 func userOf(*http.Request) string { return "ada" }
 
 // The client gets null while the account has no row, and then the balance.
-func ExampleNewHandler() {
-	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
+func Example() {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		daybook.Command(app, "account.deposit", daybook.Aggregate(app, AccountType), Deposit.Decide)
+		app.Project(Balances)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+
 		mux := http.NewServeMux()
 		mux.Handle("GET /balances/{id}", viewhttp.NewHandler(Balances, pool, func(r *http.Request) (string, error) {
 			if r.PathValue("id") != userOf(r) {
@@ -50,43 +70,25 @@ func ExampleNewHandler() {
 		server := httptest.NewServer(mux)
 		defer server.Close()
 
-		// An App installs and runs the view for you.
-		if err := projection.Install(ctx, pool, Balances); err != nil {
-			return err
-		}
-		runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
-		if err != nil {
-			return err
-		}
-		deposit := func() error {
-			event, err := Events.Encode(Deposited{Cents: 100})
+		return app.Run(ctx, func(ctx context.Context) error {
+			response, err := server.Client().Get(server.URL + "/balances/ada")
 			if err != nil {
 				return err
 			}
-			result, err := store.Append(ctx, eventstore.To(eventstore.StreamID{Category: "account", ID: "ada"}, eventstore.AnyVersion, event))
-			if err != nil {
-				return err
-			}
-			return runner.CatchUp(ctx, result.Token)
-		}
-
-		response, err := server.Client().Get(server.URL + "/balances/ada")
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		lines := bufio.NewScanner(response.Body)
-		for lines.Scan() {
-			if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
-				if fmt.Println(data); data != "null" {
-					break
-				}
-				if err := deposit(); err != nil {
-					return err
+			defer response.Body.Close()
+			lines := bufio.NewScanner(response.Body)
+			for lines.Scan() {
+				if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
+					if fmt.Println(data); data != "null" {
+						break
+					}
+					if _, err := app.Send(ctx, "ada", Deposit{Cents: 100}); err != nil {
+						return err
+					}
 				}
 			}
-		}
-		return lines.Err()
+			return lines.Err()
+		})
 	})
 	// Output:
 	// null

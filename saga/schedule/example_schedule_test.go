@@ -39,7 +39,7 @@ func waitUntil(ctx context.Context, cond func() bool) error {
 
 // This example writes a nightly report in the transaction that finishes the firing, so a crash cannot duplicate it.
 // After three nights of downtime, only the latest night's report is written.
-func Example() {
+func Example_withoutApp() {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
 		if _, err := pool.Exec(ctx, "CREATE TABLE reports (night date PRIMARY KEY)"); err != nil {
 			return err

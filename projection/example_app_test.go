@@ -1,0 +1,69 @@
+package projection_test
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/projection"
+)
+
+type (
+	Account   struct{ Balance int64 } // the state
+	Deposit   struct{ Cents int64 }   // a command
+	Deposited struct{ Cents int64 }   // an event
+)
+
+func (a Account) Evolve(e Deposited) Account          { return Account{a.Balance + e.Cents} }
+func (c Deposit) Decide(Account) ([]Deposited, error) { return []Deposited{{c.Cents}}, nil }
+
+var (
+	Events      = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+	AccountType = aggregate.Define("account", Account.Evolve, Events)
+)
+
+// Balance is the row of one account.
+type Balance struct{ Cents int64 }
+
+func (b Balance) deposited(e projection.Event[Deposited]) Balance {
+	return Balance{b.Cents + e.Payload.Cents}
+}
+
+var Balances = projection.View[string, Balance]{
+	Name: "balances", Version: 1, Events: Events,
+	Folds: []projection.Fold[string, Balance]{projection.On(projection.ByStream, Balance.deposited)},
+}
+
+// The App keeps a view up to date. The token of a command makes the read wait for its events.
+func Example() {
+	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store) error {
+		app := daybook.New(pool, daybook.Config{})
+		defer app.Close()
+		daybook.Command(app, "account.deposit", daybook.Aggregate(app, AccountType), Deposit.Decide)
+		app.Project(Balances)
+		if err := app.Migrate(ctx); err != nil {
+			return err
+		}
+
+		return app.Run(ctx, func(ctx context.Context) error {
+			reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
+			if err != nil {
+				return err
+			}
+			row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token), projection.Within(time.Minute))
+			if err != nil {
+				return err
+			}
+			fmt.Printf("%+v\n", row)
+			return nil
+		})
+	})
+	// Output: {Cents:100}
+}
