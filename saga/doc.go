@@ -32,6 +32,19 @@
 //		Completed: saga.Send(State.confirm), Compensated: saga.Send(State.cancel),
 //	})
 //
+// # Running with App
+//
+// Register the handlers of the saga's commands, and the saga:
+//
+//	app := daybook.New(pool, daybook.Config{})
+//	daybook.Command(app, "payment.take", payments, TakePayment.Decide) // and the other commands
+//	app.Sagas(Checkout)
+//
+// App.Migrate installs the saga and App.Run runs it. If stored events would start a new saga, wrap it in [FromNow] to
+// ignore them or in [FromBeginning] to process them.
+//
+// # Steps and other definitions
+//
 // A step learns its outcome from an [Answer], an event that its command caused, or from the reply, the result of the
 // command's handler.
 //
@@ -46,17 +59,6 @@
 //
 // There are other kinds of definition. [NewReactor] sends commands in reaction to events, and [CallOn] calls a function.
 // Neither has state. [After] sends a delayed command that an event can cancel. A [Flow] is a state machine, for loops.
-//
-// # Running with App
-//
-// Register the handlers of the saga's commands, and the saga:
-//
-//	app := daybook.New(pool, daybook.Config{})
-//	daybook.Command(app, "payment.take", payments, TakePayment.Decide) // and the other commands
-//	app.Sagas(Checkout)
-//
-// App.Migrate installs the saga and App.Run runs it. If stored events would start a new saga, wrap it in [FromNow] to
-// ignore them or in [FromBeginning] to process them.
 //
 // # Running without App
 //

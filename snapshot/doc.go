@@ -1,14 +1,14 @@
 // Package snapshot defines when an aggregate's state is saved, and the interface of the stores that hold it. With a
 // snapshot, a load reads only the newest events of a long stream.
 //
-// Snapshots are a cache, and can be deleted at any time. If a snapshot is missing or unusable, the repository replays
-// the events instead.
-//
 // # With App
 //
 // Pass a [Policy] when you register the aggregate:
 //
 //	accounts := daybook.Aggregate(app, AccountType, app.Snapshots(snapshot.Every(100)))
+//
+// Snapshots are a cache, and can be deleted at any time. If a snapshot is missing or unusable, the repository replays
+// the events instead.
 //
 // A policy can take a snapshot after a number of events ([Every]), after some time ([After]), after a long replay
 // ([WhenReplayed]) or after particular event types ([OnEvent]). Combine policies with [Or] and [And], or implement a

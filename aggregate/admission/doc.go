@@ -1,12 +1,5 @@
 // Package admission sheds load, so that an overloaded server keeps answering in time.
 //
-// A [Gate] limits how many requests run at once and holds a few more in a short queue. It rejects the rest before they
-// do any work, with an [*OverloadedError] that says when to retry.
-//
-// The short queue matters. Suppose that a server can handle 100 requests a second, receives 120, and has clients that
-// time out after a second. Over one minute, an unbounded queue serves about 7% of them in time. A queue of 20 serves
-// about 83%, each within 0.21 s.
-//
 // # Use with App
 //
 // Add a gate to the App's command bus. Its zero [Config] suits most services.
@@ -21,6 +14,15 @@
 //	_, err = app.Send(ctx, "12A", Reserve{}, bus.WithClass(admission.Critical))
 //
 // For an HTTP API, also set commandhttp.Config.Gate. Requests are then rejected before their bodies are read.
+//
+// # The queue
+//
+// A [Gate] limits how many requests run at once and holds a few more in a short queue. It rejects the rest before they
+// do any work, with an [*OverloadedError] that says when to retry.
+//
+// The short queue matters. Suppose that a server can handle 100 requests a second, receives 120, and has clients that
+// time out after a second. Over one minute, an unbounded queue serves about 7% of them in time. A queue of 20 serves
+// about 83%, each within 0.21 s.
 //
 // # Use without App
 //

@@ -25,8 +25,8 @@
 //
 // # Use without App
 //
-// Any [bus.Bus] works. Give it the [bus.Idempotent] middleware, or idempotency keys have no effect. The package example
-// shows a complete program.
+// Any [bus.Bus] works. Give it the [bus.Idempotent] middleware, or idempotency keys have no effect. The second package
+// example shows a complete program.
 //
 // # Headers
 //

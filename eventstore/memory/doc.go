@@ -1,14 +1,14 @@
 // Package memory is an in-memory event store for tests, examples and programs that need no persistence. It implements
 // the interfaces of package eventstore and passes the same conformance suite as the PostgreSQL store.
 //
-// An App always uses PostgreSQL. Use this store directly, or give it to a repository:
+// An App always uses PostgreSQL. Give this store to a repository:
 //
 //	store := memory.New(memory.Config{})
-//	result, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, event))
-//
 //	accounts := aggregate.NewRepository(store, AccountType)
+//	result, err := accounts.Handle(ctx, "ada", Deposit{Cents: 100}.Decide)
 //
-// [Store.Snapshots] returns the matching snapshot store, and [Store.Log] reads the log in pages.
+// [Store.Append] appends directly. [Store.Snapshots] returns the matching snapshot store, and [Store.Log] reads the log
+// in pages.
 //
 // # Guarantees
 //

@@ -10,8 +10,13 @@
 //		Erased   bool      `privacy:"erased"`
 //	}
 //
-// With an App, set daybook.Config.Privacy, and call App.Forget to erase a person. Without an App, call [Open]. The
-// in-memory store and the test kits need no keys. Other stores reject personal values that they cannot encrypt.
+// Give the App a master key, and call App.Forget to erase a person:
+//
+//	app := daybook.New(pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset("keyset.json")}})
+//	status, err := app.Forget(ctx, "42", "support", "ticket 7")
+//
+// Without an App, call [Open]. The in-memory store and the test kits need no keys. Other stores reject personal values
+// that they cannot encrypt.
 //
 // # Tags
 //

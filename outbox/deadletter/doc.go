@@ -1,5 +1,11 @@
 // Package deadletter lists, redrives and discards the dead letters of an event store.
 //
+// Find the cause of a consumer's dead letters, deploy a fix, and redrive them. Error handling is omitted here.
+//
+//	letters, err := deadletter.New(pool, deadletter.Config{}) // on the App's database
+//	groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "orders"})
+//	plan, err := letters.Redrive(ctx, deadletter.OfGroup(groups[0].Fingerprint), deadletter.Options{Actor: "ops"})
+//
 // When a projection, saga, relay or inbox fails to process a message, it stores the message as a dead letter and
 // blocks its partition key. Later messages of that key are queued, while other keys continue. The worker retries a
 // transient failure by itself. After a permanent failure or the last attempt, the dead letter is parked until an
@@ -8,18 +14,14 @@
 // # With an App
 //
 // An App prunes closed dead letters and reports parked ones in its health. DeadLetters in daybook.Config holds the
-// settings. Operators use the web console or `daybook deadletter`. To do the same in code, create [Letters] on the
-// App's database. Error handling is omitted here.
+// settings. Operators use the web console or `daybook deadletter`. [Letters] does the same in code.
 //
 //	app := daybook.New(pool, daybook.Config{DeadLetters: deadletter.Config{Retention: 90 * 24 * time.Hour}})
-//	letters, err := deadletter.New(pool, deadletter.Config{})
 //
 // # Find the cause
 //
 // [Letters.Groups] groups the open dead letters by cause. [Letters.List] pages through them, and [Letters.Show] returns
 // a single dead letter with its message and errors.
-//
-//	groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "orders"})
 //
 // # Redrive or discard
 //

@@ -1,8 +1,5 @@
 // Package schedule runs cron jobs across any number of processes, coordinated through PostgreSQL.
 //
-// A [Job] has a cron expression and a time zone. Each scheduled time is a slot. The execution of a slot is a
-// [Firing], which consists of one or more attempts. A job with tenants has a separate schedule for each tenant.
-//
 // # With App
 //
 // Register jobs before the App starts. Every process with the Sagas role runs them.
@@ -20,6 +17,9 @@
 //		},
 //	})
 //	err := app.Run(ctx)
+//
+// A [Job] has a cron expression and a time zone. Each scheduled time is a slot. The execution of a slot is a
+// [Firing], which consists of one or more attempts. A job with tenants has a separate schedule for each tenant.
 //
 // # Without App
 //

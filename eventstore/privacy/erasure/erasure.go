@@ -1,5 +1,8 @@
-// Package erasure erases the personal data of a subject. It needs only a database connection, not the encryption keys
-// or the application's definitions. With an App, call App.Forget. Without one:
+// Package erasure erases the personal data of a subject. With an App, call App.Forget, which returns a [Status]:
+//
+//	status, err := app.Forget(ctx, "42", "support", "ticket 7")
+//
+// Without an App, the package needs only a database connection, not the encryption keys or the application's definitions:
 //
 //	status, err := erasure.New(pool, "").Forget(ctx, erasure.Request{Subject: "42", Actor: "support", Reason: "ticket 7"})
 //
