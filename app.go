@@ -130,7 +130,9 @@ func (a *App) wake() {
 }
 
 // Describe returns the App's settings and registrations. It neither connects nor ends registration. It exists for
-// packages console and daybooktest; applications do not need it.
+// packages console and daybooktest.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (a *App) Describe() appview.App {
 	return appview.App{
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,

@@ -231,6 +231,7 @@ func (c *Config) validate() error {
 	if c.ConfineReads && !c.Tenants {
 		errs = append(errs, errors.New("Config.ConfineReads: is set without Config.Tenants: set both, or neither"))
 	}
+	//lint:ignore SA1019 Inline is deprecated only for applications.
 	if c.Store.Inline != nil {
 		errs = append(errs, errors.New("Config.Store.Inline: is set: pass the projections to App.Project instead"))
 	}

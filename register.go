@@ -58,6 +58,7 @@ func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.
 	var repository *aggregate.Repository[S, E]
 	app.registerAggregate(opts, func(store Store, opts []aggregate.Option) wiring.Aggregate {
 		repository = aggregate.NewRepository(store, typ, opts...)
+		//lint:ignore SA1019 DeclareRefusals and Refusals are deprecated only for applications.
 		typ.DeclareRefusals(app.bus.Refusals())
 		return wiring.NewAggregate(typ.Category(), repository, repository.Snapshots(), aggregateView(typ))
 	})
@@ -192,6 +193,7 @@ func (a *App) Mirror(mirrors ...*projection.Mirror) {
 // change otherwise. The new version is built beside the old one.
 func (a *App) EventTable(name string, version int, more ...*eventstore.Catalog) projection.Named {
 	ref := consumer.Ref{Store: a.cfg.Schema, Name: name, Version: version}
+	//lint:ignore SA1019 NewEventTable is deprecated only for applications.
 	table := projection.NewEventTable(eventtable.New(ref, a.cfg.Logger, func() []eventtable.Source {
 		return a.wiring.EventSources(more) // the first use of the table follows the end of registration
 	}))

@@ -55,6 +55,7 @@ func readSaga[S any](ctx context.Context, app *App, name, key string, atLeast []
 	if err := events.wait(ctx, app.pool, atLeast); err != nil {
 		return p, fmt.Errorf("wait until a process with the Sagas role has processed the write: %w", err)
 	}
+	//lint:ignore SA1019 ReadProgress is deprecated only for applications.
 	return saga.ReadProgress[S](ctx, r.sagas, flow.Ref{Saga: name, Key: tenancy.Prefix(tenant, key)})
 }
 

@@ -118,6 +118,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 func (a *App) reportSpeedups(store *postgres.Store, cfg postgres.Config, conns *pgxpool.Config) {
 	speedups.Setup{
 		Program: &a.wiring, Bus: a.bus, Middleware: a.cfg.givenMiddleware,
+		//lint:ignore SA1019 Inline is deprecated only for applications.
 		Unshared: ability.Of(store).Unshared, Inline: cfg.Inline,
 		LocalBudget: a.cfg.Sagas.LocalBudget, RunsSagas: a.cfg.hasRole(Sagas),
 		Pooler: cfg.TransactionPooler, QueryMode: conns.ConnConfig.DefaultQueryExecMode,

@@ -77,6 +77,7 @@ func (s *clockStore) ReadTagged(ctx context.Context, q tagging.Query, each func(
 	if q.Known.Through > 0 {
 		s.resumed++
 	}
+	//lint:ignore SA1019 ReadTagged is deprecated only for applications.
 	return s.Store.ReadTagged(ctx, q, func(e eventstore.RecordedEvent) error {
 		if e.Position.Ordinal() < q.Known.Through {
 			return nil

@@ -34,6 +34,7 @@ func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *pe
 	if len(typ.opening) == 0 {
 		return nil
 	}
+	//lint:ignore SA1019 WithDefaults is deprecated only for applications.
 	policy = policy.WithDefaults()
 	state := typ.state.goType
 	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.

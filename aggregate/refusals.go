@@ -13,7 +13,9 @@ import (
 )
 
 // DeclareRefusals adds the declarations of the type, and those among opts, to set. It exists for packages bus and
-// daybook; applications do not need it.
+// daybook.
+//
+// Deprecated: It only connects Daybook's packages. Declare refusals with [Refuses].
 func (t *Type[S, E]) DeclareRefusals(set *refusals.Set, opts ...HandleOption) {
 	t.core.declareRefusals(set, opts)
 }
@@ -116,7 +118,9 @@ func (c *command) decideAgain(w *Work) error {
 
 // StoreRefusal stores the refusal of a handler that has not used the key of ctx. It returns nil if the key now has that
 // code, and the error of another refusal or an expiry that was stored first. For the outcome of a call of Handle or
-// Transact, it returns [eventstore.ErrReusedKey]. It exists for package bus; applications do not need it.
+// Transact, it returns [eventstore.ErrReusedKey]. It exists for package bus.
+//
+// Deprecated: It only connects Daybook's packages. Declare refusals with [Refuses].
 func StoreRefusal(ctx context.Context, store eventstore.OnceAppender, d refusals.Declaration) error {
 	option := keyFromContext(ctx)
 	if option == nil {

@@ -14,8 +14,9 @@ func (w *Work) checker() *replaycheck.Checker {
 	return cmp.Or(w.abilities.ReplayChecker(), replaycheck.Of(w.observer))
 }
 
-// ReplayFold describes the type's Evolve for a comparison with replays. It exists for package aggregatetest; applications
-// do not need it.
+// ReplayFold describes the type's Evolve for a comparison with replays. It exists for package aggregatetest.
+//
+// Deprecated: It only connects Daybook's packages. Package aggregatetest compares replays for you.
 func (t *Type[S, E]) ReplayFold() replaycheck.Fold { return t.core.replayFold() }
 
 func (t *definition) replayFold() replaycheck.Fold {

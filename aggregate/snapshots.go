@@ -50,6 +50,7 @@ type auditedSnapshots interface {
 }
 
 func newSnapshots(store snapshot.Store, events *ability.Set, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
+	//lint:ignore SA1019 WithDefaults is deprecated only for applications.
 	policy = policy.WithDefaults()
 	if err := checkState(typ.state, policy.Codec); err != nil {
 		return nil, err

@@ -52,6 +52,7 @@ func (a stagedAppender) Append(ctx context.Context, writes ...eventstore.Write) 
 	c := a.command
 	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
 	defer span.End(new(error))
+	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
 	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
 	if err != nil || tenancy.Mark(c.tenant, writes[0].Events) != nil {
 		return eventstore.AppendResult{}, stage.ErrDeferred

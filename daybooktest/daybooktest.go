@@ -85,6 +85,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Cleanup(app.Close)
 	finishReplays := checkReplays(t, app, cfg.Accept)
 	register(app)
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	if err := app.Describe().Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}

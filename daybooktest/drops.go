@@ -36,6 +36,7 @@ func (a *App) failForEarlyAnswers(t testing.TB) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	all, err := shapecheck.ListEarlyAnswers(ctx, a.Pool, a.Describe().Schema)
 	for _, early := range all {
 		found := []finding.Finding{flow.AnswerUnmatched.Finding(early.Saga, early.Count)}
@@ -57,6 +58,7 @@ func (a *App) logDrops(t testing.TB) {
 func (a *App) reportDrops(timeout time.Duration, report func(format string, args ...any), exemptCodes ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	found, err := sagadrops.Findings(ctx, a.Pool, a.Describe().Schema)
 	for _, f := range found {
 		if !f.Accepted && !slices.Contains(exemptCodes, f.Code) {

@@ -18,6 +18,7 @@ const replayTimeout = 10 * time.Second
 // that is not accepted. It runs after the App has stopped, so that the test sees no further calls or statements.
 func checkReplays(t testing.TB, app *daybook.App, accepted []string) (finish func()) {
 	checker := replaycheck.NewChecker(nil)
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	replay := app.Describe().CheckReplays(checker)
 	return func() {
 		t.Helper()

@@ -30,6 +30,7 @@ func CheckShapes(t testing.TB, path string, cfg daybook.Config, register func(*d
 	app := daybook.New(pool, cfg)
 	defer app.Close()
 	register(app)
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	scopes, err := app.Describe().Shapes()
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ const (
 // WaitIdle costs many times as much, and WaitIdle reports any failure.
 func (a *App) awaitWorkers(ctx context.Context) {
 	for time.Since(a.started) < startingTime && a.Pool.Stat().IdleConns() > 0 {
+		//lint:ignore SA1019 Describe is deprecated only for applications.
 		waiting, _ := registry.AnyNeverLeased(ctx, a.Pool, a.Describe().Schema)
 		if !waiting || !backoff.Sleep(ctx, startingPoll) {
 			return

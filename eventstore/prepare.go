@@ -38,6 +38,8 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 
 // PreparePersonal is like [Prepare], but accepts events with personal fields or tags, and writes that close a stream.
 // Only the stores of this module, which support all three, can call it.
+//
+// Deprecated: It only connects Daybook's packages. Use [Prepare].
 func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
 	return prepare(ctx, writes, true)
 }

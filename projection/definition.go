@@ -162,7 +162,8 @@ func refFor(store, name string, version int) consumer.Ref {
 type extended struct{ spec extension.Spec }
 
 // NewExtension returns a [Definition] that applies events with the functions of spec. It exists for package window.
-// Applications define a [View] or a [Projection].
+//
+// Deprecated: It only connects Daybook's packages. Define a [View] or a [Projection], or use window.New.
 func NewExtension(spec extension.Spec) *extended { return &extended{spec} }
 
 func (x *extended) ConsumerRef() consumer.Ref {

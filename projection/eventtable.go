@@ -15,7 +15,9 @@ import (
 // eventTable is installed, rebuilt and switched like a [Projection] with Tables, but receives events of every type.
 type eventTable struct{ *eventtable.Table }
 
-// NewEventTable returns the [Definition] of an event table. It exists for App.EventTable, which applications call instead.
+// NewEventTable returns the [Definition] of an event table.
+//
+// Deprecated: It only connects Daybook's packages. Use App.EventTable.
 func NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
 
 func (t eventTable) define() (*definition, error) {

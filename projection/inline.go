@@ -39,7 +39,9 @@ func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstor
 	return ForStore(projections...).Apply
 }
 
-// ForStore is [Inline] for the field Inline of postgres.Config. It exists for package daybook; applications do not need it.
+// ForStore is [Inline] for the field Inline of postgres.Config. It exists for package daybook.
+//
+// Deprecated: It only connects Daybook's packages. Use App.Project, or [Inline] without an App.
 func ForStore(projections ...Definition) inlining.Projections {
 	defined, err := define(projections)
 	if err == nil {

@@ -441,5 +441,6 @@ func TestInlineRedeployingSwitchesBack(t *testing.T) {
 
 // withInline returns a fixture whose store runs the projections as that of an App does.
 func (w *fixture) withInline(projections ...Definition) *fixture {
+	//lint:ignore SA1019 Inline is deprecated only for applications.
 	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Inline: ForStore(projections...)})}
 }

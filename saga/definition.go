@@ -26,7 +26,9 @@ type Definition interface {
 	// Diagram returns a Mermaid flowchart of the definition. The output is deterministic. For an invalid definition it
 	// shows the valid parts.
 	Diagram() string
-	// Parts is for use inside this module; its result has internal types. It returns the same error as Validate.
+	// Parts returns the definition in the form that a manager runs, and the same error as Validate.
+	//
+	// Deprecated: It only connects Daybook's packages. Use Validate or Diagram.
 	Parts() (flow.Parts, error)
 }
 

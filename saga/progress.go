@@ -88,8 +88,9 @@ const (
 	Closed     Status = "closed"   // a flow ended before it had the result of this command, which may have run
 )
 
-// ReadProgress implements daybook.ReadSaga; applications do not need it. It reads the latest run of ref, whose key is in
-// its stored form.
+// ReadProgress implements daybook.ReadSaga. It reads the latest run of ref, whose key is in its stored form.
+//
+// Deprecated: It only connects Daybook's packages. Use daybook.ReadSaga.
 func ReadProgress[S any](ctx context.Context, m *Manager, ref flow.Ref) (Progress[S], error) {
 	n := slices.IndexFunc(m.sagas, func(s *runtime.Saga) bool { return s.Store.Saga == ref.Saga })
 	if n < 0 {

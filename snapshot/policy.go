@@ -111,7 +111,9 @@ func (p Policy) condition() Condition {
 	return p.When
 }
 
-// WithDefaults returns p with defaults in its unset fields. Repositories call it; applications need not.
+// WithDefaults returns p with defaults in its unset fields. Repositories call it.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (p Policy) WithDefaults() Policy {
 	if p.Keep < 1 {
 		p.Keep = 2

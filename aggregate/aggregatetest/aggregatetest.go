@@ -35,6 +35,7 @@ type Scenario[S, E any] struct {
 func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
 	s := &Scenario[S, E]{t: t, typ: typ}
+	//lint:ignore SA1019 ReplayFold is deprecated only for applications.
 	s.journal.Fold = typ.ReplayFold()
 	t.Cleanup(func() {
 		t.Helper()

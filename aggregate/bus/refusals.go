@@ -12,7 +12,9 @@ import (
 )
 
 // Refusals returns what the aggregates and commands of the bus declare with [aggregate.Refuses]. It exists for package
-// daybook; applications do not need it.
+// daybook.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (b *Bus) Refusals() *refusals.Set { return &b.refusals }
 
 // refuseIfDeclared turns the failure of a handler into a refusal if its error is declared. ctx is the handler's.
@@ -31,6 +33,7 @@ func (s *dispatchState) refuseIfDeclared(ctx context.Context, reply Reply, err e
 	}
 	keydetail.NoteCall(ctx, refusals.Possible, nil) // a declaration says nothing of what the handler did first
 	if s.keyed {
+		//lint:ignore SA1019 StoreRefusal is deprecated only for applications.
 		switch storeErr := aggregate.StoreRefusal(ctx, s.outcomes, declared); {
 		case errors.Is(storeErr, eventstore.ErrReusedKey): // a refusal would say that the first call had no effect
 			return reply, fmt.Errorf("bus: the key has an earlier outcome, but the handler returned before it could get it: "+

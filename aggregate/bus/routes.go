@@ -11,7 +11,9 @@ import (
 )
 
 // RouteInfo describes how the commands with a wire name are handled. It is zero for an unknown name. It exists for
-// package commands; applications do not need it.
+// package commands.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (b *Bus) RouteInfo(name string) (info stage.Info) {
 	if r, known := b.routes.Load().byName[name]; known {
 		info = r.info
@@ -22,7 +24,7 @@ func (b *Bus) RouteInfo(name string) (info stage.Info) {
 // HandleCall registers the function of a saga.Call under a wire name. Its commands hold a value of the chain's Go type,
 // and have no idempotency key in the store. The only options that apply are [WithLimit] and [Receiver].
 //
-// HandleCall exists for package commands; applications do not need it.
+// Deprecated: It only connects Daybook's packages. Use App.Sagas, or commands.HandleCalls without an App.
 func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...TypeOption) error {
 	var config typeConfig
 	for _, opt := range opts {

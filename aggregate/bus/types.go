@@ -261,7 +261,9 @@ func (r *route) decode(contentType string, data []byte) (payload any, unknown []
 }
 
 // StoredTypes returns the Go type, codec and upcasters of each registered command, by wire name. It exists for the
-// start-up checks of package daybook. Applications use [Bus.Types].
+// start-up checks of package daybook.
+//
+// Deprecated: It only connects Daybook's packages. Use [Bus.Types].
 func (b *Bus) StoredTypes() map[string]*upcast.Chain {
 	chains := map[string]*upcast.Chain{}
 	for name, r := range b.routes.Load().byName {
@@ -271,7 +273,9 @@ func (b *Bus) StoredTypes() map[string]*upcast.Chain {
 }
 
 // CheckStored decodes a stored command without executing it, and returns the fields that its Go type lacks. It exists
-// for the dispatcher of package commands, which leaves such a command to a newer release. Applications do not need it.
+// for the dispatcher of package commands, which leaves such a command to a newer release.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (b *Bus) CheckStored(name, contentType string, data []byte) (unknown []upcast.Dropped, err error) {
 	r, known := b.routes.Load().byName[name]
 	if !known {

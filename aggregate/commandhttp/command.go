@@ -325,6 +325,7 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 			return err
 		}
 		id, err = req.api.cfg.Operations.Enqueue(ctx, prepared)
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if err == nil && !req.api.cfg.Bus.RouteInfo(prepared.Type).Pure {
 			reads.reportIfIgnored(queuedHandler)
 		}

@@ -40,6 +40,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (eventst
 // prepare calls [eventstore.PreparePersonal] and copies the payloads, so that the caller cannot modify stored events.
 // ownIDs reports whether the caller supplied the event IDs.
 func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventstore.Write, ownIDs bool, err error) {
+	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
 	prepared, ownIDs, err = eventstore.PreparePersonal(ctx, writes, personal.Protected{})
 	for _, w := range prepared {
 		for i := range w.Events {

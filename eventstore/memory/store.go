@@ -107,7 +107,9 @@ func cloneEvent(e eventstore.RecordedEvent) eventstore.RecordedEvent {
 	return e
 }
 
-// Abilities says what the store can do. It exists for Daybook's own packages; applications do not need it.
+// Abilities says what the store can do.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (s *Store) Abilities() *ability.Set {
 	if s == nil {
 		return nil

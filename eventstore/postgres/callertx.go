@@ -13,8 +13,9 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// CallerTx returns the store's access to the transactions of daybook.Tx. It exists for package daybook; applications do
-// not need it.
+// CallerTx returns the store's access to the transactions of daybook.Tx. It exists for package daybook.
+//
+// Deprecated: It only connects Daybook's packages. Use App.WithTx or App.WithSQLTx.
 func (s *Store) CallerTx() *callertx.Store { return &s.callers }
 
 // db returns the caller's transaction if ctx has one, and otherwise the pool. A command in such a transaction takes no

@@ -51,6 +51,8 @@ func (b *breaks) since(safe int64) (after, checked int64) {
 
 // BetweenAppends reports, without a query, whether the store knows that no append has events both up to p and after it.
 // Runners call it.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (l *Log) BetweenAppends(p eventstore.Position) bool { return l.store.breaks.has(p.Ordinal()) }
 
 // afterLastPageSQL is the second check of [pipeline.addRead]. It also says whether the safe head lies between

@@ -38,6 +38,8 @@ type ImportConfig struct {
 	// stay open, and have no periods.
 	Lifecycle *ImportLifecycle
 	// Origin describes the store that the events come from. `daybook import` and the moves of tenants set this field.
+	//
+	// Deprecated: It only connects Daybook's packages. Applications do not need it.
 	Origin eventlog.Origin
 }
 

@@ -11,7 +11,9 @@ import (
 )
 
 // ReadBack returns the means for a saga to pass its commands to a dispatcher in this process. It exists for package
-// commands; applications do not need it.
+// commands.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (o *Outbox) ReadBack(topic string) staging.ReadBack {
 	s := o.log.store
 	return func(b *pgx.Batch, ids []uuid.UUID) func() bool {

@@ -62,6 +62,8 @@ func (s *Store) Erasures(ctx context.Context) (uint64, error) {
 
 // ErasuresByTenant is [Store.Erasures] with a count for each tenant. Repositories prefer it. A type that wraps the store
 // should embed it, or an erasure invalidates the caches and snapshots of all tenants.
+//
+// Deprecated: It only connects Daybook's packages. Use [Store.Erasures].
 func (s *Store) ErasuresByTenant(ctx context.Context) (personal.Erasures, error) {
 	keys, err := s.keyring.Find(ctx, s.pool, s.cfg.Schema)
 	if err != nil {

@@ -16,7 +16,9 @@ import (
 )
 
 // Staging returns the means for a saga to append events in its own transaction. It returns nil if appends cannot share
-// a transaction; see [Config.DisableGroupCommit]. It exists for package commands; applications do not need it.
+// a transaction; see [Config.DisableGroupCommit]. It exists for package commands.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (o *Outbox) Staging() staging.Store {
 	if o.log.store.group == nil {
 		return nil

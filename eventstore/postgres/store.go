@@ -50,7 +50,9 @@ type Config struct {
 	MaxConns int32
 	// Hooks run inside every append, in this order. With hooks an append takes two more round trips. Default none.
 	Hooks []Hook
-	// Inline runs after the hooks. An App sets it to its inline projections; applications do not need it.
+	// Inline runs after the hooks. An App sets it to its inline projections.
+	//
+	// Deprecated: It only connects Daybook's packages. Without an App, add projection.Inline to Hooks.
 	Inline inlining.Projections
 	// Routes select the appended events that are published, and their topics; see [eventstore.Route]. The append's own
 	// statement writes the outbox rows. Give the same routes to every Store that appends. Default none.

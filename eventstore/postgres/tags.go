@@ -37,7 +37,9 @@ func (s *Store) InstallTags(ctx context.Context, catalogs ...*eventstore.Catalog
 	return nil
 }
 
-// ReadTagged calls each with the events that q selects. It exists for aggregate.Boundary; applications do not need it.
+// ReadTagged calls each with the events that q selects.
+//
+// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
 func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	tenant, err := s.Tenant(ctx)
 	if err != nil {
@@ -59,8 +61,9 @@ func (s *Store) tellTime(q tagging.Query) {
 	}
 }
 
-// TaggedHead returns the position up to which the events of a tag can be cached. It exists for aggregate.Boundary;
-// applications do not need it.
+// TaggedHead returns the position up to which the events of a tag can be cached.
+//
+// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
 func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error) {
 	tenant, err := s.Tenant(ctx)
 	if err != nil {
@@ -71,6 +74,8 @@ func (s *Store) TaggedHead(ctx context.Context, tag string) (tagging.Head, error
 }
 
 // ReadTagged is [Store.ReadTagged] in the transaction.
+//
+// Deprecated: It only connects Daybook's packages. Use aggregate.Boundary.
 func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	tenant, err := t.Tenant(ctx)
 	if err = cmp.Or(t.abortCause(), err); err != nil {
@@ -80,8 +85,9 @@ func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eve
 	return t.store.appends.RecordLoad(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, true, q, each))
 }
 
-// KeyHolders returns the streams that hold a value. It exists for [eventstore.UniqueKey.Owner]; applications do not
-// need it.
+// KeyHolders returns the streams that hold a value.
+//
+// Deprecated: It only connects Daybook's packages. Use [eventstore.UniqueKey.Owner].
 func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
 	tenant, err := s.Tenant(ctx)
 	if err != nil {
@@ -92,6 +98,8 @@ func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, erro
 }
 
 // KeyHolders is [Store.KeyHolders] in the transaction.
+//
+// Deprecated: It only connects Daybook's packages. Use [eventstore.UniqueKey.Owner].
 func (t *TxStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
 	tenant, err := t.Tenant(ctx)
 	if err = cmp.Or(t.abortCause(), err); err != nil {

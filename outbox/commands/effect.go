@@ -44,6 +44,7 @@ func (e *entry) noteAttempt(effect refusals.Effect) {
 // that those have done.
 func (d *Dispatcher) withEarlierAttempts(e *entry, res result) result {
 	switch {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	case res.state != bus.OperationRefused, res.effect == refusals.Evident, d.bus.RouteInfo(e.command.Type).Pure:
 	case res.effect == refusals.NoEffect && !res.handlerSkipped: // the handler's word covers all its attempts
 	case e.earlierEffect.NeedsUndo():

@@ -151,6 +151,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				return result{}, err
 			}
 		}
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		called := d.bus.RouteInfo(c.Type).Call && sentinel.Marked[*sentinel.Failure](err) // the function may have reached its provider
 		if errors.Is(err, eventstore.ErrTagsNotReady) && !late && !(called && e.policy.Attempts > 0) {
 			return result{}, d.waitForTags(e, err)

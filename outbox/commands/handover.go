@@ -66,6 +66,7 @@ func (d *Dispatcher) handles(commandType string) bool {
 func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
 	c, reason := e.command, ""
 	if registered {
+		//lint:ignore SA1019 CheckStored is deprecated only for applications.
 		unknown, err := d.bus.CheckStored(c.Type, c.ContentType, c.Data)
 		if _, misread := errors.AsType[*stored.MisreadError](err); misread || errors.Is(err, eventstore.ErrNewerVersion) {
 			return d.unreadableHandover(e, err)

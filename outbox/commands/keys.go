@@ -34,8 +34,10 @@ func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command, fence k
 // a saga sends for the same work. The keys are stored, so it must not change.
 func (d *Dispatcher) identityOf(c bus.Command) string {
 	switch {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	case c.Undoes != uuid.Nil && d.bus.RouteInfo(c.Type).Call:
 		return "undo call " + c.Target
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	case d.bus.RouteInfo(c.Type).Call:
 		return "call " + c.Target
 	case c.Undoes != uuid.Nil && strings.HasPrefix(c.Scope, sagaScope("")):

@@ -61,6 +61,7 @@ func (d *Dispatcher) reportUncommitted(finished []*entry) {
 // outage adds no reports beyond those of the handlers that were running, because no command starts during it.
 func (d *Dispatcher) reportLate(late lateReturn) {
 	e, succeeded := late.of, late.result.state == bus.OperationDone
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	harmless := late.result.state == bus.OperationRefused || late.result.handlerSkipped || d.bus.RouteInfo(e.command.Type).Pure
 	if harmless && !late.result.effect.NeedsUndo() || !e.fromSaga && !(succeeded && late.abandoned) {
 		return

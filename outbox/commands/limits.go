@@ -37,6 +37,7 @@ func (s *scheduler) leaveLimits() {
 // abandonedUnder returns the tenant of each abandoned handler that still runs under a limit.
 func (d *Dispatcher) abandonedUnder(limit *stage.Limit) (tenants []string) {
 	for _, h := range d.calls.Hung() {
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if e := h.Label.entry; e != nil && d.bus.RouteInfo(h.Label.commandType).Limit == limit {
 			tenants = append(tenants, e.tenant)
 		}

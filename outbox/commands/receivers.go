@@ -31,6 +31,7 @@ func (d *Dispatcher) findReceivers(ctx context.Context, entries []*entry, takenO
 	var tasks []crash.ID
 	if takenOver && crash.Watched(d.conns) {
 		for _, e := range entries {
+			//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 			if d.bus.RouteInfo(e.command.Type).Destination != nil {
 				tasks = append(tasks, crash.IDOf(fmt.Append(nil, "receiver ", e.event.ID)))
 			}
@@ -54,6 +55,7 @@ func (d *Dispatcher) findReceivers(ctx context.Context, entries []*entry, takenO
 // none, and its worker reports the error.
 func (d *Dispatcher) declaredReceiver(e *entry) queue.Receiver {
 	c := e.command
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	to := d.bus.RouteInfo(c.Type).Destination
 	if to == nil || e.decodeErr != nil {
 		return 0

@@ -29,8 +29,10 @@ func HandleCalls[D interface{ Parts() (flow.Parts, error) }](b *bus.Bus, definit
 		parts, err := d.Parts()
 		errs = append(errs, err)
 		for _, call := range parts.Calls {
+			//lint:ignore SA1019 HandleCall is deprecated only for applications.
 			err := b.HandleCall(call.Type, call.Payload, callHandler(call), call.Options.([]bus.TypeOption)...)
 			if err == nil {
+				//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 				err = adaptReceiver(b.RouteInfo(call.Type).Destination, call)
 			}
 			errs = append(errs, err)
@@ -80,6 +82,8 @@ func callHandler(call flow.Call) bus.Handler {
 
 // HandlesCall reports whether [HandleCalls] has registered a command type. saga.NewManager calls it for every function
 // that its definitions declare.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (s *SagaSender) HandlesCall(commandType string) bool { return s.bus.RouteInfo(commandType).Call }
 
 // prepareCall returns the command of a call. Its target holds the call's idempotency key. Providers store that key, so

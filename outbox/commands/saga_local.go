@@ -10,7 +10,9 @@ import (
 )
 
 // Staging returns the means for a saga manager to execute commands in its own transactions, and to receive the results
-// of calls from a dispatcher on the same bus. It exists for package saga; applications do not need it.
+// of calls from a dispatcher on the same bus. It exists for package saga.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
 func (s *SagaSender) Staging() *staging.Executor {
 	var store staging.Store
 	var readBack staging.ReadBack
@@ -36,6 +38,7 @@ func (s *SagaSender) Staging() *staging.Executor {
 func (d *Dispatcher) assumeSagaRows(entries []*entry) bool {
 	sentAt := make([]time.Time, len(entries))
 	for i, e := range entries {
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if sent := d.bus.RouteInfo(e.command.Type).Sent; sent != nil {
 			sentAt[i] = sent.Take(e.command.ID)
 		}
@@ -65,6 +68,7 @@ func (s *scheduler) handResultToSaga(ctx context.Context, e *entry, res result) 
 	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || res.reason != "" || e.retry.failures > 0 {
 		return false
 	}
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	route := s.bus.RouteInfo(e.command.Type).Receiver
 	if route == nil {
 		return false

@@ -102,6 +102,7 @@ func checkStorable(c bus.Command) error {
 		ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data,
 	})
 	w.PartitionKey = c.Target
+	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
 	_, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{w}, personal.Protected{})
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) {

@@ -87,6 +87,7 @@ func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (m
 			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &s.resent, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
 				return err
 			}
+			//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 			if s.state == bus.OperationDone && d.bus.RouteInfo(c.Type).Call {
 				s.closed = false // repeat the success, because no operation may have recorded it
 			}

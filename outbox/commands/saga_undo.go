@@ -19,6 +19,7 @@ const (
 // awaitLateResult holds back the undo of a call whose result is on its way to the saga, and then reads the undo's row
 // again. On receiving the result, the saga closes this undo and sends one that has it.
 func (d *Dispatcher) awaitLateResult(ctx context.Context, e *entry) error {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	if e.undoneRow == nil || e.undoneRow.state == bus.OperationDone || !d.bus.RouteInfo(e.undoneRow.command.Type).Call {
 		return nil
 	}

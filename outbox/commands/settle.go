@@ -77,6 +77,7 @@ func (d *Dispatcher) finalizeAttempts(ctx context.Context, e *entry, res result,
 
 // hasOwnHandler reports whether c has a handler in this process that is neither a decision nor a call.
 func (d *Dispatcher) hasOwnHandler(c bus.Command) bool {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	info := d.bus.RouteInfo(c.Type)
 	return !info.Pure && !info.Call && d.handles(c.Type)
 }
@@ -200,6 +201,7 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 		refused := &aggregate.RefusedError{Code: code, Text: reason}
 		res := result{state: bus.OperationRefused, code: code, reason: refused.Error(), stored: true}
 		// The run that stored the refusal has left no word of its effects. That of an aggregate's command names one stream.
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if d.hasOwnHandler(c) || stream == "" && !d.bus.RouteInfo(c.Type).Pure {
 			res.effect = refusals.Possible
 		}

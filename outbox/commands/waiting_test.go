@@ -90,6 +90,7 @@ func TestUndoEndsTheWaitOfItsCall(t *testing.T) {
 	var charges atomic.Int64
 	chain, err := upcast.NewChain(reflect.TypeFor[charge](), eventstore.Msgpack, nil)
 	livetest.Check(t, err)
+	//lint:ignore SA1019 HandleCall is deprecated only for applications.
 	livetest.Check(t, f.bus.HandleCall("call", chain, func(context.Context, *bus.Command) (bus.Reply, error) {
 		if !up.Load() {
 			return bus.Reply{}, bus.RetryAfter(time.Hour, errDown)

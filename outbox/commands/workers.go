@@ -101,6 +101,7 @@ func (s *scheduler) finish(e *entry, res result, recorded bool) {
 	e.budget = e.budget.after(res, time.Since(e.chain.since))
 	// A result that is not stored could change in a rerun, so its key waits for the commit. So does that of a call that its
 	// saga lacks, because an undo looks for it in the operation.
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	if res.stored && (recorded || !e.fromSaga || res.contentType == "" || !s.bus.RouteInfo(e.command.Type).Call) {
 		s.advance(e)
 	}

@@ -29,6 +29,7 @@ func TestAuditComparesWindowsWithARecount(t *testing.T) {
 		livetest.Check(t, projection.Install(w.ctx, w.pool, window.New(same)))
 		livetest.Check(t, w.runner(projection.Config{}, window.New(same)).CatchUp(w.ctx, token))
 		for want, cfg := range []window.Config[int]{same, changed} {
+			//lint:ignore SA1019 Inspect is deprecated only for applications.
 			subject, err := projection.Inspect(window.New(cfg))
 			livetest.Check(t, err)
 			found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})
@@ -65,6 +66,7 @@ func TestOnlyAnImportChangesAClosedWindow(t *testing.T) {
 		rowsOf(w, view, token)
 		expect(t, when+": sum", livetest.QueryValue[int](t, w.pool, "SELECT value::int FROM readmodels.sales WHERE window_start = to_timestamp($1)", closed), sum)
 		expect(t, when+": late", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.sales_late"), late)
+		//lint:ignore SA1019 Inspect is deprecated only for applications.
 		subject, err := projection.Inspect(view)
 		livetest.Check(t, err)
 		found, err := new(viewcheck.Audits).Run(w.ctx, viewcheck.Log{Pool: w.pool, SafeHead: w.store.SafeHead}, []viewcheck.Subject{subject})

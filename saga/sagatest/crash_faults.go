@@ -35,6 +35,7 @@ var (
 
 func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
 
+//lint:ignore SA1019 Staging is deprecated only for applications.
 func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Staging() }
 
 func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {

@@ -90,6 +90,7 @@ func (r *crashRun) run() result {
 	if r.scenario.Define != nil {
 		r.def = r.scenario.Define(r.world)
 	}
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	r.parts, err = r.def.Parts()
 	r.must("define the saga", err)
 	r.must("install the saga", saga.Install(ctx, r.world.Pool, r.def))
@@ -232,8 +233,10 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 // handResultsToManager makes the dispatcher on b hand the results of calls to the manager, as it does if they share a bus.
 func (r *crashRun) handResultsToManager(b *bus.Bus) {
 	for _, name := range b.Types() {
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if route := b.RouteInfo(name).Receiver; route != nil {
 			route.Store(new(stage.Receiver(func(ctx context.Context, result stage.Result) bool {
+				//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 				receive := r.managerBus.Load().RouteInfo(name).Receiver.Load() // the manager has sent the command, so it has a bus
 				return receive != nil && (*receive)(ctx, result)
 			})))

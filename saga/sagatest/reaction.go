@@ -167,6 +167,7 @@ func (p preparer) Prepare(ctx context.Context, to string, payload any) (flow.Com
 	}
 	message := eventstore.To(defaultStream, eventstore.AnyVersion, eventstore.EventData{ID: uuid.Max, Type: "command", ContentType: eventstore.Msgpack.ContentType()})
 	message.PartitionKey = to // the outbox validates a target like a partition key
+	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
 	if _, _, err := eventstore.PreparePersonal(ctx, []eventstore.Write{message}, personal.Protected{}); err != nil {
 		return flow.Command{}, fmt.Errorf("the outbox rejects its target: %w", err)
 	}

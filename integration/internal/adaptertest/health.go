@@ -110,6 +110,7 @@ func startIdle(t *testing.T, b outbox.Broker, topic string) idleConsumers {
 	livetest.Start(t, in.Run)
 	sub, err := outbox.NewSubscription(livetest.Store(t, pool, postgres.Config{}).Outbox(), decorated{b}, outbox.SubscriptionConfig{Topic: topic, Group: "app"})
 	check(t, err)
+	//lint:ignore SA1019 Follow is deprecated only for applications.
 	feed, err := sub.Follow(t.Context(), consumer.Follower{Limit: 1})
 	check(t, err)
 	t.Cleanup(feed.Close)

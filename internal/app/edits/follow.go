@@ -221,6 +221,7 @@ func (f follower) startSagas(ctx context.Context, pool *pgxpool.Pool, head event
 // withDefaultStart makes the versions of a saga start from now, unless one of them declares its start.
 func withDefaultStart(definitions []saga.Definition) (started []saga.Definition) {
 	for _, d := range definitions {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		if parts, _ := d.Parts(); parts.Start == flow.FromBeginning { // validated with the wiring
 			return definitions
 		}

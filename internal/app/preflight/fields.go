@@ -53,6 +53,7 @@ func (s Shapes) tagFindings() []Finding { return append(s.jsonTagFindings(), s.s
 // Package saga rejects all other fields with that tag.
 func (s Shapes) stateTagFindings() (found []Finding) {
 	for _, d := range s.Sagas {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, err := d.Parts()
 		if err != nil || parts.State == nil {
 			continue

@@ -79,6 +79,7 @@ func (rel Release) commandChange(commandType string, gone bool) string {
 }
 
 func hasCall(d saga.Definition, name string) bool {
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, _ := d.Parts()
 	return slices.ContainsFunc(parts.Calls, func(c flow.Call) bool {
 		_, call, _ := queue.SplitCall(c.Type)
@@ -88,7 +89,9 @@ func hasCall(d saga.Definition, name string) bool {
 
 // sends reports whether a definition declares a step that sends a command type.
 func (rel Release) sends(d saga.Definition, commandType string) bool {
+	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
 	chain := rel.Bus.StoredTypes()[commandType]
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, _ := d.Parts()
 	return chain != nil && slices.ContainsFunc(parts.Sends, func(s flow.Send) bool { return s.Payload == chain.GoType() })
 }

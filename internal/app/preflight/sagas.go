@@ -51,6 +51,7 @@ func unregisteredFinding(name string) Finding {
 func versionFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	registered := map[string][]int{}
 	for _, d := range in.Program.Sagas {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		if parts, _ := d.Parts(); parts.Machine != nil { // a reactor has no instances
 			registered[d.Name()] = append(registered[d.Name()], d.Version())
 		}

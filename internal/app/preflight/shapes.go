@@ -182,6 +182,7 @@ func (s Shapes) Scopes() (scopes []shapecheck.Scope, err error) {
 		if wiring.IsNil(d) {
 			return scopes, fmt.Errorf("Shapes.Sagas: element %d is nil: pass a definition", i)
 		}
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, err := d.Parts()
 		if err != nil {
 			return scopes, err
@@ -201,6 +202,7 @@ func (s Shapes) Scopes() (scopes []shapecheck.Scope, err error) {
 		}
 	}
 	if s.Bus != nil {
+		//lint:ignore SA1019 StoredTypes is deprecated only for applications.
 		scopes = append(scopes, shapecheck.Commands(s.Bus.StoredTypes()))
 	}
 	return scopes, nil

@@ -94,6 +94,7 @@ func (rel Release) mergedAggregates(subjects []viewcheck.Subject, sources viewch
 		report("projection", s.Ref.Name, s.Keys, "key it by projection.ByStreamName or e.Stream.String() in a new Version; with StateOf or OnAll, give each aggregate its own view")
 	}
 	for _, d := range rel.Program.Sagas {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, err := d.Parts()
 		if err != nil || parts.Machine == nil {
 			continue

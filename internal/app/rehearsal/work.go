@@ -55,6 +55,7 @@ func (r *run) checkCommand(result *commandResult, c shapecheck.WaitingCommand) e
 	result.Checked++
 	cause := "this type has no handler"
 	if result.owner == names.ThisRelease {
+		//lint:ignore SA1019 CheckStored is deprecated only for applications.
 		_, err := r.Bus.CheckStored(c.Type, c.ContentType, c.Data)
 		if err == nil || viewcheck.IsMissingKey(err) {
 			return err

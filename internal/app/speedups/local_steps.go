@@ -19,7 +19,9 @@ func (s Setup) localSagas() map[string][]flow.Parts {
 		return nil
 	}
 	local := map[reflect.Type]bool{}
+	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
 	for name, chain := range s.Bus.StoredTypes() {
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if s.Bus.RouteInfo(name).CanBeLocal() {
 			local[chain.GoType()] = true
 		}

@@ -78,6 +78,7 @@ func (s Setup) inlineHandlers(speedup ability.Speedup) (all []ability.Off) {
 const declareMiddleware = "wrap the middleware in bus.Observing if it only observes"
 
 func (s Setup) omittedOutcomes() []ability.Off {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	if !slices.ContainsFunc(s.Bus.Types(), func(name string) bool { return s.Bus.RouteInfo(name).Pure }) {
 		return nil
 	}

@@ -56,6 +56,7 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 		if IsNil(d) {
 			continue
 		}
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		if parts, err := d.Parts(); err == nil {
 			read := personalTypes(parts.Events, parts.Types())
 			for _, call := range parts.Calls {
@@ -70,8 +71,10 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 			}
 		}
 	}
+	//lint:ignore SA1019 StoredTypes is deprecated only for applications.
 	commands := b.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
+		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if !b.RouteInfo(name).Call { // the payload of a call is a state or an event
 			check("command", name, commands[name], events)
 		}

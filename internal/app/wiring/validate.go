@@ -45,6 +45,7 @@ func (w *Program) checkEventNames() error {
 		if IsNil(d) {
 			continue // the manager reports nil and invalid definitions
 		}
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		if parts, err := d.Parts(); err == nil {
 			errs = append(errs, w.checkCatalog("saga", d.Name(), parts.Events)...)
 		}

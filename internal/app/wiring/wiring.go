@@ -92,6 +92,7 @@ func (w *Program) CheckSagaHasState(name string) error {
 	if n < 0 {
 		return errors.New("no saga has that name: pass the Name of a definition, and register it with App.Sagas in this process too")
 	}
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, err := w.Sagas[n].Parts()
 	if err == nil && parts.State == nil {
 		return errors.New("a reactor or a delayed command has no state: pass the name of a Process or a Flow")
@@ -112,6 +113,7 @@ func (w *Program) SagaVersions() map[string][]saga.Definition {
 func (w *Program) SagaParts() []flow.Parts {
 	all := make([]flow.Parts, len(w.Sagas))
 	for n, d := range w.Sagas {
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		all[n], _ = d.Parts()
 	}
 	return all

@@ -203,6 +203,7 @@ func (a *errandApp) observe() {
 		for n := known; n < len(steps); n++ {
 			in.commands = append(in.commands, in.nextCommand(steps[n], kinds[n] == "undo"))
 		}
+		//lint:ignore SA1019 Parts is deprecated only for applications.
 		parts, invalid := in.definition.Parts()
 		var restored flow.Instance
 		err := errors.Join(invalid, parts.Machine.Restore(&restored, data, contentType, progress))

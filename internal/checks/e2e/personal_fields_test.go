@@ -289,6 +289,7 @@ func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
 
 func TestSagaStateIsNotRewrittenWithoutItsTags(t *testing.T) {
 	type untagged struct{ Member, Email string }
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, err := greetingSaga(func(e memberJoined) untagged { return untagged(e) }, func(s untagged) greetMember { return greetMember(s) }).Parts()
 	livetest.Check(t, err)
 	state, err := joinEvents.Encode(memberJoined(annJoins))

@@ -98,6 +98,7 @@ func enter(ctx context.Context, t *testing.T, app *daybook.App, e behindEntry, n
 		return enterAtOnce(ctx, t, app.Store(), e, 0, n, streams)
 	}
 	const size = 4
+	//lint:ignore SA1019 Describe is deprecated only for applications.
 	livetest.Check(t, pgx.BeginFunc(ctx, app.Describe().Pool, func(tx pgx.Tx) (err error) {
 		for from := 0; from < n && err == nil; from += size {
 			token, err = token.Merge(enterAtOnce(ctx, t, app.WithTx(tx), e, from, min(size, n-from), streams))

@@ -197,6 +197,7 @@ func roundTripView[T any](f *fixture, v T) (got T, err error) {
 }
 
 func roundTripSaga[T any](f *fixture, v T) (got T, err error) {
+	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, err := saga.Define(saga.Process[T]{
 		Name: "value", Version: 1, Events: ticks, Start: saga.StartOn(func(saga.Event[tick]) T { return v }),
 		Steps: []saga.Step[T]{{Name: "tick", NothingToUndo: "no effect", Do: saga.Send(func(T) (string, tick) { return "a", tick{} })}},

@@ -65,6 +65,7 @@ func TestEveryAbilityThatIsOffHasAReason(t *testing.T) {
 func TestOnlyADeclaredWrapperKeepsTheAbilities(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
+	//lint:ignore SA1019 Abilities is deprecated only for applications.
 	store.Abilities().Cache = ability.On(1)
 	cycle := &observer{}
 	cycle.Store = cycle
@@ -89,6 +90,7 @@ func TestOnlyADeclaredWrapperKeepsTheAbilities(t *testing.T) {
 	} {
 		set := ability.Of(test.store)
 		got := abilities{cache: set.Cache.IsOn(), tags: set.Tags.IsOn()}
+		//lint:ignore SA1019 Abilities is deprecated only for applications.
 		set.FindHidden(func(hidden *ability.Set) { got.foundAtOnce = hidden == store.Abilities() })
 		if got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
@@ -167,6 +169,7 @@ func TestDetourReachesItsTargetAtMostOnce(t *testing.T) {
 		for e := range store.ReadStream(t.Context(), write.Stream, eventstore.Range{}) {
 			t.Errorf("a wrapper that %s: the store has appended event %s itself", name, e.ID)
 		}
+		//lint:ignore SA1019 Abilities is deprecated only for applications.
 		if store.Abilities().Detour([]eventstore.Write{write}) != nil {
 			t.Errorf("a wrapper that %s: the detour outlives its append", name)
 		}

@@ -1,5 +1,7 @@
 package mover
 
+//lint:file-ignore SA1019 ImportConfig.Origin is deprecated only for applications.
+
 import (
 	"context"
 	"fmt"

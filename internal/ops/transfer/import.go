@@ -195,6 +195,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 				seen[e.ID], after = true, e.Position.Ordinal()
 			}
 		}, postgres.ImportConfig{
+			//lint:ignore SA1019 Origin is deprecated only for applications.
 			KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle(), Origin: eventlog.Origin{Imports: &marks.imports},
 		})
 		im.result.Imported += stored.Imported
