@@ -33,6 +33,7 @@ func Run(t *testing.T, open Open, address string) {
 		"unacknowledged messages return":          redelivery,
 		"concurrent first use":                    concurrentFirstUse,
 		"close":                                   closeWhileDelivering,
+		"the overview's App":                      publishFromApp,
 		"relay and inboxes":                       relayAndInboxes,
 		"topic names":                             func(t *testing.T, b outbox.Broker) { topictest.Run(t, b, b) },
 	} {
