@@ -119,9 +119,14 @@ func (a *apiCheck) compare(ctx context.Context, old, current string) error {
 		if pkg, ok := strings.CutSuffix(c.to, "."+c.name); ok && c.from == c.name && c.object == c.name {
 			moved[c.oldPkg+"."+c.name], moves[[2]string{c.oldPkg, pkg}] = c.to, true
 		}
-		if from, to := internalType.FindStringSubmatch(c.from), internalType.FindStringSubmatch(c.to); from != nil && to != nil &&
-			from[1] != to[1] && from[2] == to[2] {
-			moved[from[1]+"."+from[2]], moves[[2]string{from[1], to[1]}] = to[1]+"."+to[2], true
+		for _, m := range c.internalMoves() {
+			moved[m.from+"."+m.name] = m.to + "." + m.name
+			if c.from == m.from+"."+m.name && c.object == c.name { // signatures use the name of this alias
+				moved[c.oldPkg+"."+c.name] = c.to
+			}
+			if exposedType.MatchString("- ." + strings.TrimPrefix(m.from, module) + "." + m.name) {
+				moves[[2]string{m.from, m.to}] = true
+			}
 		}
 	}
 	for move := range moves {
@@ -157,6 +162,21 @@ type apiChange struct {
 	from, to       string // the types, if a type changed
 }
 
+// typeMove is a type that has another package.
+type typeMove struct{ name, from, to string }
+
+// internalMoves returns the types that stand in the same place of the old and the new type expression, and have moved
+// from one internal package to another.
+func (c apiChange) internalMoves() (moves []typeMove) {
+	old, current := internalType.FindAllStringSubmatch(c.from, -1), internalType.FindAllStringSubmatch(c.to, -1)
+	for i := range min(len(old), len(current)) {
+		if old[i][1] != current[i][1] && old[i][2] == current[i][2] {
+			moves = append(moves, typeMove{old[i][2], old[i][1], current[i][1]})
+		}
+	}
+	return moves
+}
+
 func parseChanges(report, oldRoot, newRoot string) (changes []apiChange) {
 	for line := range strings.Lines(report) {
 		c := apiChange{line: strings.TrimSpace(line)}
@@ -182,9 +202,8 @@ var (
 	changeLine     = regexp.MustCompile(`^- (?:\.(/[^.]+)\.)?((?:\(\*)?(\w+)[^:]*): (?:changed from (.+?) to (.+))?`)
 	typeName       = regexp.MustCompile(`\w[\w./-]*`)
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
-	// internalType matches a type of an internal package, a pointer to or slice of one, or a function that returns one.
-	// It captures package and name.
-	internalType = regexp.MustCompile(`^(?:func\([^()]*\) )?[*\[\]]*(\S+/internal/[\w/]+)\.(\w+)$`)
+	// internalType matches a type of an internal package. It captures package and name.
+	internalType = regexp.MustCompile(`(\w[\w./-]*/internal/[\w/]+)\.(\w+)`)
 	// exposedType matches the internal types that the releases expose through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
 	exposedType = regexp.MustCompile(`^- \./(` +

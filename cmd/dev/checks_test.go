@@ -99,6 +99,30 @@ func TestTypesBehindAliasesAreCompared(t *testing.T) {
 	}
 }
 
+func TestInternalTypesMayMove(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	module := func(group, finding, count string) string {
+		return writeTree(t, fstest.MapFS{
+			"go.mod": {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"p/p.go": {Data: []byte(`package p; import "example.com/m/internal/` + group + `/finding"; type F = finding.Finding;` +
+				"func List() []F { return nil }; func Wire(" + count + ", func(*finding.Key)) {}")},
+			"internal/" + group + "/finding/f.go": {Data: []byte("package finding; type Key struct{}; type Finding struct{" + finding + "}")},
+		})
+	}
+	check := newTestAPICheck(t)
+	old := module("ops", "Code string", "int")
+	if err := check.compare(t.Context(), old, module("base", "Code string", "int")); err != nil {
+		t.Errorf("a move: %v", err)
+	}
+	err := check.compare(t.Context(), old, module("base", "", "string"))
+	for _, want := range []string{"Finding.Code: removed", "Wire: changed"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
 // A quick test that neither `make test` nor the suites select would be missing from the gate.
 func TestGateSelectsEveryPackageOnce(t *testing.T) {
 	t.Parallel()
