@@ -208,6 +208,7 @@ var (
 	// changes to their members only under the internal name.
 	exposedType = regexp.MustCompile(`^- \./(` +
 		`internal/consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
+		`internal/command/refusals\.(\(\*)?Effect|` +
 		`internal/ctxvalue/tenancy\.(\(\*)?State|` +
 		`internal/evolution/upcast\.(\(\*)?NewerVersionError|` +
 		`internal/(ops|base)/finding\.(\(\*)?Finding|` +
