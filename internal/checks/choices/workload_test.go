@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
 )
 
 const (
@@ -300,7 +301,8 @@ func (w *workload) contend() {
 func (w *workload) audit() {
 	t := w.t
 	livetest.Check(t, apptest.WaitIdle(t, w.app))
-	events := w.payrolls
+	approvals := map[saga.EarlierAnswers]int{saga.CountEarlier: 1, saga.IgnoreEarlier: 2}[w.earlier]
+	events := w.payrolls * (1 + approvals)
 	for n, want := range w.model {
 		w.wantRow(n)
 		if got, err := w.load(w.tenantOf(n), idOf(n)); err != nil || got != want {
@@ -313,7 +315,7 @@ func (w *workload) audit() {
 		}
 		events += int(want.Entries)
 	}
-	if got := livetest.QueryValue[int](t, w.admin, "SELECT count(*) FROM daybook.events WHERE type ~ '^(account|payroll)'"); got != events {
+	if got := livetest.QueryValue[int](t, w.admin, "SELECT count(*) FROM daybook.events WHERE type ~ '^(account|payroll|approval)'"); got != events {
 		t.Errorf("the log has %d events, want %d", got, events)
 	}
 	if w.inlineHandler {
