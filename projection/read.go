@@ -179,7 +179,7 @@ func (v *untypedView) scanRows(ctx context.Context, r *reader, s *mapping.Search
 }
 
 func (v *untypedView) reader(ctx context.Context, db Querier) (*reader, error) {
-	t, err := v.tableToRead()
+	t, err := readTables.tableOf(v)
 	if err != nil {
 		return nil, fmt.Errorf("projection: define %q version %d: %w", v.name, v.version, err)
 	}

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"reflect"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -72,30 +71,6 @@ func (v *untypedView) table() (*mapping.Table, error) {
 	if err == nil {
 		t.Global = v.global
 		err = t.AddSearch(v.search, v.indexes)
-	}
-	return t, err
-}
-
-// readTables maps a tableDefinition to its *mapping.Table. A view is a value, so it cannot remember its table.
-var readTables sync.Map
-
-// tableDefinition has everything that [untypedView.table] depends on.
-type tableDefinition struct {
-	schema, name, lists      string
-	version                  int
-	row                      reflect.Type
-	global, followsAggregate bool
-}
-
-// tableToRead returns the view's table, which the caller must not change. It is built once.
-func (v *untypedView) tableToRead() (*mapping.Table, error) {
-	key := tableDefinition{v.schema, v.name, fmt.Sprintf("%q%q", v.search, v.indexes), v.version, v.rowType(), v.global, v.followsAggregate()}
-	if t, ok := readTables.Load(key); ok {
-		return t.(*mapping.Table), nil
-	}
-	t, err := v.table()
-	if err == nil {
-		readTables.Store(key, t)
 	}
 	return t, err
 }
