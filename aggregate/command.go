@@ -100,10 +100,16 @@ func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, err
 	switch outcome, known, lookupErr := c.key.lookUp(ctx); {
 	case known:
 		return c.duplicateReceipt(outcome)
-	case errors.Is(lookupErr, eventstore.ErrReusedKey):
+	case errors.Is(lookupErr, eventstore.ErrReusedKey), lookupErr != nil && c.deniesEffect(err):
 		return Receipt{}, wrapStoreError(c.operation, lookupErr)
 	}
 	return Receipt{}, err
+}
+
+// deniesEffect reports whether err tells the caller that the command has not taken effect. The events of an earlier call
+// with the same key can cause such an error. In a caller's transaction, err may also be why the transaction is broken.
+func (c *command) deniesEffect(err error) bool {
+	return !c.abilities.InTransaction && (isRefusal(err) || errors.Is(err, ErrVersion))
 }
 
 func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {

@@ -18,6 +18,7 @@ type outcomes struct {
 	intercept func(next onceFunc, claim eventstore.Claim, outcome eventstore.Outcome) (eventstore.Outcome, error)
 	claims    []eventstore.Claim // the claims of all AppendOnce calls
 	lookups   int
+	lookupErr error // fails FirstOutcome, if set
 	held      map[[2]string]bool
 	holds     int
 }
@@ -69,6 +70,9 @@ func (s *stub) FirstOutcome(_ context.Context, claim eventstore.Claim) (eventsto
 	s.once.mu.Lock()
 	defer s.once.mu.Unlock()
 	s.once.lookups++
+	if s.once.lookupErr != nil {
+		return eventstore.Outcome{}, false, s.once.lookupErr
+	}
 	return s.once.find(claim)
 }
 

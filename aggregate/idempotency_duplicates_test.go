@@ -1,14 +1,17 @@
 package aggregate_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -104,6 +107,35 @@ func TestPanickingDuplicateReturnsFirstOutcome(t *testing.T) {
 	}()
 	_, _ = accounts.Handle(t.Context(), "a", panics, key("another"))
 	t.Error("the panic of a new command did not propagate")
+}
+
+// The events of the first call make a duplicate fail. Only the lookup can tell that it has taken effect.
+func TestDuplicateIsNotRefusedIfItsLookupFails(t *testing.T) {
+	t.Parallel()
+	for name, send := range map[string]func(context.Context, *aggregate.Repository[Account, Event]) error{
+		"a key with a version": func(ctx context.Context, accounts *aggregate.Repository[Account, Event]) error {
+			_, err := accounts.Handle(ctx, "a", Withdraw{1}.Decide, key("k"), aggregate.IfVersion(eventstore.Exactly(1)))
+			return err
+		},
+		"a retried function": func(ctx context.Context, accounts *aggregate.Repository[Account, Event]) error {
+			attempt := keydetail.NewAttempt("job", slog.New(slog.DiscardHandler), func() string { return "slot" })
+			_, err := accounts.Handle(keydetail.WithAttempt(ctx, attempt), "a", Withdraw{1}.Decide)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := newStub()
+			must[accountResult](t)(newAccounts(store).Handle(t.Context(), "a", Deposit{1}.Decide))
+			if err := send(t.Context(), newAccounts(store)); err != nil {
+				t.Fatal(err)
+			}
+			store.once.lookupErr = eventstore.ErrUnavailable
+			otherProcess := newAccounts(&struct{ *stub }{store}) // it does not expect a duplicate, and so decides first
+			if err := send(t.Context(), otherProcess); !errors.Is(err, eventstore.ErrUnavailable) {
+				t.Errorf("got %v, want ErrUnavailable", err)
+			}
+		})
+	}
 }
 
 // WithSnapshots rejects a store that is bound to a transaction, and Transact rejects IfVersion.
