@@ -131,6 +131,7 @@ func Admit(gate *admission.Gate) Middleware {
 // also retries after [eventstore.ErrUnconfirmed], but only if [Idempotent] follows it in the chain. Without an
 // idempotency key, the command might take effect twice. If Idempotent stores no outcome for the command, these
 // retries resend the append instead of running the handler. A cancelled wait for a synchronous standby is not retried.
+// The command stays unconfirmed until a run learns its outcome, however the later runs fail.
 //
 // Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
 // outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
@@ -144,9 +145,17 @@ func Retry(policy aggregate.Retry) Middleware {
 			if c.state != nil {
 				c.state.private.Retries = max(policy.Retries, 0)
 			}
+			var unconfirmed error // of an earlier run
 			for attempt := 1; ; attempt++ {
 				reply, err := next(ctx, c)
-				if err == nil || reply.Refused || !shouldRetry(c, err) || joined.NeedsNewTx(ctx, err) || attempt > policy.Retries {
+				final := err == nil || reply.Refused || !shouldRetry(c, err) || joined.NeedsNewTx(ctx, err) || attempt > policy.Retries
+				if errors.Is(err, eventstore.ErrUnconfirmed) {
+					unconfirmed = err
+				} else if unconfirmed != nil && !showsOutcome(c, reply, err) {
+					reply = Reply{Attempts: reply.Attempts}
+					err = stillUnconfirmed(unconfirmed, err)
+				}
+				if final {
 					return reply, err
 				}
 				if waitErr := policy.Wait(ctx, attempt); waitErr != nil {
@@ -155,6 +164,24 @@ func Retry(policy aggregate.Retry) Middleware {
 			}
 		}
 	})
+}
+
+// showsOutcome reports whether the result of a run says what is stored under the command's key.
+func showsOutcome(c *Command, reply Reply, err error) bool {
+	if reused, ok := errors.AsType[*eventstore.ReusedKeyError](err); ok {
+		return reused.Key == c.Key
+	}
+	expired := reply.Settled && errors.Is(err, ErrExpired)
+	return err == nil || reply.Stored || expired || c.state != nil && c.state.spent
+}
+
+// stillUnconfirmed returns the error of a command that may be stored, although its last run has failed with last. It
+// matches last only for an outage or the end of the context. Other errors would tell the caller that nothing is stored.
+func stillUnconfirmed(unconfirmed, last error) error {
+	if errors.Is(last, eventstore.ErrUnavailable) || errors.Is(last, context.Canceled) || errors.Is(last, context.DeadlineExceeded) {
+		return fmt.Errorf("%w (run again: %w)", unconfirmed, last)
+	}
+	return fmt.Errorf("%w (run again: %v)", unconfirmed, last)
 }
 
 func shouldRetry(c *Command, err error) bool {

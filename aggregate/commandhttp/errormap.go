@@ -98,7 +98,7 @@ func protocolProblem(err error) *Problem {
 		return &Problem{Kind: kindForbidden}
 	case isAny(err, eventstore.ErrNoTenant, eventstore.ErrUnknownTenant): // their texts are meant for operators
 		return &Problem{Kind: kindForbidden, Title: "The caller has no known tenant", Rule: "tenant-unknown", Err: err}
-	case errors.Is(err, eventstore.ErrTenantSuspended):
+	case errors.Is(err, eventstore.ErrTenantSuspended) && !errors.Is(err, eventstore.ErrUnconfirmed): // 403 would say that nothing is stored
 		return &Problem{Kind: kindForbidden, Title: "The tenant is suspended", Rule: "tenant-suspended", Err: err}
 	case errors.Is(err, eventstore.ErrTenantMoved):
 		return &Problem{Kind: kindUnavailable, Title: "The tenant is being moved", Rule: "tenant-moved", RetryAfter: 2 * time.Second, Err: err}

@@ -126,6 +126,7 @@ func TestStatuses(t *testing.T) {
 		{"busy", 503, fails(&eventstore.ConflictError{}), postScripted, `{}`, nil, hasRetryAfter},
 		{"timeout", 503, fails(context.DeadlineExceeded), postScripted, `{}`, nil, hasRetryAfter},
 		{"unconfirmed", 503, fails(eventstore.ErrUnconfirmed), postScripted, `{}`, nil, hasRetryAfter},
+		{"unconfirmed", 503, fails(errors.Join(eventstore.ErrUnconfirmed, eventstore.ErrTenantSuspended)), postScripted, `{}`, nil, hasRetryAfter},
 		{"unavailable", 503, fails(fmt.Errorf("secret: %w", &net.OpError{Op: "dial", Err: errors.New("refused")})), postScripted, `{}`, nil, hasRetryAfter},
 		{"unavailable", 503, waits(fmt.Errorf("secret: %w", &projection.RebuildingError{})), get, "", []string{tokenHeader}, hasRetryAfter},
 		{"expired", 503, fails(&bus.ExpiredError{}), postScripted, `{}`, nil, func(a result) bool { return !hasRetryAfter(a) }},
@@ -172,8 +173,8 @@ func TestStatuses(t *testing.T) {
 			t.Errorf("no case produces problem type %s", kind.Name)
 		}
 	}
-	if lines := strings.Count(f.log.String(), "level=ERROR"); lines != 9 {
-		t.Errorf("got %d logged errors, want 9:\n%s", lines, f.log)
+	if lines := strings.Count(f.log.String(), "level=ERROR"); lines != 10 {
+		t.Errorf("got %d logged errors, want 10:\n%s", lines, f.log)
 	}
 }
 
