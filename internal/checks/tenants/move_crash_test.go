@@ -42,7 +42,10 @@ func moveChild(ctx context.Context, w livetest.Worker) error {
 			return err
 		}
 	}
-	cfg := daybook.Config{Lease: time.Hour} // the next child takes over, and no worker
+	cfg := daybook.Config{
+		Lease:        time.Hour, // the next child takes over, and no worker
+		MaxMovePause: time.Hour, // a pause that stalls ends the move, instead of being repeated
+	}
 	return daybook.NewShards(pools, cfg, apptest.RegisterShop).Move(ctx, "acme", "s2")
 }
 
@@ -112,8 +115,8 @@ func TestMoveSurvivesKillsAndRivals(t *testing.T) {
 		{"removal", "[left 6] [active 6]"}, {"end", "[left 0] [active 6]"},
 	} {
 		child := livetest.Spawn(t, livetest.Child{DB: pools["s1"], At: c.point + ":1:kill", Options: "0 0 " + pgtest.URL(pools["s2"])})
+		<-child.Done() // a move may take any time, and gives up by itself after a minute without progress
 		child.WaitForLine("at " + c.point)
-		<-child.Done()
 		const stateSQL = `SELECT state || ' ' || (SELECT count(*) FROM daybook.events WHERE type = 'part') FROM daybook.tenants`
 		if got := fmt.Sprint(livetest.QueryColumn[string](t, pools["s1"], stateSQL), livetest.QueryColumn[string](t, pools["s2"], stateSQL)); got != c.want {
 			t.Fatalf("killed at %q, the shards have %s, want %s", c.point, got, c.want)
