@@ -9,9 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/queue"
 )
 
 // step is the command number N, from 1, of a key. Those of type slowStep have a limit.
@@ -132,4 +136,31 @@ func TestEmptyLaneLosesItsRow(t *testing.T) {
 	f.send(anything{"a"})
 	f.awaitState(f.send(charge{}), bus.OperationFailed)
 	livetest.Until(t, f.pool, "only the lane with a command has a row", "SELECT array_agg(type) = '{test.anything}' FROM daybook.command_lanes")
+}
+
+// On a slow machine, one commit removes a command of a hung target and releases the next, which has not started.
+func TestReleaseKeepsTheTimeThatAHungTargetHasLeft(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.failWith(bus.RetryAfter(time.Hour, errDown))
+	d := f.dispatcher(nil, Config{})
+	stop := f.start(d)
+	f.awaitFailures(f.send(anything{"a"}), 1)
+	f.send(anything{"a"})
+	f.awaitRows(2)
+	livetest.Check(t, stop())
+	by := queue.Claimant{ID: uuid.New(), Lease: time.Hour}
+	livetest.Exec(t, f.pool, "UPDATE daybook.queued_commands SET claim = $1, claimed_until = now() + interval '1 hour'", by.ID)
+	positions := livetest.QueryColumn[int64](t, f.pool, "SELECT position FROM daybook.queued_commands ORDER BY position")
+
+	b, arrivals := &pgx.Batch{}, queue.Arrivals{}
+	d.table.Lock(b, d.clock.inTable())
+	d.table.Remove(b, by, []queue.Removal{{Position: positions[0], Hung: queue.Hung{Through: positions[1], Left: time.Second}}}, arrivals)
+	d.table.Release(b, by, []queue.Release{{State: queue.State{Position: positions[1], Line: queue.Normal}}}, arrivals)
+	livetest.Check(t, f.pool.SendBatch(t.Context(), b).Close())
+
+	got := queryValue[string](f, "SELECT concat_ws(' ', hung_through, time_left, claim) FROM daybook.queued_commands")
+	if want := fmt.Sprint(positions[1], " 00:00:01"); got != want {
+		t.Errorf("got the position, time left and claim %q, want %q", got, want)
+	}
 }

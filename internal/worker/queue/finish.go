@@ -46,7 +46,7 @@ type Release struct {
 }
 
 // Release gives up claims. A command that was moved to the line Check meanwhile stays there. Call it after
-// [Table.Remove].
+// [Table.Remove]. A command that has not started keeps the [Hung] that Remove has given it.
 func (t Table) Release(b *pgx.Batch, by Claimant, commands []Release, into Arrivals) {
 	var s states
 	var tried []bool
@@ -65,7 +65,9 @@ WITH changed AS (
          due_at = CASE WHEN NOT u.tried AND (q.due_at IS NULL OR u.line <> 4) THEN q.due_at
                        WHEN q.line = 4 THEN ` + nowSQL + ` ELSE ` + nowSQL + ` + ` + intervalSQL("u.delay") + ` END,
          failures = u.failures, failing_since = CASE WHEN u.failures > 0 THEN ` + nowSQL + ` - ` + intervalSQL("u.failing") + ` END,
-         spent = ` + intervalSQL("u.spent") + `, used_up = u.used_up, hung_through = u.hung_through, time_left = ` + intervalSQL("u.time_left") + `,
+         spent = ` + intervalSQL("u.spent") + `, used_up = u.used_up,
+         hung_through = CASE WHEN u.tried OR u.hung_through <> 0 THEN u.hung_through ELSE q.hung_through END,
+         time_left = CASE WHEN u.tried OR u.hung_through <> 0 THEN ` + intervalSQL("u.time_left") + ` ELSE q.time_left END,
          handover_until = CASE WHEN u.tried THEN u.handover_until ELSE q.handover_until END,
          aside_for = CASE WHEN u.tried THEN nullif(u.aside_for, 0) ELSE q.aside_for END,
          declined = CASE WHEN u.declined THEN array_remove(q.declined, $15::uuid) || $15::uuid WHEN u.tried AND u.handover_until IS NULL THEN '{}' ELSE q.declined END
