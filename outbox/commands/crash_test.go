@@ -44,9 +44,13 @@ func (s *sender) put(till string) {
 // reply.
 func (s *sender) wantAllDone() {
 	s.t.Helper()
-	livetest.Eventually(s.t, "every command finishes", func() bool {
-		return queryValue[int](s.fixture, "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL") == len(s.ids)
-	})
+	for finished := 0; finished < len(s.ids); {
+		before := finished
+		livetest.Eventually(s.t, fmt.Sprintf("more than %d of %d commands finish", before, len(s.ids)), func() bool {
+			finished = queryValue[int](s.fixture, "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL")
+			return finished > before
+		})
+	}
 	if n := queryValue[int](s.fixture, "SELECT count(*) FROM daybook.operations WHERE state = 'done'"); n != len(s.ids) {
 		s.t.Errorf("%d commands are done, want %d; one is %s", n, len(s.ids),
 			queryValue[string](s.fixture, "SELECT state || ' ' || code || ' ' || reason FROM daybook.operations WHERE state <> 'done' LIMIT 1"))
