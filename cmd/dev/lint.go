@@ -24,7 +24,7 @@ func (d *dev) lintCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			releases := []string{release.Commit}
 			if allReleases {
-				releases = append(releases, release.Fourth, release.Third, release.Second, release.First)
+				releases = append(releases, release.Fifth, release.Fourth, release.Third, release.Second, release.First)
 			}
 			return d.lint(cmd.Context(), releases)
 		},

@@ -34,6 +34,7 @@ const (
 	courier = "internal/checks/release/courier"
 	market  = "internal/checks/release/market"
 	grocer  = "internal/checks/release/grocer"
+	caterer = "internal/checks/release/caterer"
 
 	// The source of these programs is that of the release.
 	cli    = "cmd/daybook"
@@ -55,8 +56,9 @@ var builds = map[string]func() (string, error){
 	release.Second: buildOnce(release.Second, bank, shop, cli),
 	release.Third:  buildOnce(release.Third, bank, shop, fleet, courier, ledger, cli),
 	release.Fourth: buildOnce(release.Fourth, bank, shop, fleet, courier, market, ledger, cli),
-	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, grocer, ledger, cli),
-	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, grocer, ledger, cli),
+	release.Fifth:  buildOnce(release.Fifth, bank, shop, fleet, courier, market, grocer, ledger, cli),
+	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, grocer, caterer, ledger, cli),
+	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, grocer, caterer, ledger, cli),
 }
 
 func TestMain(m *testing.M) {

@@ -33,7 +33,7 @@ func (d depot) migrate(commit string) {
 	output(d.T, command(d.T, pgtest.URL(d.pool), program(d.T, commit, courier), "migrate"))
 }
 
-// process is a running courier, market or grocer.
+// process is a running courier, market, grocer or caterer.
 type process struct {
 	t    *testing.T
 	pid  int

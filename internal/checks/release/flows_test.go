@@ -11,7 +11,7 @@ import (
 func TestRollingDeploymentWithCommandsOfOneName(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, c := range deployments(release.Commit) {
+	for _, c := range deployments(release.Commit, release.Fifth) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			g := newGrocery(t, c)

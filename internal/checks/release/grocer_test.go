@@ -38,7 +38,7 @@ func (g grocery) start(commit, name string, flags ...string) *process {
 	return g.launch(name, g.command(commit, append(flags, "-name", name)...))
 }
 
-// ask sends a request to a grocer, and returns its answer.
+// ask sends a request to a grocer or a caterer, and returns its answer.
 func (p *process) ask(request ...string) (answer string) {
 	p.t.Helper()
 	livetest.Check(p.t, json.NewEncoder(p.in).Encode(request))

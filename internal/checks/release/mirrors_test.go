@@ -38,10 +38,11 @@ CREATE TRIGGER count_attempt BEFORE UPDATE ON daybook.`+table+` FOR EACH ROW WHE
 	}
 }
 
+// Release ee8c4b46 has no mirrors.
 func TestReleaseLeavesTheSwitchOfAMirroredView(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	old, current := program(t, release.Commit, bank), program(t, workingTree, bank)
+	old, current := program(t, release.Fifth, bank), program(t, workingTree, bank)
 	pool := pgtest.Empty(t)
 	url := pgtest.URL(pool)
 	const activeIs = "SELECT version = $1 FROM daybook.projection_versions WHERE consumer = 'balances' AND role = 'active'"
@@ -65,17 +66,18 @@ func TestReleaseLeavesTheSwitchOfAMirroredView(t *testing.T) {
 	livetest.Until(t, pool, "the release's write is marked", "SELECT EXISTS (SELECT FROM daybook.mirror_marks WHERE state = 'changed')")
 }
 
+// Release ee8c4b46 has no mirrors.
 func TestReleaseIsShutOutWhileAMirrorExists(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newShards(t)
 	output(t, s.command(t, workingTree, "migrate"))
-	post, stop := serve(t, s.command(t, release.Commit, "serve"))
+	post, stop := serve(t, s.command(t, release.Fifth, "serve"))
 	defer stop()
 	post(1, 1)
 	search := installMirror(t, s.east, "revenue", 1)
 	post(1, 2)
-	if out, err := s.command(t, release.Commit, "migrate").CombinedOutput(); err == nil || !strings.Contains(string(out), "version") {
+	if out, err := s.command(t, release.Fifth, "migrate").CombinedOutput(); err == nil || !strings.Contains(string(out), "version") {
 		t.Errorf("the release has started beside a mirror: %v\n%s", err, out)
 	}
 	_, err := s.east.Exec(t.Context(), "UPDATE daybook.tenants SET state = 'leaving'; UPDATE daybook.tenants SET state = 'left'")
@@ -90,5 +92,5 @@ func TestReleaseIsShutOutWhileAMirrorExists(t *testing.T) {
 	_, err = search.Remove(t.Context(), s.east)
 	livetest.Check(t, err)
 	livetest.Until(t, s.east, "the release completes the deletion", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
-	output(t, s.command(t, release.Commit, "migrate"))
+	output(t, s.command(t, release.Fifth, "migrate"))
 }

@@ -38,8 +38,9 @@ var busyGroceryTargets = []string{"empty.pack.milk", "late.unpack.milk", "packin
 // running while the working tree migrates, and beside the other build, which then finishes them.
 func TestRollingDeploymentWithOptionalSteps(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(release.Commit) {
+	for _, c := range deployments(release.Commit, release.Fifth) {
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			g := newGrocery(t, c)
 			first := g.leaveBaskets(c.begins)

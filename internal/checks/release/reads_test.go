@@ -22,8 +22,9 @@ import (
 // builds then change each other's rows, and use each other's tokens, cursors and files. The second ends alone.
 func TestRollingDeploymentWithSearchAndHistoryFiles(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(release.Commit) {
+	for _, c := range deployments(release.Commit, release.Fifth) {
 		t.Run(c.name, func(t *testing.T) {
+			longIfOlder(t, c.begins, c.finishes)
 			t.Parallel()
 			g := newGrocery(t, c)
 			s := &stockBook{T: t, dir: t.TempDir(), rows: map[string]stockRow{}}

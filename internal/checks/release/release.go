@@ -21,9 +21,11 @@ const (
 	Third = "b12a9cb"
 	// Fourth is the fourth release. It uses schema version 55.
 	Fourth = "b93cd91c"
-	// Commit is the latest release. It uses schema version 62. Only its binaries must run beside those of the working
+	// Fifth is the fifth release. It uses schema version 62.
+	Fifth = "ee8c4b46"
+	// Commit is the latest release. It uses schema version 64. Only its binaries must run beside those of the working
 	// tree.
-	Commit = "ee8c4b46"
+	Commit = "748c820b"
 )
 
 // Unoptimized is a flag of the go command that halves the time needed to compile a release. The upgrade tests and the API

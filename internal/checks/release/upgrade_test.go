@@ -38,7 +38,8 @@ func TestUpgrade(t *testing.T) {
 	t.Run("from "+release.Second+" through each later release", func(t *testing.T) {
 		testscale.Long(t)
 		t.Parallel()
-		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree}, release.Third, release.Fourth, release.Commit, workingTree)
+		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree},
+			release.Third, release.Fourth, release.Fifth, release.Commit, workingTree)
 	})
 }
 
@@ -103,8 +104,8 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	source := t.TempDir()
 	livetest.Check(t, release.Extract(t.Context(), root, release.Commit, source))
 	files, err := filepath.Glob(filepath.Join(source, dir, "*.sql"))
-	if err != nil || len(files) != 62 {
-		t.Fatalf("the release has the migrations %v, %v, want 62", files, err)
+	if err != nil || len(files) != 64 {
+		t.Fatalf("the release has the migrations %v, %v, want 64", files, err)
 	}
 	for _, file := range files {
 		want, err := os.ReadFile(file)

@@ -11,7 +11,7 @@ var differences = []difference{
 		prints:      [][]string{{`the account is "settled"`}, {"level=WARN", "giro7", "CountEarlier", "IgnoreEarlier"}},
 	},
 	unchangedTermsHaveAToken(release.Fourth),
-	unchangedTermsHaveAToken(release.Commit),
+	unchangedTermsHaveAToken(release.Fifth),
 }
 
 func unchangedTermsHaveAToken(commit string) difference {

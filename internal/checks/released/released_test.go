@@ -15,7 +15,7 @@ import (
 )
 
 // commits are the releases whose tests run, the latest first.
-var commits = []string{release.Commit, release.Fourth}
+var commits = []string{release.Commit, release.Fifth, release.Fourth}
 
 // programsDir is where testdata/programs is installed.
 const programsDir = "programs"
