@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
 	"time"
@@ -102,6 +103,7 @@ const (
 	//
 	// A refusal arrives as ReplyFailed, with its code, if its handler has written something first. So does an error
 	// that a handler returns without bus.Refuse, if the flow sends an undo or another command only after a failure.
+	// The suspicion saga-refusal-undeclared reports that, until the handler uses bus.Refuse or bus.Permanent.
 	ReplyFailed = flow.ReplyFailed
 )
 
@@ -193,6 +195,7 @@ func (fx *Effects) Command() string { return stepBase(fx.in.Origin.Step) }
 //
 // One reaction may use a name for several commands. The flow awaits each, and [Reply.Attempt] tells their results apart.
 // A later reaction that uses the name replaces its command: if there are several, only one with the same target.
+// If two of their replies lead to an equal command, both are sent, and the suspicion saga-command-repeated reports it.
 func (fx *Effects) Send(name, to string, payload any) {
 	if fx.m.calls[name] != nil {
 		fx.fail(fmt.Errorf("saga: %s: command %q: a ReactCall has that name: use Effects.Call, or another name", fx.i.Ref, name))
@@ -253,6 +256,7 @@ func (fx *Effects) Undo(name, to string, payload any) {
 }
 
 // After sets a timer that calls the [ReactTimer] of that name after d. It replaces any timer of the same name.
+// The duration until the zero time is negative, so that timer fires at once. The suspicion saga-time-zero reports it.
 func (fx *Effects) After(name string, d time.Duration) {
 	if len(fx.m.timers[name]) == 0 {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
@@ -260,6 +264,9 @@ func (fx *Effects) After(name string, d time.Duration) {
 	}
 	if slices.ContainsFunc(fx.fx.Timers, func(t flow.Timer) bool { return t.Name == name }) {
 		fx.note("ignored", "", fmt.Sprintf("timer %q: the same reaction sets it again, so it fires only once", name))
+	}
+	if d == math.MinInt64 { // time.Time.Sub returns it for the zero time
+		fx.countGuess(flow.ZeroTimer, name)
 	}
 	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Description: "reacts to " + name})
 }

@@ -159,6 +159,7 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	if err := fx.finish(); err != nil {
 		return flow.Effects{}, err
 	}
+	fx.checkSequels()
 	return fx.fx, nil
 }
 
@@ -254,6 +255,7 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 		reply := Reply{
 			Name: flow.CommandName(o.Step), Undo: undo, Attempt: o.Intent, Late: !awaited, State: r.State, Code: r.Code, Reason: r.Reason,
 		}
+		fx.noteAwaited(reply)
 		if undo && awaited && !done {
 			return fx.reactToFailedUndo(reply, text)
 		}

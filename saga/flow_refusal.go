@@ -11,11 +11,15 @@ import (
 // nothing needs an undo, so a refusal that may follow an effect is a failure to a flow that compensates failures.
 func (m *flowMachine) weighRefusal(fx *Effects, s *flow.Step, r flow.Reply) flow.Reply {
 	switch {
-	case r.Effect == refusals.Evident, r.Effect == refusals.Possible && s.Call:
+	case r.Effect == refusals.Evident:
+		return *r.AsFailure()
+	case r.Effect == refusals.Possible && s.Call:
+		fx.countGuess(flow.RefusalFailed, s.Name)
 		return *r.AsFailure()
 	case r.Effect == refusals.NoEffect, !s.Call && len(m.replies) == 0, flowEnded(fx.i): // the last two make it stuck
 		return r
 	case r.Effect == refusals.Possible && m.compensatesFailure(fx, s, r):
+		fx.countGuess(flow.RefusalFailed, s.Name)
 		return *r.AsFailure()
 	}
 	fx.presumeNoEffect(s.Name, &r)

@@ -36,6 +36,7 @@ func (t *transition) onRefusedReply(step *stepPlan, s *flow.Step, text string) e
 
 // undoRefused sends the undo of a refused step, and goes on as after any refusal.
 func (t *transition) undoRefused(step *stepPlan, s *flow.Step, text string) error {
+	t.reportUndeclaredUndo(s)
 	code := t.in.Reply.Code
 	t.reportEnd(s, flow.StepRefused, text)
 	t.note("refused", s.Name, text)
@@ -69,6 +70,13 @@ func (t *transition) undoRefused(step *stepPlan, s *flow.Step, text string) erro
 	return t.compensate("")
 }
 
+// reportUndeclaredUndo reports the undo of a refused step whose effect is neither seen nor declared.
+func (t *transition) reportUndeclaredUndo(s *flow.Step) {
+	if t.in.Reply.Effect == refusals.Possible {
+		t.countGuess(flow.RefusalUndone, s.Name)
+	}
+}
+
 // onRefusalUndone continues after the undo of a refused step. The step then stands as if it had never had an effect.
 func (t *transition) onRefusalUndone(step *stepPlan, s *flow.Step, code string) error {
 	delete(t.i.Extra, refusedExtra+s.Name)
@@ -92,6 +100,7 @@ func (t *transition) onRefusalUndone(step *stepPlan, s *flow.Step, code string) 
 // onLateEffect undoes a step that was answered as refused before its handler's own refusal showed a possible effect.
 func (t *transition) onLateEffect(step *stepPlan, s *flow.Step) error {
 	unchanged := func(state, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
+	t.reportUndeclaredUndo(s)
 	t.i.Extra[refusedExtra+s.Name] = t.in.Reply.Code
 	if t.isLeftOut(s) {
 		return t.onLeftOutSuccess(step, s, answerPlan{fold: unchanged})

@@ -28,6 +28,7 @@ type recorder struct {
 	// Only a flow has these. They are here so that Effects stays comparable.
 	deferred []deferredCall
 	earlier  map[string]intents // by name; see [Effects.earlierIntents]
+	awaited  awaitedReply       // or zero; see [Effects.noteAwaited]
 }
 
 func newRecorder(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) *recorder {

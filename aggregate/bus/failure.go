@@ -19,7 +19,7 @@ const maxCode = 200
 //
 // The error of an aggregate's decision is already a refusal. So is a handler's error that [aggregate.Refuses] declares,
 // except in the function of a saga.Call. That declaration does not say that the handler had no effect, so a saga undoes
-// its step.
+// its step, and reports the suspicion saga-refusal-undeclared.
 func Refuse(code string, err error) error {
 	if err == nil {
 		return nil

@@ -42,7 +42,7 @@ const (
 
 // OfStart reports whether the dropped event is a start event.
 func (c DropCause) OfStart() bool {
-	return c != AnswerEarly && c != AnswerUnmatched && c != AnswerStray && c != EffectLeft
+	return c != AnswerEarly && c != AnswerUnmatched && c != AnswerStray && c != EffectLeft && !c.IsGuess()
 }
 
 // IsSuspicion reports whether a correct program can have such drops: an answer may concern no instance, and one reminder
@@ -51,6 +51,9 @@ func (c DropCause) IsSuspicion() bool { return !c.OfStart() || c == DelayedMerge
 
 // Finding describes count drops of events of the given types.
 func (c DropCause) Finding(saga string, count int64, types ...string) finding.Finding {
+	if g, ok := countedGuesses[c]; ok {
+		return g.finding(saga, count, types)
+	}
 	f := finding.Finding{Code: CodeStartDropped, Subject: saga}
 	verb := "has dropped"
 	var noun, reason string

@@ -6,6 +6,8 @@ type Guess struct {
 	Cause, Remedy string
 	// Usual is set if the rule is nearly always right. A process then logs it once for each step.
 	Usual bool
+	// Counted is set instead of the other fields if the uses are counted, and listed as a suspicion.
+	Counted DropCause
 }
 
 // GuessAt is the use of a [Guess] for a step.

@@ -146,10 +146,18 @@ func (s *Scenario) WhenReply(step string, state saga.ReplyState, reason ...strin
 
 // WhenHandlerReturns is like [Scenario.WhenReply], but takes the error of the command's handler, or nil for a success.
 // The error has the same meaning as in [Scenario.WhenCallReturns]. Use bus.Refuse to give a refusal its code, also for
-// the refusal of an aggregate.
+// the refusal of an aggregate. If an unmarked error would be a suspicion as a declared refusal, the test's log says so.
 func (s *Scenario) WhenHandlerReturns(step string, err error) *Scenario {
 	s.t.Helper()
-	return s.whenResult("WhenHandlerReturns", step, func(c *sentCommand) flow.Reply { return replyOf(c, err) })
+	const method = "WhenHandlerReturns"
+	return s.whenResult(method, step, func(c *sentCommand) flow.Reply {
+		s.t.Helper()
+		r := replyOf(c, err)
+		if r.Code == commands.CodeExhausted && !sentinel.Marked[*sentinel.RetryAfter](err) {
+			s.logIfDeclared(method, c)
+		}
+		return r
+	})
 }
 
 // whenResult delivers a result for each command that step names.

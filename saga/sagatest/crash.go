@@ -114,6 +114,9 @@ func planRuns(t testing.TB, def saga.Definition, s Crashes) (result, []disturban
 	if t.Failed() {
 		return want, nil
 	}
+	for _, f := range want.findings {
+		t.Logf("sagatest: %s: %s", f.Cause, f.Remedy)
+	}
 	if s.Cancel == nil && slices.ContainsFunc(baseline.parts.Machine.(flow.Router).Routes(), cancels) {
 		t.Log("the saga has CancelOn: set Crashes.Cancel to test cancellations")
 	}

@@ -11,8 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/sagadrops"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -23,6 +25,7 @@ type result struct {
 	timedOut      []string // optional steps that were left out at their deadline
 	kept          []string // their commands, and those of children that were left out, that were executed and not undone
 	progress      flow.Progress
+	findings      []finding.Finding
 	isProcess     bool
 	cancelled     bool  // Crashes.Cancel has appended its event
 	cancelRefused int64 // how often CancelRefused was executed, or without one, a request was noted as too late
@@ -79,6 +82,8 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 	got.effects, err = r.effects(ctx)
 	r.must("read the effects", err)
 	got.effects = subtract(got.effects, r.secondAnswer)
+	got.findings, err = sagadrops.Findings(ctx, r.world.Pool, "daybook")
+	r.must("read the findings", err)
 	got.isProcess = r.parts.Machine.Kind() == "process"
 	got.progress = r.readProgress()
 	got.timedOut = timedOutSteps(got.progress)

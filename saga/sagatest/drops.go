@@ -62,8 +62,7 @@ func (s *Scenario) deliverPreceding(method string) {
 		case !slices.Contains(e.keys, s.instance.Key):
 			s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, e.Payload, e.keys[0], s.instance.Key)
 		case answer.Earlier == flow.EarlierGuessed:
-			g := flow.GuessEarlierCounts
-			s.t.Logf("sagatest: %s: saga %q, key %q, step %q: %s: %s", method, s.def.Name(), s.instance.Key, answer.Step, g.Cause, g.Remedy)
+			s.logGuesses(method, []flow.GuessAt{{Guess: flow.GuessEarlierCounts, Step: answer.Step}})
 			s.react(method, e.Input)
 		case answer.Earlier == flow.EarlierCounted:
 			s.react(method, e.Input)

@@ -53,6 +53,7 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 		f := flow.EffectLeft.Finding(s.def.Name(), 1, name)
 		s.t.Logf("sagatest: %s: %s: %s", method, f.Cause, f.Remedy)
 	}
+	s.logGuesses(method, fx.Guesses)
 	if flow.IgnoredStart(s.parts.Machine, i, in, fx) {
 		s.reportDrop(method, flow.StartDropCause(s.parts.Machine, fx), in)
 	}

@@ -41,6 +41,7 @@ type Scenario struct {
 	preceding    []routedEvent // the answers that were delivered before the first start
 	elapsed      []string      // the new timers whose time may have passed
 	failOnDrops  bool
+	guessed      []flow.GuessAt // those that were logged
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
 	commandsByID map[uuid.UUID]*sentCommand

@@ -25,6 +25,22 @@ type Kind struct {
 	Accepted bool
 }
 
+// key returns the columns cause and type of a count. A guess has the cause of [flow.EffectLeft] there, and its own before
+// the step, as in "repeated/tell". The previous release takes an unknown cause for a loss, and its checks would fail.
+func (k Kind) key() (cause, eventType string) {
+	if k.Cause.IsGuess() {
+		return string(flow.EffectLeft), string(k.Cause) + "/" + k.Type
+	}
+	return string(k.Cause), k.Type
+}
+
+// countsSQL is the table with [Kind.key] reversed. The name of a flow's command has no slash.
+const countsSQL = `(
+SELECT saga, routing, count, accepted, dropped_at, cause AS stored_cause, type AS stored_type,
+       CASE WHEN guess THEN split_part(type, '/', 1) ELSE cause END AS cause,
+       CASE WHEN guess THEN substr(type, strpos(type, '/') + 1) ELSE type END AS type
+  FROM {schema}.saga_drops, LATERAL (SELECT cause = '` + string(flow.EffectLeft) + `' AND strpos(type, '/') > 0) g(guess))`
+
 // Add queues a statement that counts one event for each element of dropped, if there is any.
 func Add(b *pgx.Batch, schema, saga string, dropped []Kind) {
 	if len(dropped) == 0 {
@@ -33,8 +49,9 @@ func Add(b *pgx.Batch, schema, saga string, dropped []Kind) {
 	var causes, types, routings []string
 	var accepted []bool
 	for _, d := range dropped {
-		causes = append(causes, string(d.Cause))
-		types = append(types, d.Type)
+		cause, eventType := d.key()
+		causes = append(causes, cause)
+		types = append(types, eventType)
 		routings = append(routings, d.Routing)
 		accepted = append(accepted, d.Accepted)
 	}
@@ -53,7 +70,7 @@ SELECT $1, u.cause, u.type, u.routing, u.accepted, count(*)
 
 // List returns the kinds of a saga's counts, in the order of their keys.
 func List(ctx context.Context, db pgsql.DB, schema, saga string) ([]Kind, error) {
-	const sql = `SELECT cause, type, routing, accepted FROM {schema}.saga_drops WHERE saga = $1 ORDER BY cause, type`
+	const sql = `SELECT cause, type, routing, accepted FROM ` + countsSQL + ` d WHERE saga = $1 ORDER BY stored_cause, stored_type`
 	rows, _ := db.Query(ctx, pgsql.Expand(sql, schema), saga)
 	kinds, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Kind])
 	if err != nil {
@@ -67,11 +84,12 @@ func List(ctx context.Context, db pgsql.DB, schema, saga string) ([]Kind, error)
 func Review(ctx context.Context, tx pgx.Tx, schema, saga string, stored []Kind, current func(flow.DropCause, string) Kind) (err error) {
 	const where = ` WHERE saga = $1 AND cause = $2 AND type = $3`
 	for _, was := range stored {
+		cause, eventType := was.key()
 		switch now := current(was.Cause, was.Type); {
 		case now.Routing != was.Routing:
-			_, err = tx.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.saga_drops`+where, schema), saga, string(was.Cause), was.Type)
+			_, err = tx.Exec(ctx, pgsql.Expand(`DELETE FROM {schema}.saga_drops`+where, schema), saga, cause, eventType)
 		case now.Accepted != was.Accepted:
-			_, err = tx.Exec(ctx, pgsql.Expand(`UPDATE {schema}.saga_drops SET accepted = $4`+where, schema), saga, string(was.Cause), was.Type, now.Accepted)
+			_, err = tx.Exec(ctx, pgsql.Expand(`UPDATE {schema}.saga_drops SET accepted = $4`+where, schema), saga, cause, eventType, now.Accepted)
 		}
 		if err != nil {
 			return fmt.Errorf("update the dropped events of saga %q: %w", saga, err)
@@ -82,7 +100,7 @@ func Review(ctx context.Context, tx pgx.Tx, schema, saga string, stored []Kind, 
 
 var findingsSQL = `
 SELECT d.saga, d.cause, sum(d.count)::bigint, array_agg(d.type ORDER BY d.type), bool_and(d.accepted)
-  FROM {schema}.saga_drops d
+  FROM ` + countsSQL + ` d
  WHERE d.dropped_at > now() - $1::interval AND NOT ` + registry.SagaRetiredSQL(registry.SagaConsumerSQL("d.saga"), "1") + `
  GROUP BY d.saga, d.cause ORDER BY d.saga, d.cause`
 

@@ -1,0 +1,84 @@
+package flow
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/base/finding"
+)
+
+// The causes under which guesses are counted like drops. The name of a step stands for the type.
+const (
+	CommandRepeated DropCause = "repeated"
+	RefusalFailed   DropCause = "refusal_failed"
+	RefusalUndone   DropCause = "refusal_undone"
+	ZeroDeadline    DropCause = "zero_deadline"
+	ZeroDueTime     DropCause = "zero_due_time"
+	ZeroTimer       DropCause = "zero_timer"
+)
+
+// The codes of the findings that guesses cause.
+const (
+	CodeCommandRepeated   = "saga-command-repeated"
+	CodeRefusalUndeclared = "saga-refusal-undeclared"
+	CodeTimeZero          = "saga-time-zero"
+)
+
+// countedGuess is the text of a suspicion. cause says what a saga has done, and has a verb for the steps.
+type countedGuess struct{ code, cause, remedy string }
+
+const zeroTimeRemedy = `for "never", return a far time, such as time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC); ` +
+	`for "at once", return a time that has passed, such as that of the start event`
+
+var countedGuesses = map[DropCause]countedGuess{
+	CommandRepeated: {
+		CodeCommandRepeated,
+		"has sent an equal command for each of several replies to commands of one name (%s), because it awaits them all and none is Late",
+		"give each command its own name, and then send the next command for each name if every reply needs it, or for only one; " +
+			"to send it once for them all, you can also record in the state that it was sent",
+	},
+	RefusalFailed: {
+		CodeRefusalUndeclared,
+		"has taken a refusal for a failure, ReplyFailed (%s), because the handler's error does not say whether it has had an effect",
+		"return the error with bus.Refuse if the handler has had no effect, and the flow gets ReplyRefused; " +
+			"return it with bus.Permanent if it may have had one, and the flow gets ReplyFailed",
+	},
+	RefusalUndone: {
+		CodeRefusalUndeclared,
+		"has sent the undo of a refused step (%s), because the handler's error does not say whether it has had an effect",
+		"return the error with bus.Refuse if the handler has had no effect, and the step is not undone; " +
+			"return it with bus.Permanent if it may have had one, and the step is undone",
+	},
+	ZeroDeadline: {CodeTimeZero, "has let a deadline expire at once (%s), because DeadlineAt returned the zero time", zeroTimeRemedy},
+	ZeroDueTime:  {CodeTimeZero, "has made its command due at once (%s), because CountFrom returned the zero time", zeroTimeRemedy},
+	ZeroTimer: {
+		CodeTimeZero,
+		"has let a timer fire at once (%s), because Effects.After got the duration until the zero time",
+		`for "never", set no timer; for "at once", pass 0`,
+	},
+}
+
+// IsGuess reports whether c counts the uses of a guess, and no dropped events.
+func (c DropCause) IsGuess() bool {
+	_, ok := countedGuesses[c]
+	return ok
+}
+
+// At returns the use of the guess that is counted as c.
+func (c DropCause) At(step string) GuessAt { return GuessAt{Guess{Counted: c}, step} }
+
+// maxNamedSteps limits the steps that a finding names, because a flow can make up any number of names.
+const maxNamedSteps = 10
+
+func (g countedGuess) finding(saga string, count int64, steps []string) finding.Finding {
+	where := strings.Join(steps[:min(len(steps), maxNamedSteps)], ", ")
+	if len(steps) > maxNamedSteps {
+		where += " and others"
+	}
+	if count > 1 {
+		where += fmt.Sprintf("; %d times", count)
+	}
+	f := finding.Finding{Code: g.code, Subject: saga, Suspicion: true, Cause: fmt.Sprintf("saga %q "+g.cause, saga, where)}
+	f.Remedy = g.remedy + fmt.Sprintf("; if this is intended, add %q to Config.Accept", f.ID())
+	return f
+}
