@@ -53,6 +53,9 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 			}
 			return orders.In(w, id).Decide(order.Send{}.Decide)
 		})
+		if code, refused := aggregate.KeyRefusal(ctx); refused {
+			err = bus.Refuse(code, err) // tells the saga that nothing has happened
+		}
 		return bus.Reply{Token: receipt.Token, Repeated: receipt.Repeated}, err
 	})
 

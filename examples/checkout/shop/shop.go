@@ -116,6 +116,9 @@ func (s *Shop) handOver(ctx context.Context, id string, decide func(shipping.Par
 		}
 		return s.Orders.In(w, id).Decide(order.Send{}.Decide)
 	})
+	if code, refused := aggregate.KeyRefusal(ctx); refused {
+		err = bus.Refuse(code, err) // tells the saga that nothing has happened
+	}
 	return bus.Reply{
 		Stream: shipping.Type.Stream(id), Version: receipt.Versions[shipping.Type.Stream(id)], Token: receipt.Token,
 		Repeated: receipt.Repeated, Attempts: receipt.Attempts,
