@@ -1,6 +1,7 @@
 package daybook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,8 @@ func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.Send
 
 // Enqueue validates a command, stores it for a process with the [Sagas] role and returns the ID of its operation; see
 // [App.Queue]. Its arguments are those of [App.Send]. A deadline of ctx limits this call, not the command.
+//
+// A repeat under the same key returns the first operation, even if the command would no longer pass its Validate.
 func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (_ uuid.UUID, err error) {
 	defer a.attributeOutage(ctx, &err)
 	if err := a.checkSend(ctx, command, opts); err != nil {
@@ -54,18 +57,28 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		endings.CountUnknown(&a.tally, err)
 		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
 	}
+	var invalid error
 	if err := validation.CheckCopy(payload); err != nil {
-		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
+		invalid = &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
-	attempt := keydetail.AttemptFrom(ctx)
-	if attempt == nil || hasKey(opts) || joined.Active(ctx) { // the command belongs to the commit, even if it is a repeat
-		return a.enqueue(ctx, prepared)
+	switch attempt := keydetail.AttemptFrom(ctx); {
+	case hasKey(opts):
+		return a.enqueueUnlessInvalid(ctx, prepared, invalid)
+	case attempt != nil && !joined.Active(ctx): // in a transaction, the command belongs to the commit, even if it is a repeat
+		return a.enqueueInAttempt(ctx, attempt, prepared, invalid)
+	case invalid != nil:
+		return uuid.Nil, invalid
 	}
+	return a.enqueue(ctx, prepared)
+}
+
+// enqueueInAttempt queues a command without a key for a function that Daybook retries, under a key from the attempt.
+func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, prepared bus.Command, invalid error) (_ uuid.UUID, err error) {
 	var operation uuid.UUID
 	series := strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00")
 	attempt.Write(ctx, series, "enqueue "+prepared.Type, func(key string) keydetail.Verdict {
 		prepared.Key = key
-		operation, err = a.enqueue(ctx, prepared)
+		operation, err = a.enqueueUnlessInvalid(ctx, prepared, invalid)
 		switch {
 		case errors.Is(err, eventstore.ErrReusedKey):
 			return keydetail.Different
@@ -75,6 +88,35 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		return keydetail.Stored
 	})
 	return operation, err
+}
+
+// enqueueUnlessInvalid queues a command that has a key. invalid is the error of its validation, or nil. It does not count
+// if the same command was queued or executed under that key, because queueing it again then leads to its first outcome.
+func (a *App) enqueueUnlessInvalid(ctx context.Context, prepared bus.Command, invalid error) (uuid.UUID, error) {
+	if invalid != nil {
+		if known, err := a.isDuplicate(ctx, prepared); !known {
+			return uuid.Nil, cmp.Or(err, invalid)
+		}
+	}
+	return a.enqueue(ctx, prepared)
+}
+
+func (a *App) isDuplicate(ctx context.Context, prepared bus.Command) (known bool, err error) {
+	lookUp := func(ctx context.Context, _ pgx.Tx) (err error) {
+		//lint:ignore SA1019 Holds is deprecated only for applications.
+		known, err = a.queue.Holds(ctx, prepared)
+		return err
+	}
+	if joined.Active(ctx) {
+		err = a.writeInTx(ctx, lookUp)
+	} else {
+		err = lookUp(ctx, nil)
+	}
+	if known || err != nil {
+		return err == nil, err
+	}
+	//lint:ignore SA1019 HasOutcome is deprecated only for applications.
+	return a.bus.HasOutcome(ctx, prepared)
 }
 
 func (a *App) enqueue(ctx context.Context, prepared bus.Command) (uuid.UUID, error) {

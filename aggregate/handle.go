@@ -77,7 +77,7 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	short := r.typ.stream(id)
 	stream := short.InTenant(tenant)
 	c := command{
-		store: r.store, abilities: r.abilities, tenant: tenant, operation: "handle " + short.String(), name: "handle " + r.typ.category,
+		store: r.store, abilities: r.abilities, tenant: tenant, operation: handleOperation(short), name: "handle " + r.typ.category,
 		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
 		streams: []eventstore.StreamID{stream},
 	}

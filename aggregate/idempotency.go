@@ -132,6 +132,8 @@ type commandKey struct {
 	unidentified *eventstore.Outcome
 	// refusedByHandler is set if the key already had a refusal that names no stream, as those of [StoreRefusal] do.
 	refusedByHandler bool
+	// onlyLooks is set if no command runs under the key; see [FirstOutcome].
+	onlyLooks bool
 }
 
 func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {

@@ -46,7 +46,7 @@ func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err 
 	waited := held.granted != nil
 	k.likelyDuplicate = waited || history != nil && history.likelyDuplicate(k.claim)
 	return func(repeated bool) {
-		if history != nil {
+		if history != nil && !k.onlyLooks {
 			history.add(k.claim, repeated)
 		}
 		release()

@@ -192,6 +192,9 @@ type OnceAppender interface {
 	AppendOnce(ctx context.Context, claim Claim, outcome Outcome, writes ...Write) (Outcome, error)
 	// FirstOutcome returns the outcome stored under the claim, and whether there is one. Repeated is set unless the
 	// outcome has the same Call as the claim.
+	//
+	// With a [*ReusedKeyError], the outcome may name the first stream of the stored one, and has nothing else. A bus needs
+	// that to recognize the duplicate of a call of Handle without running its handler.
 	FirstOutcome(ctx context.Context, claim Claim) (Outcome, bool, error)
 	// HoldKey marks the command as running, for all processes, until release is called. If another call holds the key,
 	// HoldKey returns an [*InProgressError] without waiting. The mark is advisory: AppendOnce deduplicates commands

@@ -49,6 +49,8 @@ type Bus struct {
 	retryableTimeouts bool
 	// sharesKeys is set if a middleware might send a command again under its generated key.
 	sharesKeys bool
+	// lookUp is [Idempotent] in front of [requireOutcome], or nil if the bus lacks that middleware.
+	lookUp Handler
 
 	mu     sync.Mutex // serializes registration
 	routes atomic.Pointer[routes]
@@ -85,6 +87,9 @@ func New(config Config, middleware ...Middleware) *Bus {
 		}
 		b.chain = b.withRecovery(b.chain)
 		b.sharesKeys = b.sharesKeys || conduct.Of(wrap).SharesKeys()
+		if b.lookUp == nil && conduct.Of(wrap) == conduct.Keying {
+			b.lookUp = wrap(requireOutcome)
+		}
 	}
 	return b
 }

@@ -39,6 +39,12 @@ type dispatchState struct {
 	outcomes eventstore.OnceAppender
 	// private holds the command's key if Send generated it and no other call can use it.
 	private keydetail.Private
+	// generatedKey is the command's key if Send generated it. No earlier call has an outcome under it.
+	generatedKey string
+	// invalid is the error of Validate, if it has let the command pass as a duplicate.
+	invalid error
+	// duplicate is set if the bus itself has found the command's outcome.
+	duplicate bool
 	// late is set if the last run skipped the handler because the deadline had passed.
 	late bool
 	// settled is set if the key already has an outcome. The handler then runs despite the deadline, to return that
@@ -86,7 +92,7 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && generated {
 		return b.sendInAttempt(ctx, attempt, c, route)
 	}
-	return b.runChain(ctx, &c, route, generated && route.info.Pure && !b.sharesKeys)
+	return b.runChain(ctx, &c, route, generated)
 }
 
 // Dispatch executes a command in this process and returns its result. If the command has no Payload, Data is decoded.
@@ -219,7 +225,7 @@ func (r *route) encodePayload(c *Command) error {
 }
 
 // runChain passes a complete command through the middleware to its handler.
-func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey bool) (Reply, error) {
+func (b *Bus) runChain(ctx context.Context, c *Command, r *route, generated bool) (Reply, error) {
 	if replay.Active(ctx) { // a projection that replays the log must not send its commands again
 		return Reply{Repeated: true}, nil
 	}
@@ -230,7 +236,10 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey boo
 		c.state.queued = true
 		c.state.identity = queued.Identity
 	}
-	if privateKey {
+	if generated {
+		c.state.generatedKey = c.Key
+	}
+	if generated && r.info.Pure && !b.sharesKeys {
 		c.state.private.Key = c.Key
 	}
 	ctx = c.withMetadata(ctx)
@@ -257,6 +266,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		return Reply{}, notStartedError(c, err)
 	}
 	handlerCtx := handlerContext(ctx, c)
+	if err := c.confirmDuplicate(handlerCtx); err != nil {
+		return Reply{}, err
+	}
 	state.handled = true
 	defer state.covered.PassTo(covered.From(state.base))
 	saysRefused := false
@@ -305,8 +317,11 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	defer b.recoverPanic(ctx, c, &err)
 	reply, err = state.route.handle(handlerCtx, c.withServerFields())
 	saysRefused = reply.Refused
+	if err != nil && c.refusedBeforeKey(handlerCtx, reply, err) {
+		return c.preferFirstSuccess(handlerCtx, reply, err)
+	}
 	if err != nil {
-		return state.refuseIfDeclared(handlerCtx, reply, err)
+		return c.refuseIfDeclared(handlerCtx, reply, err)
 	}
 	return state.completeToken(handlerCtx, reply), nil
 }

@@ -42,7 +42,8 @@
 //
 //   - A command takes effect once per idempotency key, and a repeat gets the first outcome. Handlers may still run more
 //     than once; see [Handle].
-//   - A command that is forbidden, invalid or shed is not executed, and its key stays unused.
+//   - A command that is forbidden, invalid or shed is not executed, and its key stays unused. A repeat gets the first
+//     outcome even if it has become invalid, but not if it is forbidden.
 //   - A command does not start after its deadline. Once its expiry is stored, no process executes it.
 //   - Appended events carry the command's metadata and trace, and its ID as their causation ID.
 //   - A panic becomes a [*PanicError]. Payloads, keys and scopes are never logged.

@@ -36,6 +36,8 @@ type idempotent struct {
 // Repository.Handle or [aggregate.Transact], with the context that it received. A handler that succeeds without such a
 // call causes a [*KeyUnusedError], unless its type is declared [WithoutKey].
 //
+// If a handler refuses the repeat of a success before it reaches that call, the repeat gets the success without a Result.
+//
 // The success of an aggregate's command is not stored if [Bus.Send] generated its ID and key, because the sender cannot
 // repeat it. This does not apply to handlers registered with [Handle], or to a bus with middleware from outside Daybook.
 // Such code may pass the key on.
@@ -55,7 +57,7 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 	for _, opt := range opts {
 		opt(&i)
 	}
-	return conduct.Declare(conduct.Passive, func(next Handler) Handler {
+	return conduct.Declare(conduct.Keying, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) { return i.handle(ctx, c, next) }
 	})
 }
@@ -122,7 +124,7 @@ func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
 }
 
 func requireKeyUsed(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {
-	if err == nil && !aggregate.KeyUsed(ctx) {
+	if err == nil && !aggregate.KeyUsed(ctx) && !c.state.duplicate {
 		return reply, &KeyUnusedError{Type: c.Type, ID: c.ID}
 	}
 	return reply, err

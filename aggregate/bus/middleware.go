@@ -72,6 +72,9 @@ func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 // Validate returns middleware that calls the payload's method Validate() error, if it has one. The receiver may be a
 // value or a pointer. An error is wrapped in an [*InvalidCommandError]. The command is then not executed, and its
 // idempotency key stays unused.
+//
+// If the bus has [Idempotent], Validate first looks up the key of an invalid command. If the same command has a success or
+// a refusal there, as before its quote expired, it goes on and gets that outcome. If the lookup fails, its error is returned.
 func Validate() Middleware {
 	return conduct.Declare(conduct.Inert, func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
@@ -79,7 +82,9 @@ func Validate() Middleware {
 				return next(ctx, c)
 			}
 			if err := c.state.route.validate(c.Payload); err != nil {
-				return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
+				if err := c.admitDuplicate(ctx, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}); err != nil {
+					return Reply{}, err
+				}
 			}
 			return next(ctx, c)
 		}

@@ -91,7 +91,11 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.lookUpOutcome(claim)
+	o, found, err := s.lookUpOutcome(claim)
+	if other := s.outcomes.byKey[keyLock(claim)]; err != nil && len(other.outcome.Streams) > 0 {
+		o.Streams = []eventstore.OutcomeStream{{Stream: other.outcome.Streams[0].Stream}}
+	}
+	return o, found, err
 }
 
 // HoldKey marks an idempotency key as in progress until the returned function is called; see [eventstore.OnceAppender].

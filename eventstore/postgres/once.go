@@ -88,8 +88,11 @@ func (s *Store) appendOnce(ctx context.Context, link *chain.Link, claim eventsto
 			break
 		}
 		first, found, lookupErr := s.FirstOutcome(ctx, claim)
-		if lookupErr != nil || found {
-			return first, lookupErr
+		if lookupErr != nil {
+			return eventstore.Outcome{}, lookupErr
+		}
+		if found {
+			return first, nil
 		}
 		if !known { // Retry only if the key was known and has expired since.
 			break
@@ -208,7 +211,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	} else if !same {
-		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
+		return onlyFirstStream(streams), false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o.Kind, o.At = eventstore.OutcomeKind(kind), o.At.UTC()
 	o.Repeated = claim.Call == uuid.Nil || claim.Call != uuid.UUID(call.Bytes)
@@ -223,6 +226,17 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: stream, Version: eventstore.Version(versions[i]), Events: int(events[i])})
 	}
 	return o, true, s.findEvents(ctx, q, &o)
+}
+
+// onlyFirstStream returns what FirstOutcome tells of the outcome of another request.
+func onlyFirstStream(streams []string) (o eventstore.Outcome) {
+	if len(streams) == 0 {
+		return o
+	}
+	if stream, err := eventstore.ParseStreamID(streams[0]); err == nil {
+		o.Streams = []eventstore.OutcomeStream{{Stream: stream}}
+	}
+	return o
 }
 
 // findEvents sets the outcome's Token and RecordedAt from its events in the log.

@@ -8,7 +8,7 @@ package conduct
 
 import "reflect"
 
-// Level is what a middleware promises. Each level includes the promises of the lower ones.
+// Level is what a middleware promises. Each level includes the promises of the lower ones, except Keying.
 type Level int
 
 const (
@@ -17,6 +17,9 @@ const (
 	// Passive middleware leaves a generated key private. It must not hand the command to another dispatch, and must not
 	// call the next handler again after a success or an unconfirmed append.
 	Passive
+	// Keying middleware is Passive, and gives the command's key to the next handler. Only bus.Idempotent has exactly this
+	// level. A bus may also put it in front of a handler of its own.
+	Keying
 	// Inert middleware may also see a saga's local step. Such a command may never be sent, and its handler waits for the
 	// saga's commit. The middleware must leave no trace of it, and hold nothing while it waits.
 	Inert
@@ -36,6 +39,8 @@ func (l Level) ActsOnLocalSteps() bool { return l < Inert }
 func Declare[H any](level Level, m func(H) H) func(H) H {
 	switch level {
 	case Passive:
+		return func(next H) H { return m(next) }
+	case Keying:
 		return func(next H) H { return m(next) }
 	case Inert:
 		return func(next H) H { return m(next) }
