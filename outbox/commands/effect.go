@@ -5,6 +5,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 )
 
 // effectError is the error of a command whose handler may have had an effect.
@@ -53,4 +54,28 @@ func (d *Dispatcher) withEarlierAttempts(e *entry, res result) result {
 		res.effect = refusals.Possible
 	}
 	return res
+}
+
+// withEffectBeforeClosing adds to the refusal of a closed command whether its handler may have run. A command that has
+// begun leaves no trace until it has a result, so only the dispatcher that has had it all the time can rule that out.
+func (d *Dispatcher) withEffectBeforeClosing(e *entry, res result) result {
+	if res.code != CodeSagaOver {
+		return res
+	}
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
+	attempted := (e.earlierEffect.NeedsUndo() || e.retry.failures > 0) && !d.bus.RouteInfo(e.command.Type).Pure
+	switch scheduler := d.scheduler.Load(); {
+	case attempted, scheduler.sentBeforeCrash(e), e.turn.claimed && crash.Watched(d.conns):
+		res.effect = refusals.Interrupted
+	case e.turn.claimed, !scheduler.sentSinceTakeover(e):
+		res.effect = refusals.Unknown
+	}
+	return res
+}
+
+// sentBeforeCrash reports whether the previous leader may have seen e, and did not release its lease.
+func (s *scheduler) sentBeforeCrash(e *entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.leading != nil && s.leading.term.Crashed && e.position() <= s.leading.horizon
 }

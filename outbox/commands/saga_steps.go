@@ -117,7 +117,7 @@ func (s *sagaRow) finalResult() (result, bool) {
 // runSagaCommand runs a saga's command unless its step is over. For an undo, it first settles the original command.
 func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBudget) (result, error) {
 	if res, final := e.sagaRow.finalResult(); final {
-		return res, nil
+		return d.withEffectBeforeClosing(e, res), nil
 	}
 	if e.copyResult != nil {
 		return *e.copyResult, nil

@@ -17,5 +17,14 @@ const (
 	Evident Effect = "evident"
 )
 
+// The effects of a command that its saga closed before it had a result. Only a flow closes a command that needs an undo
+// without sending one, so nothing else acts on them.
+const (
+	// Unknown means that another dispatcher may have begun the command.
+	Unknown Effect = "unknown"
+	// Interrupted means that an attempt has failed, or that a dispatcher has died which may have begun the command.
+	Interrupted Effect = "interrupted"
+)
+
 // NeedsUndo reports whether the step of the command is to be undone.
 func (e Effect) NeedsUndo() bool { return e == Possible || e == Evident }
