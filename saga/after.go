@@ -66,8 +66,9 @@ type Cancel struct{ keys []AnyKey }
 // The delay counts from the time the event was recorded, by the store's clock, unless you pass [CountFrom].
 // The instance key is the command's target, unless you pass [KeyedBy].
 //
-// Further start events for that key are dropped until the command has been executed.
-// The finding saga-start-dropped reports that. If an equal command is still waiting, the finding is the suspicion
+// Further start events for that key are dropped until the command has been executed. One that follows the command's own
+// event starts a new run, even if the saga has yet to receive the result.
+// The finding saga-start-dropped reports each drop. If an equal command is still waiting, the finding is the suspicion
 // saga-command-merged.
 //
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a

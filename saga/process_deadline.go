@@ -88,7 +88,8 @@ func (t *transition) goOnWithout(step *stepPlan, s *flow.Step) error {
 }
 
 // hasOverdueSuccess reports whether a step has an early success that was recorded after its DeadlineAt. That must not
-// count only because the step starts late. After the pivot, a step that is not optional takes its answer at any time.
+// count only because the step starts late. It drops any other early answer from after that time. After the pivot, a step
+// that is not optional takes its answer at any time.
 //
 // An answer that is here before the deadline is in time, even if the store's clock is ahead of the saga's.
 func (t *transition) hasOverdueSuccess(step *stepPlan) (bool, error) {
@@ -100,10 +101,14 @@ func (t *transition) hasOverdueSuccess(step *stepPlan) (bool, error) {
 		return false, nil
 	}
 	part, err := t.earlyAnswer(step, text)
-	if err != nil {
+	if err != nil || !part.Event.RecordedAt.After(t.deadlineOf(step)) {
 		return false, err
 	}
-	return step.answers[part.Event.Type].outcome == succeeded && part.Event.RecordedAt.After(t.deadlineOf(step)), nil
+	if step.answers[part.Event.Type].outcome != succeeded {
+		t.dropEarly(step, "it was recorded after its deadline")
+		return false, nil
+	}
+	return true, nil
 }
 
 // undoOverdueSuccess lets a step miss its deadline, and treats its early success as a late one. The caller advances the
@@ -132,12 +137,29 @@ func (t *transition) undoOverdueSuccess(step *stepPlan, s *flow.Step) error {
 	return t.goOnWithout(step, s)
 }
 
-// overtakesDeadline reports whether the input event was recorded after a DeadlineAt that had passed when its step started,
-// and has arrived before the timer.
-func (t *transition) overtakesDeadline(step *stepPlan, s *flow.Step) bool {
-	if step.deadlineAt == nil || s.State != flow.Waiting || t.i.State != flow.Running || isStuck(t.i, s) {
-		return false
+// fireOvertaken lets a step miss its DeadlineAt if its answer was recorded after that time, and has arrived before the timer.
+// The answer is then a late one, as it would be if the saga were not behind. Pointers to steps are invalid afterwards.
+func (t *transition) fireOvertaken(step *stepPlan, s *flow.Step, recordedAt time.Time) error {
+	pending := s.State == flow.Waiting || s.State == flow.RetryLater
+	if step.deadlineAt == nil || !pending || t.i.State != flow.Running || isStuck(t.i, s) {
+		return nil
 	}
-	at, err := time.Parse(time.RFC3339Nano, t.i.Extra[expiredExtra+s.Name])
-	return err == nil && t.in.Event.RecordedAt.After(at)
+	at, due := t.i.Overdue[s.Name+deadlineTimer]
+	if expired, err := time.Parse(time.RFC3339Nano, t.i.Extra[expiredExtra+s.Name]); err == nil {
+		at, due = expired, true
+	}
+	if !due || !recordedAt.After(at) {
+		return nil
+	}
+	t.cancelTimers(s.Name + deadlineTimer)
+	return t.onDeadline(step, s)
+}
+
+// repliesForStep reports whether the input reply can decide a step. The success of a command does not if the step awaits
+// an event, which may have been recorded in time.
+func (t *transition) repliesForStep(step *stepPlan, s *flow.Step) bool {
+	if t.in.Reply.State == flow.ReplyDone {
+		return step.succeedsOnReply
+	}
+	return t.in.Origin.Intent == s.Intent && !t.in.Reply.Late()
 }

@@ -1,6 +1,7 @@
 package saga_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -74,4 +75,29 @@ func TestADelayFromTheEvent(t *testing.T) {
 	}
 	start(0, sagatest.StartedAt.Add(-time.Hour)).ThenSends(marketRelease{"hold"})
 	start(0, time.Time{}).ThenSends(marketRelease{"hold"})
+}
+
+func TestARefusalAfterTheDeadlineDoesNotCount(t *testing.T) {
+	t.Parallel()
+	def := marketWith(func(p *marketProcess) {
+		askSellers(p)
+		p.Steps[0].Deadline, p.Steps[0].DeadlineAt = 0, marketOrder.expiry
+		p.Steps[0].Optional, p.Steps[0].OnItemRefusal = true, marketOrder.leaveOut
+		p.Steps = append([]saga.Step[marketOrder]{marketStep("check")}, p.Steps...)
+	})
+	placed := marketPlaced{map[string][]string{"a": nil, "b": nil}, sagatest.StartedAt.Add(time.Minute)}
+	s := sagatest.For(t, def).When(placed).ThenSends(marketReserve{"check"}).
+		When(marketAccepted{"a"}).After(time.Hour).When(marketDeclined{"b"}).WhenReply("check", saga.ReplyDone).
+		ThenSends(marketCharge{[]string{"a"}}).ThenLeftOut("accept:b")
+	if got := sagatest.StateOf[marketOrder](s).Codes; !slices.Equal(got, []string{"b " + saga.CodeDeadline}) {
+		t.Errorf("got the codes %q, want a missed deadline of b", got)
+	}
+}
+
+func TestAStartAfterTheEventOfADelayedCommand(t *testing.T) {
+	t.Parallel()
+	release := saga.When(func(e saga.Event[marketPlaced]) (string, marketRelease) { return e.Stream.ID, marketRelease{"hold"} })
+	sagatest.For(t, saga.After("expire", time.Hour, marketEvents, release, saga.Unless())).
+		When(marketPlaced{}).After(time.Hour).ThenSends(marketRelease{"hold"}).WhenCausedBy("send", marketAccepted{"a"}).
+		When(marketPlaced{}).After(time.Hour).ThenSends(marketRelease{"hold"})
 }

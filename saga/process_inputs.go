@@ -44,12 +44,10 @@ func (t *transition) onAnswer(step *stepPlan, answer answerPlan) error {
 	if s == nil {
 		return t.onEarlyAnswer(step, answer, e.Type)
 	}
-	if t.overtakesDeadline(step, s) {
-		if err := t.onDeadline(step, s); err != nil {
-			return err
-		}
-		s = t.i.Step(step.name)
+	if err := t.fireOvertaken(step, s, e.RecordedAt); err != nil {
+		return err
 	}
+	s = t.i.Step(step.name)
 	intent := cmp.Or(t.in.Origin.Intent, s.Intent)
 	if s.KeyIntent > 0 && intent >= s.KeyIntent { // calls with the same key are one request to the provider
 		intent = s.Intent
@@ -160,6 +158,12 @@ func (t *transition) onReply() error {
 	}
 	if o.Direction == flow.Undo {
 		return t.onUndoReply(step, s, text)
+	}
+	if t.repliesForStep(step, s) {
+		if err := t.fireOvertaken(step, s, r.At); err != nil {
+			return err
+		}
+		s = t.i.Step(o.Step)
 	}
 	if r.Late() {
 		return t.onLateReply(step, s)

@@ -25,6 +25,7 @@ func (m *baseMachine) routing() flow.Routing {
 
 func (m *processMachine) routing() flow.Routing {
 	r := m.baseMachine.routing()
+	r.DatedDeadlines = slices.ContainsFunc(m.all, func(s *stepPlan) bool { return s.deadlineAt != nil })
 	r.Awaited = map[string]flow.Awaited{}
 	for eventType, step := range m.byKey {
 		switch {

@@ -149,8 +149,11 @@ type Instance struct {
 	StartedAt     time.Time
 	// KeyEpoch is the epoch from which the keys of its calls derive. It is zero unless the instance began in another store.
 	KeyEpoch uuid.UUID
-	// Reopened is set for good once the instance has continued after its end.
+	// Reopened is set for good once the instance has continued after its end, or has given up its key before it.
 	Reopened bool
+	// Overdue has the due times of the timers that are due and have yet to take effect, by name. It is not stored, and a
+	// manager reads it only if [Routing.DatedDeadlines] is set.
+	Overdue map[string]time.Time
 }
 
 // HasEnded reports whether the instance has ended, even if it was reopened since. The next start event of its key then
@@ -235,6 +238,7 @@ type Input struct {
 	Origin  Origin                    // the command that caused Event or Reply
 	Reply   *Reply
 	Timer   string
+	Due     time.Time // of Timer; zero if unknown
 	Action  *Action
 }
 

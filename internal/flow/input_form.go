@@ -18,6 +18,7 @@ type inputForm struct {
 	Origin originForm `msgpack:"origin"`
 	Reply  *replyForm `msgpack:"reply,omitempty"`
 	Timer  string     `msgpack:"timer,omitempty"`
+	Due    time.Time  `msgpack:"due,omitempty"`
 }
 
 type originForm struct {
@@ -63,7 +64,7 @@ type eventForm struct {
 
 // EncodeInput returns the stored form of s. causation is the causation ID for the commands that the input will cause.
 func EncodeInput(s Input, causation string) ([]byte, error) {
-	f := inputForm{Cause: causation, ByKey: s.ByKey, Timer: s.Timer}
+	f := inputForm{Cause: causation, ByKey: s.ByKey, Timer: s.Timer, Due: s.Due}
 	if o := s.Origin; o.ID != uuid.Nil {
 		f.Origin = originForm{o.ID.String(), o.Step, string(o.Direction), o.Intent}
 	}
@@ -108,7 +109,7 @@ func DecodeInput(body []byte) (s Input, causation string, err error) {
 	if err := eventstore.Msgpack.Unmarshal(body, &f); err != nil {
 		return s, "", fmt.Errorf("saga: decode a buffered input: %w", err)
 	}
-	s = Input{ByKey: f.ByKey, Timer: f.Timer}
+	s = Input{ByKey: f.ByKey, Timer: f.Timer, Due: f.Due.UTC()}
 	if o := f.Origin; o.ID != "" {
 		s.Origin = Origin{Step: o.Step, Direction: Direction(o.Direction), Intent: o.Intent}
 		s.Origin.ID, err = uuid.Parse(o.ID)

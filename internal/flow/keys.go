@@ -18,6 +18,8 @@ type Routing struct {
 	KeySources map[string]KeySource // by the type of the start event
 	ByKey      bool                 // some events find their instance by a key
 	Awaited    map[string]Awaited   // by type, the answers of waits that have a rule for an event before the start
+	// DatedDeadlines is set if a step has a DeadlineAt. The time of an answer then decides whether it counts.
+	DatedDeadlines bool
 }
 
 // OnlyEventIDs reports whether the key of every instance is the ID of its start event. No answer can then precede a start.

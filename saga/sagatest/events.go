@@ -51,7 +51,7 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 		s.react(method, e.Input)
 	}
 	switch {
-	case starts && s.instance.HasEnded():
+	case starts && (s.instance.HasEnded() || s.delayedCommandHasEvent()):
 		s.begin(method, key, in)
 	case byCause:
 	case starts, e.ByKey:
@@ -66,6 +66,11 @@ func (s *Scenario) deliverEvent(method string, event any, findCause causeFinder)
 	default:
 		s.note(in.Event.Type + " does not reach the instance")
 	}
+}
+
+// delayedCommandHasEvent reports whether the saga is a delayed command that has caused an event, which frees its key.
+func (s *Scenario) delayedCommandHasEvent() bool {
+	return s.parts.Machine.Kind() == "after" && len(s.instance.Steps) > 0 && s.lastCommand(s.instance.Steps[0].Name).answer != nil
 }
 
 func (s *Scenario) route(method string, in flow.Input) routedEvent {

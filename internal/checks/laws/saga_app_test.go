@@ -206,7 +206,7 @@ func sagaDefineFlow(deaf bool) saga.Definition {
 		},
 	}
 	if !deaf {
-		flow.Reactions = append(flow.Reactions, saga.ReactReply(sagaPayout.hear))
+		flow.Reactions = append(flow.Reactions, saga.ReactReply(sagaPayout.hear), saga.ReactCancel(sagaPayout.giveUp))
 	}
 	return saga.Define(flow)
 }
@@ -244,6 +244,11 @@ func (p sagaPayout) hear(r saga.Reply, fx *saga.Effects) sagaPayout {
 	default:
 		p.Failed = true
 	}
+	return p.proceed(fx)
+}
+
+func (p sagaPayout) giveUp(fx *saga.Effects) sagaPayout {
+	p.Failed = true
 	return p.proceed(fx)
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook"
@@ -18,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -49,6 +51,28 @@ func TestSagaKnowsOfAnEffectBeforeAKill(t *testing.T) {
 	}
 }
 
+// The flow ends between the kill and the next dispatcher, which refuses the closed command without calling its handler.
+func TestSagaKnowsOfAClosedCommandThatAKillInterrupted(t *testing.T) {
+	testscale.Long(t)
+	p := sagaProgram{Tenants: []string{""}, Flows: []sagaScript{{ID: "1", Hasty: true, Waves: [][]sagaSend{{{"pay", "ann", sagaSucceeds}}}}}}
+	a := sagaPrepare(t, p, 2*time.Second)
+	a.spawn(t, 1, time.Hour).Wait() // its leases keep the next dispatcher waiting
+	apptest.Start(t, a.App)
+	read := func() saga.Progress[any] {
+		progress, err := daybook.ReadSaga[any](t.Context(), a.App, "payout", "1")
+		livetest.Check(t, err)
+		return progress
+	}
+	_, err := admin.Operator{DB: a.pool, Actor: "test", Reason: "test"}.Cancel(t.Context(), admin.Of("payout", "1"))
+	livetest.Check(t, err)
+	livetest.Eventually(t, "the flow ends", func() bool { return read().Status == saga.Compensated })
+	livetest.Exec(t, a.pool, `UPDATE daybook.segments SET expires_at = clock_timestamp() WHERE expires_at > clock_timestamp() + interval '1 minute'`)
+	a.waitForRest(t)
+	if charges := livetest.QueryValue[int](t, a.pool, `SELECT count(*) FROM charges WHERE NOT refunded`); charges != 1 || !read().Stuck {
+		t.Errorf("got %d charges and the flow %+v, want one charge and a stuck flow", charges, read())
+	}
+}
+
 // sagaCheck runs a program in a subtest, which removes its database.
 func sagaCheck(t *testing.T, rt *rapid.T, p sagaProgram, kills []int) {
 	var violations []string
@@ -60,15 +84,9 @@ func sagaCheck(t *testing.T, rt *rapid.T, p sagaProgram, kills []int) {
 
 // sagaRun returns the violations of the law. For each element of kills, a child first runs up to that many effects.
 func sagaRun(t *testing.T, p sagaProgram, kills []int) []string {
-	a := sagaNewApp(pgtest.New(t), p, 0, func() {})
-	t.Cleanup(a.Close)
-	livetest.Exec(t, a.pool, sagaProviderSQL)
-	livetest.Check(t, a.Migrate(t.Context()))
-	a.appendInput(t)
-	encoded, err := json.Marshal(p)
-	livetest.Check(t, err)
+	a := sagaPrepare(t, p, 0)
 	for _, n := range kills {
-		child := livetest.Spawn(t, livetest.Child{DB: a.pool, Role: "sagas", At: fmt.Sprintf("effect:%d:kill", n), Options: "2s 0 " + string(encoded)})
+		child := a.spawn(t, n, 2*time.Second)
 		livetest.Eventually(t, "the child is killed, or has nothing left to do", func() bool {
 			select {
 			case <-child.Done():
@@ -90,6 +108,23 @@ func sagaRun(t *testing.T, p sagaProgram, kills []int) []string {
 	return a.violations(t)
 }
 
+// sagaPrepare returns an App that has its input, and is not running.
+func sagaPrepare(t *testing.T, p sagaProgram, lease time.Duration) *sagaApp {
+	a := sagaNewApp(pgtest.New(t), p, lease, func() {})
+	t.Cleanup(a.Close)
+	livetest.Exec(t, a.pool, sagaProviderSQL)
+	livetest.Check(t, a.Migrate(t.Context()))
+	a.appendInput(t)
+	return a
+}
+
+// spawn runs the program in a child, which is killed at its nth effect.
+func (a *sagaApp) spawn(t *testing.T, n int, lease time.Duration) *livetest.Process {
+	encoded, err := json.Marshal(a.program)
+	livetest.Check(t, err)
+	return livetest.Spawn(t, livetest.Child{DB: a.pool, Role: "sagas", At: fmt.Sprintf("effect:%d:kill", n), Options: fmt.Sprintf("%v 0 %s", lease, encoded)})
+}
+
 // sagaLeap is the time that passes between two rests. Any one step reaches its deadline within it.
 const sagaLeap = 3 * time.Hour
 
@@ -97,8 +132,26 @@ func (a *sagaApp) passTimers(t *testing.T) {
 	for hasTimers := true; hasTimers; {
 		a.waitForRest(t)
 		hasTimers = livetest.QueryValue[bool](t, a.pool, `SELECT EXISTS (SELECT FROM daybook.timers WHERE queue LIKE 'saga:%')`)
+		release := sagaHoldBack(a.tenant(t, 0), t, a.App, a.pool)
 		a.skipped.Add(int64(sagaLeap))
+		if hasTimers {
+			a.signalAll(t, sagaAfterLeap)
+		}
+		release()
 	}
+}
+
+// sagaHoldBack opens a transaction that has appended. Until release, no timer fires, and no saga sees a later event or reply.
+func sagaHoldBack(ctx context.Context, t *testing.T, app *daybook.App, pool *pgxpool.Pool) (release func()) {
+	data, err := sagaEvents.Encode(sagaBooked{})
+	livetest.Check(t, err)
+	tx, err := pool.Begin(ctx)
+	livetest.Check(t, err)
+	t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
+	stream := eventstore.NewStreamID("input", "hold-back").InTenant(eventstore.MetadataFrom(ctx).Tenant)
+	_, err = app.WithTx(tx).Append(ctx, eventstore.To(stream, eventstore.AnyVersion, data))
+	livetest.Check(t, err)
+	return func() { livetest.Check(t, tx.Commit(ctx)) }
 }
 
 func sagaChild(ctx context.Context, w livetest.Worker) error {

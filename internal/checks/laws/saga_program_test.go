@@ -73,6 +73,7 @@ const (
 	sagaIsDown       sagaFate = "fails in every attempt"
 	sagaIsSilent     sagaFate = "gets no answer"
 	sagaIsLate       sagaFate = "is answered after all deadlines"
+	sagaOvertakes    sagaFate = "is answered after its DeadlineAt, before the timer fires"
 
 	// These are fates of a whole step, with all its items.
 	sagaIsSkipped sagaFate = "is skipped"
@@ -118,6 +119,7 @@ type sagaMoment string
 const (
 	sagaAtOnce     sagaMoment = "at once"      // behind the start event
 	sagaAtRest     sagaMoment = "at rest"      // when only time can advance the order, before any deadline
+	sagaAfterLeap  sagaMoment = "after a leap" // when time has passed, and its timers have yet to fire
 	sagaAfterwards sagaMoment = "after timers" // when all timers have fired
 )
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -109,6 +110,8 @@ func (a *sagaApp) signal(ctx context.Context, t *testing.T, p sagaProcess, o sag
 			return true
 		}
 		channel := sagaChannels[s.Channel]
+		overdue := time.Duration(a.skipped.Load()) - s.DeadlineAt
+		justPassed := moment == sagaAfterLeap && overdue > 0 && overdue < sagaLeap
 		if onTime && o.Strays && (key != "" || s.Items != nil) {
 			a.record(ctx, t, o.ID, channel.success(sagaSignal{p.Name, o.ID, "no:body"}))
 		}
@@ -117,7 +120,7 @@ func (a *sagaApp) signal(ctx context.Context, t *testing.T, p sagaProcess, o sag
 			switch fate := o.fate(work); {
 			case onTime && fate == sagaRefuses:
 				a.record(ctx, t, o.ID, channel.veto(signal))
-			case onTime && fate.succeeds(), moment == sagaAfterwards && fate == sagaIsLate:
+			case onTime && fate.succeeds(), moment == sagaAfterwards && fate == sagaIsLate, justPassed && fate == sagaOvertakes:
 				if s.Form == sagaTransfer {
 					_, err := a.books.Handle(ctx, o.ID+work, sagaDecide{}.decide)
 					livetest.Check(t, err)

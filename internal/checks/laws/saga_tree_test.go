@@ -148,6 +148,9 @@ func (d *sagaTreeDrawer) drawLeaf(at sagaPlace, inGroup, pivot bool) sagaStep {
 	}
 	if s.waits() && !mustSucceed {
 		mishaps = append(mishaps, sagaIsLate)
+		if s.DeadlineAt > 0 {
+			mishaps = append(mishaps, sagaOvertakes)
+		}
 	}
 	d.mishaps[s.Name] = mishaps
 	return s

@@ -156,6 +156,7 @@ type eventPlan struct {
 	early       earlyEvents
 	ended       <-chan struct{} // see [consumer.Sole]
 	unmatched   []unmatchedEvent
+	executed    map[store.Delivery]bool // see findExecuted
 }
 
 func (p *eventPlan) OwnsTransaction(ended <-chan struct{}) { p.ended = ended }
@@ -219,7 +220,13 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 	if err != nil {
 		return err
 	}
+	if err := p.readOverdue(ctx, tx); err != nil {
+		return err
+	}
 	events := p.admitted()
+	if err := p.findExecuted(ctx, tx, events); err != nil {
+		return err
+	}
 	for i := range events {
 		routed := &events[i]
 		if err := p.checkLateStart(ctx, tx, routed, seen); err != nil {
@@ -326,6 +333,9 @@ func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[st
 // start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
 func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	last := p.latest[rt.startKey]
+	if last != nil && p.executed[last.Delivery(routed.event.ID)] {
+		p.freeKey(last)
+	}
 	switch {
 	case last != nil && (!last.freesKey() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
 		own := rt

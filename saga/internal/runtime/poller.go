@@ -179,6 +179,9 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *
 	if err != nil {
 		return -1, err
 	}
+	if err := t.readOverdue(ctx, tx); err != nil {
+		return -1, err
+	}
 	inputs := make([]input, len(stored))
 	var candidates []store.Delivery
 	for n := range inputs {

@@ -77,6 +77,9 @@ func (p *replyPlan) Load(b *pgx.Batch) {
 }
 
 func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	if err := p.readOverdue(ctx, tx); err != nil {
+		return err
+	}
 	last := map[uuid.UUID]flow.Reply{}
 	for i := range p.replies {
 		r := &p.replies[i]

@@ -113,7 +113,7 @@ func (t *txn) applyTimers(ctx context.Context, due []timers.Timer) error {
 			t.counts[TimersIgnored]++
 			continue
 		}
-		if err := t.react(ctx, inst, input{Input: flow.Input{Timer: name}, index: n, timerPayload: timer.Payload}); err != nil {
+		if err := t.react(ctx, inst, input{Input: flow.Input{Timer: name, Due: timer.Due}, index: n, timerPayload: timer.Payload}); err != nil {
 			return reactionError{err}
 		}
 		t.counts[TimersFired]++

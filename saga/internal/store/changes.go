@@ -15,7 +15,7 @@ type Changes struct {
 	inserted, updated, history    columns
 	inputs, inputCounts, early    columns
 	sent, resent, closed, replied columns
-	rerun                         columns
+	rerun, freed                  columns
 
 	// AllNew is set when the batch has run, unless a command that is sent for the first time already had a row.
 	AllNew bool
@@ -26,6 +26,7 @@ func (s Store) Write(b *pgx.Batch, c *Changes) {
 	now := s.Now()
 	s.queueRows(b, repliedSQL, c.replied)
 	s.queueRows(b, updateSQL, c.updated, s.Saga, now) // a run must end before the next one of its key is inserted
+	s.queueRows(b, freeKeySQL, c.freed, s.Saga)
 	s.queueRows(b, insertSQL, c.inserted, s.Saga, now)
 	s.queueRows(b, historySQL, c.history, s.Saga, now)
 	s.queueRows(b, addEarlySQL, c.early, s.Saga, now)
