@@ -36,7 +36,8 @@ const afterEventTime = "after a time in the event"
 //		saga.CountFrom(func(e saga.Event[HoldPlaced]) time.Time { return e.Payload.ExpiresAt }))
 //
 // The delay may then be zero, or negative for a reminder before that time. The function must be pure. If it returns the
-// zero time, or the delay has already passed, the command is sent at once.
+// zero time, or the delay has already passed, the command is sent at once. The suspicion saga-time-zero reports a zero
+// time; return a far time for "never". The time is read once, when the instance starts.
 func CountFrom[E any](at func(Event[E]) time.Time) AfterOption {
 	return AfterOption{from: &eventTime{event: reflect.TypeFor[E](), of: readEvent(at)}}
 }
@@ -245,6 +246,8 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 		if err != nil {
 			return nil, flow.Effects{}, err
 		}
+		from, _ := m.from.of(in.Payload, in.Event) // dueAt has returned its error
+		r.reportZeroTime(flow.ZeroDueTime, sendStep, from)
 		timer.After, timer.From = 0, due
 		i.Extra[dueExtra] = due.Format(time.RFC3339Nano)
 	}

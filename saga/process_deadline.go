@@ -37,7 +37,9 @@ func (t *transition) setDeadline(step *stepPlan) {
 }
 
 func (t *transition) deadlineOf(step *stepPlan) time.Time {
-	return flow.Instant(step.deadlineAt(t.i.Data))
+	at := step.deadlineAt(t.i.Data)
+	t.reportZeroTime(flow.ZeroDeadline, step.name, at)
+	return flow.Instant(at)
 }
 
 // describeDeadline says what happens at the deadline of a step.

@@ -75,10 +75,12 @@ type Step[S any] struct {
 	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
 	// Undo, even if it is the pivot, unless it is a [Wait]. The default is no deadline.
 	Deadline time.Duration
-	// DeadlineAt is a Deadline that the state determines, such as the expiry of a hold. Set only one of them. It is called
-	// when the step starts, and must be pure. If the time is zero or has passed, the step misses its deadline at once, and
-	// its command is not sent. Only an answer that was recorded by that time counts, even if the saga is behind; a later
-	// success is undone. After the pivot, only a [Wait] or an optional step may have it.
+	// DeadlineAt is a Deadline that the state determines, such as the expiry of a hold. Set only one of them. It must be
+	// pure. The time is read once, when the step starts. If it is zero or has passed, the step misses its deadline at once,
+	// and its command is not sent. The suspicion saga-time-zero reports a zero time; return a far time for "never".
+	//
+	// Only an answer that was recorded by that time counts, even if the saga is behind; a later success is undone. After
+	// the pivot, only a [Wait] or an optional step may have it.
 	DeadlineAt func(S) time.Time
 	// OnDeadline optionally returns the state after the step has missed its deadline, so that a later command can say
 	// why. It must be pure.
