@@ -26,7 +26,11 @@ import (
 // Law 4: a saga hears the result of every command, and undoes every step that may have had an effect. Otherwise it is
 // stuck, for every reader.
 func TestSagasHearAndUndo(t *testing.T) {
-	check(t, 100, func(rt *rapid.T) { sagaCheck(t, rt, sagaDrawProgram(rt), nil) })
+	programs := 100
+	if testing.Short() {
+		programs = 300 // the gate runs three, because its first has no late success of a step that is left out
+	}
+	check(t, programs, func(rt *rapid.T) { sagaCheck(t, rt, sagaDrawProgram(rt), nil) })
 }
 
 // Each kill follows an effect, before its handler has returned.
