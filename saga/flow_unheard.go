@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -19,6 +20,9 @@ func (fx *Effects) markUnheard() {
 		s := &fx.i.Steps[n]
 		heard := s.Answered || s.Marked || flow.CommandName(o.Step) == flow.CommandName(s.Name) && o.Direction == flow.Do && o.Intent == s.Intent
 		s.Unheard = !heard && !s.Outlives && (s.State == flow.Waiting || s.State == flow.Done && !s.Call)
+		if s.State == flow.RetryLater { // the outcome of its last attempt stays unknown
+			fx.fx.NotUndone = append(fx.fx.NotUndone, stepBase(s.Name))
+		}
 	}
 }
 
@@ -32,6 +36,8 @@ func (fx *Effects) checkUnheard() {
 	}
 	news, ok := fx.newsOfEffect(s)
 	switch {
+	case s.Unheard && o.Intent == s.Intent && r != nil && r.Effect == refusals.Unknown:
+		fx.suspectEffect(s.Name, "the flow ended without its result, and a dispatcher may have begun it")
 	case !ok:
 	case o.Intent != s.Intent:
 		if !wasUndone(s, o.Intent) {
@@ -40,11 +46,14 @@ func (fx *Effects) checkUnheard() {
 	case !s.Unheard:
 	case fx.lacksUndo(s, news):
 		s.Unheard = false
-		name := s.Name
+		name, ran := s.Name, "has run"
+		if r != nil && r.Effect == refusals.Interrupted {
+			ran = "may have run"
+		}
 		if s.IsSibling() {
 			name = flow.ItemStep(stepBase(name), strconv.Itoa(s.Intent))
 		}
-		fx.report(flow.LateStep+name, s.Name+" ("+s.Sent+") has run, but the flow ended as compensated before it heard that, and has not undone it: "+
+		fx.report(flow.LateStep+name, s.Name+" ("+s.Sent+") "+ran+", but the flow ended as compensated before it heard that, and has not undone it: "+
 			"undo its effect manually, and answer this step; let the flow await or undo every command before it calls Compensated")
 	case r != nil || s.State == flow.Done: // otherwise its reply reports it
 		fx.suspectEffect(s.Name, "the flow ended before it heard that this command had run")
@@ -71,7 +80,7 @@ func (fx *Effects) newsOfEffect(s *flow.Step) (trialInput, bool) {
 		return trialInput{in.Origin, reactions, reactionInput{event: in.Event, payload: in.Payload}}, len(reactions) > 0
 	case in.Reply == nil:
 		return trialInput{}, false
-	case in.Reply.State == flow.ReplyDone:
+	case in.Reply.State == flow.ReplyDone, in.Reply.Effect == refusals.Interrupted && s.Unheard:
 		return fx.m.trialReply(s, flow.ReplyDone, ""), true
 	default:
 		return fx.m.trialReply(s, flow.ReplyFailed, in.Reply.Code), in.Reply.State == flow.ReplyFailed || in.Reply.Effect.NeedsUndo()

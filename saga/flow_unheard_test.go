@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
@@ -141,4 +142,31 @@ func reactToAll(t *testing.T, m flow.Machine, i *flow.Instance, inputs ...flow.I
 		}
 	}
 	return fx
+}
+
+func TestClosedCommandThatMayHaveBegun(t *testing.T) {
+	t.Parallel()
+	for effect, want := range map[refusals.Effect]struct{ stuck, suspected bool }{
+		refusals.NoEffect: {}, refusals.Unknown: {suspected: true}, refusals.Interrupted: {stuck: true},
+	} {
+		m, i, sent := startMachine(t, scriptedFlow(payAll, nil, giveUpAtOnce((*saga.Effects).Undo)))
+		fx := reactToAll(t, m, i, replyTo(sent.Commands[1], flow.Reply{State: flow.ReplyRefused}),
+			replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyRefused, Code: "saga_over", Effect: effect}))
+		if stuck, suspected := i.Stuck.Reason != "", len(fx.NotUndone) > 0; stuck != want.stuck || suspected != want.suspected {
+			t.Errorf("effect %q: got stuck %t and suspected %t, want %+v", effect, stuck, suspected, want)
+		}
+	}
+}
+
+func TestEndingBetweenTheAttemptsOfACallIsASuspicion(t *testing.T) {
+	t.Parallel()
+	giveUp := saga.ReactCancel(func(s meter, fx *saga.Effects) meter {
+		fx.Compensated()
+		return s
+	})
+	m, i, sent := startMachine(t, meterFlow(nil, reading().WithRetry(saga.Retry{Attempts: 2}), giveUp))
+	fx := reactToAll(t, m, i, replyTo(sent.Commands[0], flow.Reply{State: flow.ReplyFailed}), operatorAction(flow.ActionCancel))
+	if i.State != flow.Compensated || !slices.Equal(fx.NotUndone, []string{"read"}) {
+		t.Errorf("got a %s flow and the suspicions %q, want a compensated one and read", i.State, fx.NotUndone)
+	}
 }
