@@ -834,6 +834,7 @@ CREATE TABLE {schema}.redrives (
   next_at    timestamptz NOT NULL DEFAULT clock_timestamp(),
   created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
   ended_at   timestamptz,
+  through    bigint,
   PRIMARY KEY (redrive)
 );
 CREATE INDEX redrives_running ON {schema}.redrives (consumer, version, created_at) WHERE state = 'running'::text;

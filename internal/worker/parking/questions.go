@@ -119,3 +119,11 @@ func BlockerSQL(p string) string {
 const PlannedSQL = `
 SELECT r.redrive, r.consumer, r.version, i.topic, i.sequence FROM {schema}.redrives r
   JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running') WHERE r.state = 'running'`
+
+// RedrivenSQL is true if a redrive has delivered a dead letter of a key, and began after the message at a position of
+// this store's log was written. What that delivery has caused lies at a later position.
+func RedrivenSQL(consumer, version, key, position string) string {
+	return "EXISTS (SELECT FROM {schema}.redrives own, LATERAL (SELECT FROM {schema}.redrive_items item" +
+		" WHERE item.redrive = own.redrive AND item.sequence = " + key + " AND item.state = 'succeeded' LIMIT 1) delivered" +
+		" WHERE own.consumer = " + consumer + " AND own.version = " + version + " AND own.through >= " + position + ")"
+}

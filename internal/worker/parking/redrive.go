@@ -194,6 +194,7 @@ UPDATE {schema}.redrive_items SET state = $3, ended_at = $4 WHERE redrive = $1 A
 const countOutcomeSQL = `
 UPDATE {schema}.redrives r
    SET succeeded = r.succeeded + ($3::text = 'succeeded')::int, failed = r.failed + ($3::text = 'failed')::int,
+       through = coalesce(r.through, {schema}.last_drawn()),
        state = CASE WHEN $3 = 'failed' AND r.state = 'running' AND (r.most > 0 AND r.failed + 1 >= r.most OR $2 <= r.canary)
                THEN 'stopped' ELSE r.state END,
        ended_at = CASE WHEN $3 = 'failed' AND r.state = 'running' AND (r.most > 0 AND r.failed + 1 >= r.most OR $2 <= r.canary)

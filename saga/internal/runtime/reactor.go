@@ -118,14 +118,14 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) err
 }
 
 // reactorCommandFailed handles the reply to a reactor's failed command. At first it returns an error, which makes the
-// reply a dead letter. When that is redriven, it sends the command again under a new ID, because the dispatcher has
-// stored the failure under the old one.
+// reply a dead letter. When that is redriven, it sends the command again, and likewise those whose replies have waited
+// behind it. Each gets a new ID, because the dispatcher has stored the failure under the old one.
 func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
 	c := flow.Command{ID: o.ID, Direction: flow.Do, Intent: o.Intent}
 	if err := t.Store.Reload(ctx, tx, &c); err != nil {
 		return err
 	}
-	redriven, err := t.Store.ReplyParked(ctx, tx, e.ID)
+	redriven, err := t.Store.ReplyRedriven(ctx, tx, e)
 	if err != nil {
 		return err
 	}

@@ -104,11 +104,13 @@ func (s Store) RepliesRunning(b *pgx.Batch, running *bool) {
 	b.Queue(s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion).QueryRow(scan(running))
 }
 
-// ReplyParked reports whether a reply is a parked dead letter. Only a redrive delivers such a reply again.
-func (s Store) ReplyParked(ctx context.Context, tx pgx.Tx, reply uuid.UUID) (parked bool, err error) {
-	const sql = `SELECT EXISTS (SELECT FROM (` + parking.OpenSQL + `) l WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)`
-	err = tx.QueryRow(ctx, s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion, reply.String()).Scan(&parked)
-	return parked, s.wrap("read the dead letter of a reply", err)
+// ReplyRedriven reports whether a redrive has led to the delivery of a reply. The reply is then a parked dead letter,
+// which nothing else delivers again, or it has waited behind one.
+func (s Store) ReplyRedriven(ctx context.Context, tx pgx.Tx, reply *eventstore.RecordedEvent) (redriven bool, err error) {
+	sql := `SELECT EXISTS (SELECT FROM (` + parking.OpenSQL + `) l WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)
+    OR ` + parking.RedrivenSQL("$1", "$2", "$4", "$5")
+	err = tx.QueryRow(ctx, s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion, reply.ID.String(), reply.PartitionKey, reply.Position.Ordinal()).Scan(&redriven)
+	return redriven, s.wrap("read the dead letter of a reply", err)
 }
 
 const insertCommandsSQL = `
