@@ -53,8 +53,10 @@ func (s *queueSet) sendBatch(q *publishQueue, batch []*job) bool {
 	q.setInFlight(publishCall{batch[0].topic, batch[0].position, time.Now()})
 	err := s.publishBatch(batch, spans)
 	q.setInFlight(publishCall{})
+	q.batchFailure = batchFailure{batch[0].topic, err}
 	accepted := 0
 	if err == nil {
+		s.fallbacks.sentBatch(batch[0].topic)
 		accepted = len(batch)
 	} else if partial, ok := errors.AsType[*broker.PartialError](err); ok {
 		accepted = partial.Accepted

@@ -83,6 +83,7 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 	}
 	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher)
 	l.queues.allowBatches(s.maxBatch)
+	l.queues.fallbacks = &fallbackLog{log: s.log, inARow: map[string]int{}}
 	l.queues.notes = &crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
 	s.watchQueues(l.queues)
 	l.ctx, l.stop = context.WithCancel(ctx)

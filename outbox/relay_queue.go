@@ -43,6 +43,7 @@ type publishQueue struct {
 	jobs            []job
 	next            int
 	tries           int           // attempts of the next job
+	batchFailure    batchFailure  // of the previous call
 	batchLimit      int           // jobs in the next call: 1 after a failure, and doubled by each success
 	messages, heads int           // accepted in this round; heads counts head messages and skip markers
 	accepted        []topicAccept // topics on which the broker accepted a job in this round
@@ -75,6 +76,7 @@ type queueSet struct {
 	ctx        context.Context // of the current round; written only between rounds
 	busy       sync.WaitGroup  // queues running in this round
 	watchdog   *watchdog       // may be nil
+	fallbacks  *fallbackLog    // may be nil
 	notes      *crash.Notes    // may be nil
 	allowance  crash.Allowance // of rounds with notes
 	roundNoted bool            // one note covers all messages of the current round
@@ -201,6 +203,10 @@ func (s *queueSet) drain(q *publishQueue) {
 		} else {
 			q.err = s.publishNext(q)
 			accepted = q.err == nil
+			if accepted && q.batchFailure.err != nil {
+				s.fallbacks.sentAlone(q.batchFailure)
+			}
+			q.batchFailure = batchFailure{}
 		}
 		if accepted {
 			q.batchLimit = min(2*q.batchLimit, s.maxBatch)

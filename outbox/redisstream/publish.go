@@ -132,6 +132,10 @@ func (d *driver) addTogether(ctx context.Context, entries []*redis.XAddArgs) (ac
 	case redis.HasErrorPrefix(firstErr, "EXECABORT"): // only EXEC was refused; single commands need no right to it
 		d.transactionCheck.Forget("")
 		return d.addEach(ctx, entries)
+	case redis.IsReadOnlyError(firstErr) && exec.Err() != nil:
+		// The server has become a replica, and has discarded the transaction. The client replaces such a connection only if
+		// the first command of a request is refused, which MULTI is not.
+		return d.addEach(ctx, entries)
 	case firstErr != nil:
 		return 0, firstErr
 	}

@@ -34,7 +34,8 @@ import (
 type Config struct {
 	// TLS enables TLS with these settings, such as a private CA or a client certificate.
 	TLS *tls.Config
-	// Configure changes the client's settings last, for example to add a credentials provider.
+	// Configure changes the client's settings last, for example to add a credentials provider. Batches use the
+	// connections of single messages, so PoolSize limits both, and PipelinePoolSize has no effect.
 	Configure func(*redis.Options)
 	// MaxLen is roughly how many messages a stream keeps. Beyond that, it keeps those that a durable subscriber has not
 	// acknowledged, for up to seven days. Default 1,000,000.
@@ -64,6 +65,7 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.Configure != nil {
 		cfg.Configure(options)
 	}
+	options.PipelinePoolSize = -1 // no separate pool for batches; see addTogether
 	cfg.MaxLen, cfg.MaxMessageBytes = cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)
 	client := broker.Dial("redisstream", Classify, func(context.Context) (broker.Driver, error) {
 		lifetime, disconnect := context.WithCancel(context.Background())
