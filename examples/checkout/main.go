@@ -136,9 +136,9 @@ func (p *program) parse(args []string) (s settings, err error) {
 }
 
 // loadOrders reads the orders from the file, or generates them if there is none.
-func (s settings) loadOrders() ([]basket.Order, error) {
+func (s settings) loadOrders(stderr io.Writer) ([]basket.Order, error) {
 	if s.file == "" {
 		return basket.GenerateWithSellers(s.orderCount, uint64(s.seed)), nil
 	}
-	return basket.ReadOrders(s.file)
+	return basket.ReadOrdersWith(s.file, func(warning string) { fmt.Fprintf(stderr, "checkout: warning: %s: %s\n", s.file, warning) })
 }

@@ -35,7 +35,7 @@ const (
 
 // checkout starts the shop and the payment provider, processes the orders and prints the report.
 func (p *program) checkout(ctx context.Context, s settings) error {
-	orders, err := s.loadOrders()
+	orders, err := s.loadOrders(p.stderr)
 	if err != nil {
 		return err
 	}

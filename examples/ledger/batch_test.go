@@ -60,7 +60,7 @@ func (s *batchStore) run(t *testing.T, limit int, path string) string {
 	}
 	defer file.Close()
 	i := s.importer(limit)
-	failure := i.postFile(t.Context(), file)
+	failure := i.postFile(t.Context(), file, io.Discard)
 	if failure != nil {
 		failure = i.explainFailure(failure)
 	}

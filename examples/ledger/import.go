@@ -60,7 +60,7 @@ and nothing is published.`,
 				if !strict {
 					i.options = append(i.options, book.OpeningAccounts())
 				}
-				if err := i.postFile(ctx, file); err != nil {
+				if err := i.postFile(ctx, file, p.stderr); err != nil {
 					return i.explainFailure(err)
 				}
 				return i.report(ctx, p)
@@ -87,10 +87,11 @@ type importer struct {
 }
 
 // postFile posts the entries of file in order, and stops at the first error.
-func (i *importer) postFile(ctx context.Context, file *os.File) error {
+func (i *importer) postFile(ctx context.Context, file *os.File, stderr io.Writer) error {
 	defer i.progress.done()
 	keys, decomposed := journal.NewKeyer(), decomposedKeys{journal.NewKeyer()}
-	for entry, err := range journal.Read(io.TeeReader(file, i.progress), file.Name()) {
+	warn := func(warning string) { fmt.Fprintf(stderr, "ledger: warning: %s: %s\n", file.Name(), warning) }
+	for entry, err := range journal.ReadWith(io.TeeReader(file, i.progress), file.Name(), warn) {
 		if err == nil {
 			key := keys.Key(entry)
 			err = i.postEntry(ctx, entry, key, decomposed.aliases(key, entry))

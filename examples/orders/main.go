@@ -115,7 +115,7 @@ func (p *program) importFile(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	defer file.Close()
-	commands, err := readLog(file)
+	commands, err := readLog(file, func(warning string) { cmd.PrintErrf("orders: warning: %s: %s\n", file.Name(), warning) })
 	if err != nil {
 		return fmt.Errorf("%s: %w (nothing was imported)", file.Name(), err)
 	}

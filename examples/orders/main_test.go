@@ -202,7 +202,7 @@ func TestReportOnTheStartOfTheLog(t *testing.T) {
 	file, err := os.Open(largestLog())
 	exampletest.Check(t, err)
 	defer file.Close()
-	commands, err := readLog(file)
+	commands, err := readLog(file, nil)
 	exampletest.Check(t, err)
 	c := cli{t, exampletest.Database(t)}
 	p := program{url: exampletest.URL(c.pool)}

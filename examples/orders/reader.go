@@ -44,10 +44,11 @@ var targets = map[Activity]kind{
 	createPackage: packageKind, sendPackage: packageKind, failDelivery: packageKind, deliverPackage: packageKind,
 }
 
-// readLog returns the rows of an order log, sorted by time. Rows with the same time keep their order.
-func readLog(src io.Reader) ([]command, error) {
+// readLog returns the rows of an order log, sorted by time. Rows with the same time keep their order. warn is told
+// of ignored columns.
+func readLog(src io.Reader, warn func(string)) ([]command, error) {
 	columns := []string{idColumn, activityColumn, timeColumn, itemKind.column(), orderKind.column(), packageKind.column(), priceColumn}
-	rows, err := table.Open(src, table.Format{Required: columns, Remedy: "export CSV with the columns " + strings.Join(columns, ", ")})
+	rows, err := table.Open(src, table.Format{Required: columns, Remedy: "export CSV with the columns " + strings.Join(columns, ", "), Warn: warn})
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ func TestEquivalentRowsHaveSameDigest(t *testing.T) {
 		`1.0E+00,place order,2025-03-01 09:00:00,"[a,b]",7E+00,,"1,2505E+03"`,
 		"2,pay order,2025-03-02 09:00:00Z,,7,,\n" + placed, // newest first
 	} {
-		commands, err := readLog(strings.NewReader(header + row))
+		commands, err := readLog(strings.NewReader(header+row), nil)
 		exampletest.Check(t, err)
 		// Digests are stored, so this value must not change.
 		if got := commands[0]; got.Digest != "da3e8d3a7412d0eab766b0fe185d912d" {
@@ -32,7 +32,7 @@ func TestEquivalentRowsHaveSameDigest(t *testing.T) {
 
 func TestAccentsOfIDsAreComposed(t *testing.T) {
 	rows := "1,place order,2025-03-01 09:00:00,[a],caf\u00e9,,1\n2,pay order,2025-03-02 09:00:00,,cafe\u0301,,\n"
-	commands, err := readLog(strings.NewReader(header + rows))
+	commands, err := readLog(strings.NewReader(header+rows), nil)
 	if err != nil || commands[0].target != "caf\u00e9" || commands[1].target != "caf\u00e9" {
 		t.Errorf("got %+v, %v; want two commands for the order café", commands, err)
 	}

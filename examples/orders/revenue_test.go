@@ -63,7 +63,7 @@ func TestRevenueIncludesEarlierImports(t *testing.T) {
 	}
 	data, err := os.ReadFile(log)
 	exampletest.Check(t, err)
-	commands, err := readLog(bytes.NewReader(data))
+	commands, err := readLog(bytes.NewReader(data), nil)
 	exampletest.Check(t, err)
 
 	c := cli{t, exampletest.Database(t)}

@@ -16,7 +16,7 @@
 // Lines with the same SKU are merged.
 //
 // The optional column seller names the seller of a line. A line with a blank seller is the shop's own, whatever the row
-// above has.
+// above has. Any other column of a CSV file is ignored, and a warning names it. A JSON file with another field is rejected.
 //
 // Quantity and cents are whole numbers. 1,250 is rejected as ambiguous, and so is 20.00 in the column cents. An invalid
 // row yields a [*RowError] with the cause and a remedy.

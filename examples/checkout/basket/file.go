@@ -19,10 +19,13 @@ var (
 )
 
 // ReadOrders reads the orders of a file whose name ends in .csv, .tsv, .txt or .json. It returns all of them or an
-// error. Their reviews are approved, and their customers do not cancel.
-func ReadOrders(path string) ([]Order, error) {
+// error. Their reviews are approved, and their customers do not cancel. It logs the columns that it ignores.
+func ReadOrders(path string) ([]Order, error) { return ReadOrdersWith(path, nil) }
+
+// ReadOrdersWith is like [ReadOrders], but passes the warnings about ignored columns to warn.
+func ReadOrdersWith(path string, warn func(warning string)) ([]Order, error) {
 	g := &grouper{byLabel: map[string]*group{}}
-	f := &orderFile{name: filepath.Base(path), add: g.add}
+	f := &orderFile{name: filepath.Base(path), add: g.add, warn: warn}
 	if err := f.read(path); err != nil {
 		return nil, err
 	}
@@ -41,6 +44,7 @@ func ReadOrders(path string) ([]Order, error) {
 type orderFile struct {
 	name string
 	add  func(row) error
+	warn func(string)
 
 	rows            int   // read so far, including the current one
 	quantity, cents int64 // column totals, to detect overflow
@@ -73,7 +77,7 @@ func (f *orderFile) rowError(err error) error { return &RowError{File: f.name, R
 func (f *orderFile) readTable(r io.Reader) error {
 	rows, err := table.Open(r, table.Format{
 		Required: columns, Optional: append([]string{sellerColumn}, orderColumns...),
-		Remedy: "a header must name the columns " + strings.Join(columns, ", "),
+		Remedy: "a header must name the columns " + strings.Join(columns, ", "), Warn: f.warn,
 	})
 	if err != nil {
 		return f.fileError(err)

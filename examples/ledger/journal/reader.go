@@ -30,10 +30,13 @@ var format = table.Format{
 // yielded with a zero Entry and ends the iteration.
 //
 // The iterator consumes r, so it can be used only once. Stopping early leaves r at an unspecified offset. Read never
-// closes r.
-func Read(r io.Reader, file string) iter.Seq2[Entry, error] {
+// closes r. It logs the columns that it ignores.
+func Read(r io.Reader, file string) iter.Seq2[Entry, error] { return ReadWith(r, file, nil) }
+
+// ReadWith is like [Read], but passes the warnings about ignored columns to warn.
+func ReadWith(r io.Reader, file string, warn func(warning string)) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		err := readEntries(r, func(e Entry) bool { return yield(e, nil) })
+		err := readEntries(r, warn, func(e Entry) bool { return yield(e, nil) })
 		var bad *table.Error
 		switch {
 		case errors.As(err, &bad):
@@ -45,8 +48,10 @@ func Read(r io.Reader, file string) iter.Seq2[Entry, error] {
 }
 
 // readEntries groups consecutive rows with the same txnidx.
-func readEntries(r io.Reader, yield func(Entry) bool) error {
-	rows, err := table.Open(r, format)
+func readEntries(r io.Reader, warn func(string), yield func(Entry) bool) error {
+	f := format
+	f.Warn = warn
+	rows, err := table.Open(r, f)
 	if err != nil {
 		return err
 	}

@@ -12,10 +12,12 @@ import (
 
 // Format describes the expected table.
 type Format struct {
-	// Required and Optional name the columns to read. Other columns are ignored.
+	// Required and Optional name the columns to read. Other columns are ignored, and named in a warning.
 	Required, Optional []string
 	// Remedy tells the user how to get a file with the right header.
 	Remedy string
+	// Warn receives the warnings about ignored columns. By default they go to [slog.Default].
+	Warn func(warning string)
 }
 
 // Reader reads the rows below the header.
@@ -25,6 +27,8 @@ type Reader struct {
 	csv     *csv.Reader
 	header  []string
 	columns map[string]int
+	warn    func(string)
+	unnamed []int // the columns without a name that have had no value so far
 }
 
 // Open reads src up to the end of the header.
@@ -41,7 +45,7 @@ func Open(src io.Reader, f Format) (*Reader, error) {
 	title := start[:offset]
 	// Replace the title with empty lines, so that line numbers match the file.
 	blank := bytes.Repeat([]byte("\n"), bytes.Count(title, []byte("\n")))
-	r := &Reader{text: text, columns: make(map[string]int)}
+	r := &Reader{text: text, columns: make(map[string]int), warn: f.Warn}
 	rows := io.MultiReader(bytes.NewReader(blank), bytes.NewReader(start[offset:]), text)
 	r.limiter = newSizeLimiter(&paddingTrimmer{src: rows, separator: separator}, separator)
 	r.csv = csv.NewReader(r.limiter)
@@ -52,6 +56,7 @@ func Open(src io.Reader, f Format) (*Reader, error) {
 	if err := checkTitle(title, separator, len(f.Required)); err != nil {
 		return nil, err
 	}
+	r.warnOfHeader(f)
 	return r, nil
 }
 
@@ -119,6 +124,7 @@ func (r *Reader) Read() (Row, error) {
 	if len(fields) != len(r.header) {
 		return Row{}, r.fieldCountError(len(fields))
 	}
+	r.warnOfUnnamed(fields)
 	row := Row{Line: r.line(0), cells: make(map[string]cell, len(r.columns))}
 	for _, field := range fields {
 		row.Size += len(field) + 1
