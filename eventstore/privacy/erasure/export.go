@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
 // Export writes the [Request] of every erasure as one line of JSON. Store the list separately from the database's
@@ -35,7 +38,8 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 }
 
 // Import calls [Erasures.Start] for each line of an export, and returns the number of erasures that were new to the
-// store. If a line is invalid or the list is empty, it returns an error and changes nothing.
+// store. If a line is invalid or the list is empty, it returns an error and changes nothing. It ignores unknown
+// fields, and names them in a warning to [slog.Default].
 //
 // Call it after a restore, before the application starts. It also repeats all outdated erasures. A deletion
 // of a stream that the store lacks blocks the stream's ID. Unfinished saga instances do not prevent a deletion.
@@ -74,6 +78,7 @@ func readRequests(r io.Reader, each func(Request) error) error {
 	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, maxLine)
 	n, empty := 1, true
+	var unknown unknownFields
 	for ; lines.Scan(); n++ {
 		line := strings.TrimSpace(strings.TrimLeft(lines.Text(), "\ufeff"))
 		if line == "" {
@@ -88,6 +93,7 @@ func readRequests(r io.Reader, each func(Request) error) error {
 		case err != nil:
 			err = fmt.Errorf("%w: use one JSON object per line, as `daybook erasure export` writes", err)
 		default:
+			unknown.warn(n, line)
 			err = each(request)
 		}
 		if err != nil {
@@ -100,4 +106,27 @@ func readRequests(r io.Reader, each func(Request) error) error {
 		return errors.New("the list is empty, as after a failed export: skip the import only if no subject was ever forgotten")
 	}
 	return nil
+}
+
+// requestFields are the JSON names of the fields of [Request].
+var requestFields = []string{"tenant", "subject", "stream", "delete_tenant", "moved", "actor", "reason", "requested_at"}
+
+// maxUnknownFields limits the warnings of one import.
+const maxUnknownFields = 20
+
+// unknownFields holds the names of the ignored fields that an import has logged.
+type unknownFields []string
+
+// warn logs the unknown fields of a valid line, each name once.
+func (u *unknownFields) warn(n int, line string) {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal([]byte(line), &fields) // the line has been decoded before
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		known := slices.ContainsFunc(requestFields, func(field string) bool { return strings.EqualFold(field, name) })
+		if !known && !slices.Contains(*u, name) && len(*u) < maxUnknownFields {
+			*u = append(*u, name)
+			slog.Warn("erasure: import ignores an unknown field", "line", n, "field", safetext.Shorten(name, 100),
+				"remedy", "use only the fields "+strings.Join(requestFields, ", "))
+		}
+	}
 }
