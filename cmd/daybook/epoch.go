@@ -5,11 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/pg/losses"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
 )
 
@@ -49,8 +53,32 @@ cannot be undone.`,
 			Args:    cobra.NoArgs,
 			RunE:    func(cmd *cobra.Command, _ []string) error { return s.runEpoch(cmd.Context(), postgres.EpochNew) },
 		},
+		&cobra.Command{
+			Use:   "accept-loss LOSS",
+			Short: "Close the finding about lost commits",
+			Long: `Close the finding commits-lost:LOSS, which "check --findings" lists after a
+failover or a restore. First repeat the erasures, and repair the mirrors' targets
+and other systems. A later loss is a new finding.`,
+			Example: examples(`epoch accept-loss 10004711 --database postgres://localhost/shop`),
+			Args:    cobra.ExactArgs(1),
+			RunE:    func(cmd *cobra.Command, args []string) error { return s.acceptLoss(cmd.Context(), args[0]) },
+		},
 	)
 	return cmd
+}
+
+// acceptLoss accepts a loss of commits, by its name or the ID of its finding.
+func (s *settings) acceptLoss(ctx context.Context, name string) error {
+	name = strings.TrimPrefix(name, findingstore.CommitsLost+":")
+	return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+		found, err := losses.Accept(ctx, pgsql.ReadCommitted(pool), s.schema, name)
+		if err != nil {
+			return fmt.Errorf("accept loss %q: %w", name, err)
+		} else if !found {
+			return fmt.Errorf("no loss is named %q: take the name from `daybook check --findings`", name)
+		}
+		return printf(s.out, "accepted %s:%s\n", findingstore.CommitsLost, name)
+	})
 }
 
 // runEpoch applies action, unless it is 0, and prints the epoch.

@@ -55,7 +55,7 @@ func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 // A command counts as a read unless it records an actor or is listed here.
 func TestEveryReadCommandTakesOutputJSON(t *testing.T) {
 	t.Parallel()
-	others := []string{"console", "dev stop", "dev unmark", "dev url", "reset", "migrate", "epoch keep", "epoch new", "erasure import", "keys add", "keys rotate", "tenant evict", "tenant release"}
+	others := []string{"console", "dev stop", "dev unmark", "dev url", "reset", "migrate", "epoch keep", "epoch new", "epoch accept-loss", "erasure import", "keys add", "keys rotate", "tenant evict", "tenant release"}
 	s := &settings{}
 	eachCommand(rootCommand(s), func(path string, cmd *cobra.Command) {
 		if cmd.HasSubCommands() && path != "epoch" || cmd.Flag("actor") != nil || slices.Contains(others, path) {

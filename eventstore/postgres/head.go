@@ -39,6 +39,7 @@ type head struct {
 	wakeUps atomic.Int64
 	// risen is broadcast when safe rises, so that one reader's poll serves all.
 	risen backoff.Signal
+	loss  seenLoss
 }
 
 func raise(v *atomic.Int64, to int64) {
@@ -87,6 +88,10 @@ type headReading struct {
 // means that commits were lost.
 func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 	defer raise(&s.head.wakeUps, got.wakeUps)
+	if known > 0 && (got.highest == nil || *got.highest < known || got.knownLost) {
+		s.head.loss.missed.Store(known)
+	}
+	s.recordLossSoon()
 	// Store the timeline's start first, so that a reader that sees a position of a new timeline also sees its start.
 	if s.head.timelineStart.Swap(got.timelineStart) != got.timelineStart {
 		defer s.tail.Reset()

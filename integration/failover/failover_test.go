@@ -22,6 +22,7 @@ func TestFailoverWithoutLossNeedsNoAction(t *testing.T) {
 	a.wantTotal(a.deposit(30, 1), 50)
 	a.wantTotal(before, 50)
 	a.wantReceived(50)
+	a.wantLosses(0, 0)
 	if h := a.store.Health(t.Context()); !h.Ready {
 		t.Errorf("health: %+v", h)
 	}
@@ -57,6 +58,9 @@ func TestFailoverWithLostCommits(t *testing.T) {
 			a.wantLost(lost)
 			a.acceptLoss()
 			a.wantReceived(270)
+			if !restart {
+				a.wantLosses(1, 0)
+			}
 		})
 	}
 }
@@ -78,6 +82,7 @@ func TestTwoFailovers(t *testing.T) {
 	a.wantTotal(survived, 30)
 	a.wantLost(lost[0])
 	a.wantLost(lost[1])
+	a.wantLosses(2, 0)
 }
 
 // The second standby knows nothing of the first promotion, and chooses the same timeline number.
@@ -115,6 +120,7 @@ func TestPointInTimeRecovery(t *testing.T) {
 
 	a.wantTotal(a.deposit(60, 1), 70)
 	a.wantTotal(survived, 70)
+	a.wantLosses(0, 1) // no process has seen the loss
 	a.wantLost(lost)
 	a.acceptLoss()
 	a.wantReceived(120)

@@ -6,6 +6,7 @@
 //   - schema: the inventory of tables; the privileges that a role may lack.
 //   - privileges: the privileges that Migrate states.
 //   - eventlog: scans and lookups of events and the outbox, and the safe head.
+//   - losses: the record of lost commits, and of their acceptance.
 //   - pagesize: byte limits of pages.
 //   - callertx: statements in the application's transaction.
 //   - inlining: what the store needs of inline projections.

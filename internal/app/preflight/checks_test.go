@@ -48,6 +48,7 @@ var scenarios = map[string]struct {
 	"erasures":      {testErasures, []string{"erasures"}},
 	"reads":         {testPresentReads, []string{"reads of handlers"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
+	"losses":        {testLosses, []string{"lost commits"}},
 	"own snapshots": {testSnapshotStores, []string{"snapshot stores"}},
 }
 
@@ -219,6 +220,15 @@ func testDatabase(f *fixture) {
 	f.raises(c, "restore detection", "restore-undetected")
 	f.exec("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook TO PUBLIC")
 	f.raises(c, "privileges", "privilege-excess:PUBLIC")
+}
+
+func testLosses(f *fixture) {
+	f.Pool = pgtest.New(f)
+	c := f.release()
+	f.passes(c, "lost commits")
+	info, err := postgres.SetEpoch(f.Context(), f.Pool, "", postgres.EpochNew)
+	livetest.Check(f, err)
+	f.raises(c, "lost commits", "commits-lost:epoch-"+info.Epoch.String()[:8])
 }
 
 func testTags(f *fixture) {

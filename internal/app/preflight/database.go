@@ -6,7 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/versions"
 )
@@ -49,6 +51,26 @@ func restoreFindings(ctx context.Context, in input) ([]Finding, error) {
 		Code: "restore-undetected", Cause: "this server hides its timeline, so a restore or failover that loses commits is not detected",
 		Remedy: "add `daybook epoch new` to your restore procedure, then accept this finding",
 	}}, nil
+}
+
+// lossFindings reports the losses of commits that are open, or that Config.Accept lists. It stores the acceptance, which
+// then holds for all programs and releases.
+func lossFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	all, err := findingstore.Losses(ctx, in.Pool, in.Schema)
+	for _, loss := range all {
+		own := []Finding{loss.Finding}
+		finding.Accept(own, in.Accept)
+		if own[0].Accepted || !loss.Accepted {
+			found = append(found, own...)
+		}
+		if own[0].Accepted && !loss.Accepted {
+			_, err := losses.Accept(ctx, pgsql.ReadCommitted(in.Pool), in.Schema, loss.Subject)
+			if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) {
+				return found, err
+			}
+		}
+	}
+	return found, err
 }
 
 // privilegeFindings reports the roles that have more or fewer privileges than Daybook states, as after a restore.

@@ -46,6 +46,7 @@ var table = []check{
 	{name: "tables of tenants", when: audits, stops: never, list: findingstore.Audit, find: tenantFindings},
 	{name: "backup roles", when: audits, stops: never, list: findingstore.Audit, find: backupFindings},
 	{name: "restore detection", when: audits, stops: never, list: findingstore.Audit, find: restoreFindings},
+	{name: "lost commits", when: audits, stops: never, list: findingstore.Audit, find: lossFindings},
 	{name: "erasures", when: audits, stops: never, list: findingstore.Audit, find: erasureFindings},
 	{name: "snapshot stores", when: audits | onErasure, stops: never, list: findingstore.Audit, find: auditSnapshotStores},
 	{name: "merged keys", when: audits, stops: never, list: findingstore.Audit, find: auditKeys},

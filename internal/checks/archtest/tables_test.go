@@ -59,6 +59,10 @@ var tableRules = map[string]tableRule{
 		reads: "events store",
 		calls: "check_tenant_return enable_tenants freeze_tenant note_tenant_change resume_tenant_timers store_arrived_work", // their writes must commit with the change of state
 	},
+	"internal/pg/losses": {
+		reads:   "findings store",
+		inserts: "findings", // the store sees a loss, and lies below the owner; the rows belong to no program
+	},
 	"internal/pg/placement": {
 		reads: "tenants",
 		calls: "purge_inboxes", // the part of a tenant's deletion that runs on the other shards

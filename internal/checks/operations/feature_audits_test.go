@@ -11,6 +11,7 @@ import (
 var acceptedFindings = []string{
 	"saga-start-dropped:pickup", "saga-answer-early:pickup",
 	"saga-answer-unmatched", // an export has no instances
+	"commits-lost",          // a restore starts a new epoch
 	"tag-omitted:note:account.carried", "tenants-share-table:statements", "tenant-reads-unconfined",
 	"deletion-unchecked:outbox-relay", "deletion-unchecked:notices", "deletion-unchecked:prices",
 	"erasure-unchecked:outbox-relay", "erasure-unchecked:notices", "erasure-unchecked:prices",

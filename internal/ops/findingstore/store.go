@@ -128,6 +128,9 @@ SELECT f.finding, latest.program, latest.kind, latest.checked_at, coalesce(f.fin
 	if err == nil {
 		list, err = withDrops(ctx, db, schema, list)
 	}
+	if err == nil {
+		list, err = withLosses(ctx, db, schema, list)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list findings: %w", err)
 	}

@@ -185,7 +185,8 @@ func (r *reader) readFindings(ctx context.Context) error {
 // Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
 	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
-		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == findingstore.SnapshotsNotErased
+		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == findingstore.SnapshotsNotErased ||
+		f.Code == findingstore.CommitsLost
 }
 
 func (r *Reading) checkFindings() {

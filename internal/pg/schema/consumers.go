@@ -120,7 +120,7 @@ var consumerTables = []Table{
 	},
 	{
 		Name: "findings", Owner: "internal/ops/findingstore", Worker: readWrite,
-		Shared:     aboutCode,
+		Shared:     "the rows describe the application's code, or a loss of commits",
 		Columns:    Columns{Identifier: "list", Label: "program wiring kind"},
 		Treatments: Treatments{DeleteTenant: {Deleted, "the lists that name a key of the tenant"}},
 	},
