@@ -321,7 +321,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		return c.preferFirstSuccess(handlerCtx, reply, err)
 	}
 	if err != nil {
-		return c.refuseIfDeclared(handlerCtx, reply, err)
+		return state.refuseIfDeclared(handlerCtx, reply, err)
 	}
 	return state.completeToken(handlerCtx, reply), nil
 }

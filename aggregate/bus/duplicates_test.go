@@ -152,21 +152,18 @@ func TestInvalidCommandDoesNotRunInAnotherScope(t *testing.T) {
 }
 
 func TestHandlerRefusesTheDuplicateOfASuccess(t *testing.T) {
-	for name, refusal := range map[string]error{"marked": bus.Refuse("stale", errStale), "declared": errStale} {
-		f, _ := quoting(t)
-		bus.HandleAddressed(f.Bus, bus.TypeOf[quoted]("till.quoted"), f.tills, quoted.Decide, aggregate.Refuses("stale", errStale))
-		first, err := f.Send(t.Context(), anything{}, bus.WithKey("k"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		f.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, refusal }
-		again, err := f.Send(t.Context(), anything{}, bus.WithKey("k"))
-		if err != nil || !again.Repeated || again.Refused || again.Version != first.Version || again.Token.String() != first.Token.String() {
-			t.Errorf("%s: got %+v, %v; want the success %+v", name, again, err, first)
-		}
-		_, err = f.Send(t.Context(), anything{"other"}, bus.WithKey("k"))
-		wantError(t, err, errStale)
-		_, err = f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("bob"))
-		wantError(t, err, errStale)
+	f, _ := quoting(t)
+	first, err := f.Send(t.Context(), anything{}, bus.WithKey("k"))
+	if err != nil {
+		t.Fatal(err)
 	}
+	f.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, bus.Refuse("stale", errStale) }
+	again, err := f.Send(t.Context(), anything{}, bus.WithKey("k"))
+	if err != nil || !again.Repeated || again.Refused || again.Version != first.Version || again.Token.String() != first.Token.String() {
+		t.Errorf("got %+v, %v; want the success %+v", again, err, first)
+	}
+	_, err = f.Send(t.Context(), anything{"other"}, bus.WithKey("k"))
+	wantError(t, err, errStale)
+	_, err = f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("bob"))
+	wantError(t, err, errStale)
 }

@@ -36,7 +36,8 @@ type idempotent struct {
 // Repository.Handle or [aggregate.Transact], with the context that it received. A handler that succeeds without such a
 // call causes a [*KeyUnusedError], unless its type is declared [WithoutKey].
 //
-// If a handler refuses the repeat of a success before it reaches that call, the repeat gets the success without a Result.
+// If a handler returns [Refuse] for the repeat of a success before it reaches that call, the repeat gets the success
+// without a Result.
 //
 // The success of an aggregate's command is not stored if [Bus.Send] generated its ID and key, because the sender cannot
 // repeat it. This does not apply to handlers registered with [Handle], or to a bus with middleware from outside Daybook.

@@ -18,8 +18,7 @@ import (
 func (b *Bus) Refusals() *refusals.Set { return &b.refusals }
 
 // refuseIfDeclared turns the failure of a handler into a refusal if its error is declared. ctx is the handler's.
-func (c *Command) refuseIfDeclared(ctx context.Context, reply Reply, err error) (Reply, error) {
-	s := c.state
+func (s *dispatchState) refuseIfDeclared(ctx context.Context, reply Reply, err error) (Reply, error) {
 	if s.route.info.Pure || s.route.isFailure(err) || isTransient(err) || StateOf(reply, err) != OperationFailed {
 		return reply, err
 	}
@@ -37,8 +36,8 @@ func (c *Command) refuseIfDeclared(ctx context.Context, reply Reply, err error) 
 		//lint:ignore SA1019 StoreRefusal is deprecated only for applications.
 		switch storeErr := aggregate.StoreRefusal(ctx, s.outcomes, declared); {
 		case errors.Is(storeErr, eventstore.ErrReusedKey): // a refusal would say that the first call had no effect
-			return c.preferFirstSuccess(ctx, reply, fmt.Errorf("bus: the key has an earlier outcome, but the handler returned before it could get it: "+
-				"check the rule inside aggregate.Transact or the decision: %w", err))
+			return reply, fmt.Errorf("bus: the key has an earlier outcome, but the handler returned before it could get it: "+
+				"check the rule inside aggregate.Transact or the decision: %w", err)
 		case storeErr != nil:
 			return Reply{}, storeErr
 		}
