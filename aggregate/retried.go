@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
@@ -124,7 +125,7 @@ func (m *member) pendingAreStored(began time.Time) (bool, error) {
 		if err := errors.Join(storedErr, pendingErr); err != nil {
 			return false, wrapStoreError(m.work.operation, err)
 		}
-		if !equalButForClock(reflect.ValueOf(stored), reflect.ValueOf(pending), began) {
+		if !equalButForClock(stored, pending, began) {
 			return false, nil
 		}
 		compared++
@@ -134,33 +135,23 @@ func (m *member) pendingAreStored(began time.Time) (bool, error) {
 
 // equalButForClock reports whether two decoded values are equal, apart from times that the second took from the clock
 // after began.
-func equalButForClock(stored, pending reflect.Value, began time.Time) bool {
-	if !stored.IsValid() || !pending.IsValid() || stored.Type() != pending.Type() {
-		return !stored.IsValid() && !pending.IsValid()
-	}
-	if reflect.DeepEqual(stored.Interface(), pending.Interface()) {
-		return true
-	}
-	if t, ok := pending.Interface().(time.Time); ok {
-		return !t.Before(began.Truncate(time.Second)) && !t.After(time.Now())
-	}
-	switch stored.Kind() {
-	case reflect.Pointer, reflect.Interface:
-		return equalButForClock(stored.Elem(), pending.Elem(), began)
-	case reflect.Struct:
-		for i := range stored.NumField() {
-			if !stored.Field(i).CanInterface() || !equalButForClock(stored.Field(i), pending.Field(i), began) {
-				return false
-			}
+func equalButForClock(stored, pending any, began time.Time) bool {
+	times, earlier := roundtrip.Times(pending), roundtrip.Times(stored)
+	for path, t := range times {
+		if !t.Before(began.Truncate(time.Second)) && !t.After(time.Now()) {
+			times[path] = earlier[path]
 		}
-		return true
-	case reflect.Slice:
-		for i := range min(stored.Len(), pending.Len()) {
-			if !equalButForClock(stored.Index(i), pending.Index(i), began) {
-				return false
-			}
-		}
-		return stored.Len() == pending.Len()
 	}
-	return false
+	return reflect.DeepEqual(withNilSlices(stored), withNilSlices(roundtrip.WithTimes(pending, times)))
+}
+
+// withNilSlices returns a copy of value in which empty slices are nil.
+func withNilSlices(value any) any {
+	roundtrip.Edit(reflect.ValueOf(&value).Elem(), func(v reflect.Value, _ roundtrip.Path) bool {
+		if v.Kind() == reflect.Slice && v.Len() == 0 {
+			v.SetZero()
+		}
+		return !roundtrip.HasScalarElements(v.Type())
+	})
+	return value
 }

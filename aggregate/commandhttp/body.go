@@ -227,33 +227,13 @@ func invalidField(fields map[string][]string) *Problem {
 	return nil
 }
 
-// maxDepth limits the recursion of hasInvalidText, in case a value is cyclic.
-const maxDepth = 12
-
-// hasInvalidText reports whether a string in the exported parts of v cannot be stored as text.
-func hasInvalidText(v reflect.Value, depth int) bool {
-	if depth > maxDepth {
-		return false
-	}
-	switch v.Kind() {
-	case reflect.String:
-		return !safetext.Valid(v.String())
-	case reflect.Pointer, reflect.Interface:
-		return hasInvalidText(v.Elem(), depth+1)
-	case reflect.Struct:
-		for field, value := range v.Fields() {
-			if (field.IsExported() || field.Anonymous) && hasInvalidText(value, depth+1) {
-				return true
-			}
-		}
-	case reflect.Slice, reflect.Array, reflect.Map:
-		for key, value := range v.Seq2() {
-			if hasInvalidText(key, depth+1) || hasInvalidText(value, depth+1) {
-				return true
-			}
-		}
-	}
-	return false
+// hasInvalidText reports whether a string in the exported parts of root cannot be stored as text.
+func hasInvalidText(root reflect.Value) (found bool) {
+	roundtrip.Walk(root, func(v reflect.Value, _ roundtrip.Path) bool {
+		found = found || v.Kind() == reflect.String && !safetext.Valid(v.String())
+		return !found
+	})
+	return found
 }
 
 // checkPath rejects path values that cannot be part of a stream ID.

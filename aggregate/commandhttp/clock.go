@@ -2,13 +2,11 @@ package commandhttp
 
 import (
 	"errors"
-	"reflect"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
@@ -23,28 +21,20 @@ type filledTimes struct {
 
 // watchFill calls fill, which changes the command that c points to, and returns the times that it has set.
 func watchFill[C any](c *C, fill func() error) (filledTimes, error) {
-	if !holdsTime(reflect.TypeOf(c), map[reflect.Type]bool{}) {
-		return filledTimes{}, fill()
-	}
-	before := map[string]time.Time{}
-	mapTimes(reflect.ValueOf(*c), "", 0, func(path string, t time.Time) time.Time {
-		before[path] = t
-		return t
-	})
+	before := roundtrip.Times(*c)
 	began := time.Now()
 	err := fill()
 	ended := time.Now()
 	var filled filledTimes
-	mapTimes(reflect.ValueOf(*c), "", 0, func(path string, t time.Time) time.Time {
+	for path, t := range roundtrip.Times(*c) {
 		if t.Equal(before[path]) {
-			return t
+			continue
 		}
 		filled.all = append(filled.all, path)
 		if isFromClock(t, began, ended) {
 			filled.fromClock = append(filled.fromClock, path)
 		}
-		return t
-	})
+	}
 	return filled, err
 }
 
@@ -92,103 +82,10 @@ func withoutTimes(paths []string) bus.SendOption {
 	if len(paths) == 0 {
 		return func(*bus.Command) {}
 	}
-	omitted := map[string]bool{}
+	zeros := map[string]time.Time{}
 	for _, path := range paths {
-		omitted[path] = true
+		zeros[path] = time.Time{}
 	}
-	mask := func(payload any) any {
-		masked, _ := mapTimes(reflect.ValueOf(payload), "", 0, func(path string, t time.Time) time.Time {
-			if omitted[path] {
-				return time.Time{}
-			}
-			return t
-		})
-		return masked.Interface()
-	}
+	mask := func(payload any) any { return roundtrip.WithTimes(payload, zeros) }
 	return func(c *bus.Command) { keydetail.SetMask(c, mask) }
-}
-
-var timeType = reflect.TypeFor[time.Time]()
-
-// mapTimes replaces each time in the exported fields, pointers and slices of v by the result of change. It leaves v
-// alone, and returns a copy if a time has changed.
-func mapTimes(v reflect.Value, path string, depth int, change func(path string, t time.Time) time.Time) (_ reflect.Value, changed bool) {
-	if !v.IsValid() || depth > maxDepth {
-		return v, false
-	}
-	result := v
-	switch v.Kind() {
-	case reflect.Pointer:
-		var elem reflect.Value
-		elem, changed = mapTimes(v.Elem(), path, depth+1, change)
-		if changed {
-			result = reflect.New(elem.Type())
-			result.Elem().Set(elem)
-		}
-	case reflect.Struct:
-		if v.Type() == timeType {
-			old := v.Interface().(time.Time)
-			t := change(path, old)
-			return reflect.ValueOf(t), !t.Equal(old)
-		}
-		for _, f := range settableFields(v.Type()) {
-			field, ok := mapTimes(v.FieldByIndex(f.Index), path+"."+f.Name, depth+1, change)
-			if !ok {
-				continue
-			}
-			if !changed {
-				result = reflect.New(v.Type()).Elem()
-				result.Set(v)
-				changed = true
-			}
-			result.FieldByIndex(f.Index).Set(field)
-		}
-	case reflect.Slice:
-		if kind := v.Type().Elem().Kind(); kind != reflect.Struct && kind != reflect.Pointer {
-			break
-		}
-		for i := range v.Len() {
-			elem, ok := mapTimes(v.Index(i), path+"."+strconv.Itoa(i), depth+1, change)
-			if !ok {
-				continue
-			}
-			if !changed {
-				result = reflect.AppendSlice(reflect.Zero(v.Type()), v)
-				changed = true
-			}
-			result.Index(i).Set(elem)
-		}
-	}
-	return result, changed
-}
-
-// settableFields returns the exported fields of t, and those that it gets from unexported embedded structs.
-func settableFields(t reflect.Type) (fields []reflect.StructField) {
-	for f := range t.Fields() {
-		if f.IsExported() {
-			fields = append(fields, f)
-		} else if f.Anonymous && f.Type.Kind() == reflect.Struct {
-			for _, inner := range settableFields(f.Type) {
-				inner.Name = f.Name + "." + inner.Name
-				inner.Index = slices.Concat(f.Index, inner.Index)
-				fields = append(fields, inner)
-			}
-		}
-	}
-	return fields
-}
-
-// holdsTime reports whether [mapTimes] can find a time in a value of type t.
-func holdsTime(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if t == timeType || seen[t] {
-		return t == timeType
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice:
-		return holdsTime(t.Elem(), seen)
-	case reflect.Struct:
-		return slices.ContainsFunc(settableFields(t), func(f reflect.StructField) bool { return holdsTime(f.Type, seen) })
-	}
-	return false
 }

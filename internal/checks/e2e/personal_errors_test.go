@@ -149,7 +149,7 @@ func TestResultThatCannotBeEncryptedIsLeftOut(t *testing.T) {
 			Email  string `privacy:"personel"`
 		}
 	)
-	results := []any{mistyped(annJoins), map[string]any{"member": &annJoins, "none": nil}}
+	results := []any{mistyped(annJoins), map[string]any{"member": &annJoins, "none": nil}, []any{make([]int, 5000), annJoins}}
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		daybook.Handle(app, "look-up", func(ctx context.Context, _ string, c lookUp) (bus.Reply, error) {
 			_, err := aggregate.Transact(ctx, app.Store(), func(*aggregate.Work) error { return nil })

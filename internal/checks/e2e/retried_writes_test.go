@@ -31,7 +31,10 @@ type amounts struct {
 	stamps *aggregate.Repository[int, stamp]
 }
 
-type stamp struct{ At time.Time }
+type stamp struct {
+	At    time.Time
+	Steps map[string]time.Time
+}
 
 var stampType = aggregate.Define("stamp", func(n int, _ stamp) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[stamp]("stamped")))
 
@@ -132,7 +135,9 @@ func TestWritesOfRetriedFunctionsTakeEffectOnce(t *testing.T) {
 			}
 			return apptest.Place{Cents: 1}.Decide(o)
 		})
-		_, stamped := a.stamps.Handle(ctx, "1", func(int) ([]stamp, error) { return []stamp{{At: time.Now()}}, nil })
+		_, stamped := a.stamps.Handle(ctx, "1", func(int) ([]stamp, error) {
+			return []stamp{{time.Now(), map[string]time.Time{"paid": time.Now()}}}, nil
+		})
 		_, keyed := a.orders.Handle(ctx, "keyed", apptest.Place{Cents: 1}.Decide, aggregate.WithIdempotencyKey("own", aggregate.ForRequest(nil)))
 		return errors.Join(counted, unique, stamped, keyed, a.handle(ctx, "twice", 1, 1), a.handle(ctx, "reordered", order...), a.handle(ctx, "undone", 1),
 			a.transact(ctx, "left", "right"), a.append(ctx, "appended", 1), a.append(ctx, "appended", 1), a.send(ctx, "sent", 1), a.send(ctx, "sent", 1))

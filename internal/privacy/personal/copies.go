@@ -2,7 +2,6 @@ package personal
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -10,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // minCopy is the shortest text that counts as a copy. Shorter ones, such as a house number, match by chance.
@@ -67,27 +68,64 @@ func roleOf(f reflect.StructField) Role {
 // CheckCopies reports an untagged field of outputs that contains a personal string of input or outputs. It does not find
 // short or transformed strings, or other types. The error names fields and no value.
 func CheckCopies(input any, outputs ...any) (err error) {
-	const maxSources = 100
-	sources := map[string]string{} // text -> field
+	var sources sourceIndex
 	for _, v := range append([]any{input}, outputs...) {
 		if Has(reflect.TypeOf(v)) {
-			walkStrings(v, func(text, field string, role Role) {
-				if role == RolePersonal && len(text) >= minCopy && !IsErased(text) && len(sources) < maxSources {
-					sources[text] = field
+			walkStrings(v, func(text string, at roundtrip.Path) {
+				if len(text) >= minCopy && roleAt(at) == RolePersonal && !IsErased(text) {
+					sources.add(text, fieldAt(at))
 				}
 			})
 		}
 	}
-	for i := 0; i < len(outputs) && len(sources) > 0; i++ {
-		walkStrings(outputs[i], func(text, field string, role Role) {
-			for value, source := range sources {
-				if role == "" && err == nil && strings.Contains(text, value) {
-					err = fmt.Errorf("field %s has the personal value of %s, and %s", field, source, copyRemedy)
-				}
+	for i := 0; i < len(outputs) && len(sources.fields) > 0; i++ {
+		walkStrings(outputs[i], func(text string, at roundtrip.Path) {
+			if err != nil || len(text) < minCopy || roleAt(at) != "" {
+				return
+			}
+			if source := sources.find(text); source != nil {
+				err = fmt.Errorf("field %s has the personal value of %s, and %s", nameOf(fieldAt(at)), nameOf(source), copyRemedy)
 			}
 		})
 	}
 	return err
+}
+
+// sourceIndex finds personal strings in texts. The cost of a search does not grow with the number of strings.
+type sourceIndex struct {
+	fields  map[string]*roundtrip.Field // by string
+	lengths map[string][]int            // of the strings, by their first minCopy bytes
+}
+
+func (x *sourceIndex) add(value string, field *roundtrip.Field) {
+	if x.fields == nil {
+		x.fields, x.lengths = map[string]*roundtrip.Field{}, map[string][]int{}
+	}
+	x.fields[value] = field
+	if start := value[:minCopy]; !slices.Contains(x.lengths[start], len(value)) {
+		x.lengths[start] = append(x.lengths[start], len(value))
+	}
+}
+
+// find returns the field of a string that text contains, or nil.
+func (x *sourceIndex) find(text string) *roundtrip.Field {
+	const few = 16 // it is faster to search for each of these
+	if len(x.fields) <= few {
+		for value, field := range x.fields {
+			if strings.Contains(text, value) {
+				return field
+			}
+		}
+		return nil
+	}
+	for ; len(text) >= minCopy; text = text[1:] {
+		for _, n := range x.lengths[text[:minCopy]] {
+			if field := x.fields[text[:min(n, len(text))]]; field != nil {
+				return field
+			}
+		}
+	}
+	return nil
 }
 
 // SourceOf returns a personal string field of v that one of texts was copied from, or "" if there is none. A short value
@@ -97,16 +135,16 @@ func SourceOf(v any, texts []string) (source string) {
 		return ""
 	}
 	public := map[string]bool{}
-	walkStrings(v, func(value, _ string, role Role) { public[value] = public[value] || role != RolePersonal })
-	walkStrings(v, func(value, field string, role Role) {
+	walkStrings(v, func(value string, at roundtrip.Path) { public[value] = public[value] || roleAt(at) != RolePersonal })
+	walkStrings(v, func(value string, at roundtrip.Path) {
 		copied := func(text string) bool {
 			if len(value) >= minCopy {
 				return strings.Contains(text, value)
 			}
 			return text == value && !public[value] && strings.Trim(value, "0123456789") != ""
 		}
-		if source == "" && role == RolePersonal && slices.ContainsFunc(texts, copied) {
-			source = field
+		if source == "" && roleAt(at) == RolePersonal && slices.ContainsFunc(texts, copied) {
+			source = nameOf(fieldAt(at))
 		}
 	})
 	return source
@@ -115,46 +153,48 @@ func SourceOf(v any, texts []string) (source string) {
 // Holds reports whether v has personal fields or invalid privacy tags. Unlike [Has], it also looks inside interface
 // values.
 func Holds(v any) (found bool) {
-	walkValues(v, func(v reflect.Value, _ string, _ Role) { found = found || !surveyOf(v.Type()).plain() })
+	roundtrip.Walk(reflect.ValueOf(v), func(v reflect.Value, _ roundtrip.Path) bool {
+		found = found || !surveyOf(v.Type()).plain()
+		return !found && !roundtrip.HasScalarElements(v.Type())
+	})
 	return found
 }
 
-func walkStrings(root any, visit func(text, field string, role Role)) {
-	walkValues(root, func(v reflect.Value, field string, role Role) {
+func walkStrings(root any, visit func(text string, at roundtrip.Path)) {
+	roundtrip.Walk(reflect.ValueOf(root), func(v reflect.Value, at roundtrip.Path) bool {
 		if v.Kind() == reflect.String {
-			visit(v.String(), field, role)
+			visit(v.String(), at)
 		}
+		return !roundtrip.HasScalarElements(v.Type())
 	})
 }
 
-// walkValues visits the values in root with their field and the role that covers them. It stops after a fixed number
-// of values, which also ends a cycle.
-func walkValues(root any, visit func(v reflect.Value, field string, role Role)) {
-	budget := 10_000
-	var walk func(reflect.Value, string, Role)
-	walk = func(v reflect.Value, field string, role Role) {
-		if budget--; budget < 0 || !v.IsValid() {
-			return
+// roleAt returns the role that covers a value: that of the outermost field on its path that has one.
+func roleAt(path roundtrip.Path) Role {
+	for _, step := range path {
+		if step.Field == nil {
+			continue
 		}
-		visit(v, field, role)
-		switch v.Kind() {
-		case reflect.Pointer, reflect.Interface:
-			walk(v.Elem(), field, role)
-		case reflect.Slice, reflect.Array, reflect.Map:
-			if isBytes(v.Type()) {
-				return
-			}
-			for key, elem := range v.Seq2() {
-				walk(key, field, role)
-				walk(elem, field, role)
-			}
-		case reflect.Struct:
-			for f, value := range v.Fields() {
-				if f.IsExported() || f.Anonymous {
-					walk(value, v.Type().String()+"."+f.Name, cmp.Or(role, roleOf(f)))
-				}
-			}
+		if role := roleOf(step.Field.StructField); role != "" {
+			return role
 		}
 	}
-	walk(reflect.ValueOf(root), "", "")
+	return ""
+}
+
+// fieldAt returns the innermost field on a path, or nil.
+func fieldAt(path roundtrip.Path) *roundtrip.Field {
+	for _, step := range slices.Backward(path) {
+		if step.Field != nil {
+			return step.Field
+		}
+	}
+	return nil
+}
+
+func nameOf(f *roundtrip.Field) string {
+	if f == nil {
+		return ""
+	}
+	return f.Owner.String() + "." + f.Name
 }

@@ -2,13 +2,14 @@ package personal
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"reflect"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // maxSuffix is the length of the largest uint64 in base 36.
@@ -32,47 +33,56 @@ func WithSuffix(n uint64) string { return Erased + strconv.FormatUint(n, 36) }
 // Distinguish replaces each erased value in v by a placeholder that is derived from n, so that the values of different
 // subjects do not collide. v must be settable. Distinguish reports whether v had erased values.
 func Distinguish(v reflect.Value, n uint64) (changed bool) {
-	editValues(v, func(v reflect.Value, _ string, _ Role) {
+	roundtrip.Edit(v, func(v reflect.Value, _ roundtrip.Path) bool {
 		if isErasedLeaf(v) {
 			changed = true
 			setDistinct(v, n)
 		}
+		return true
 	})
 	return changed
 }
 
 // DistinguishFields returns a copy of payload in which the erased personal values that pick selects are distinct.
 func DistinguishFields(payload any, pick func(field string) (n uint64, ok bool)) any {
-	editValues(reflect.ValueOf(&payload).Elem(), func(v reflect.Value, field string, role Role) {
-		if role == RolePersonal && isErasedLeaf(v) {
-			if n, ok := pick(field); ok {
+	roundtrip.Edit(reflect.ValueOf(&payload).Elem(), func(v reflect.Value, at roundtrip.Path) bool {
+		if isErasedLeaf(v) && roleAt(at) == RolePersonal {
+			if n, ok := pick(fieldNames(at)); ok {
 				setDistinct(v, n)
 			}
 		}
+		return true
 	})
 	return payload
+}
+
+// fieldNames returns a path without its elements, such as ".Guests.Name". It must not change: stored values derive from it.
+func fieldNames(path roundtrip.Path) (names string) {
+	for _, step := range path {
+		if step.Field != nil {
+			names += "." + step.Field.Name
+		}
+	}
+	return names
 }
 
 // DistinguishTexts returns a copy of value in which [Erased] has a suffix in the strings that pick selects. It returns
 // value itself if there are none.
 func DistinguishTexts(value any, pick func() (n uint64, ok bool)) any {
 	edited, changed := value, false
-	editValues(reflect.ValueOf(&edited).Elem(), func(v reflect.Value, _ string, _ Role) {
+	roundtrip.Edit(reflect.ValueOf(&edited).Elem(), func(v reflect.Value, _ roundtrip.Path) bool {
 		if v.Kind() == reflect.String && strings.Contains(v.String(), Erased) {
 			if n, ok := pick(); ok {
 				changed = true
 				v.SetString(strings.ReplaceAll(v.String(), Erased, WithSuffix(n)))
 			}
 		}
+		return !roundtrip.HasScalarElements(v.Type())
 	})
 	if !changed {
 		return value
 	}
 	return edited
-}
-
-func isBytes(t reflect.Type) bool {
-	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
 }
 
 func isTime(t reflect.Type) bool { return t == reflect.TypeFor[time.Time]() }
@@ -88,10 +98,10 @@ func isErasedLeaf(v reflect.Value) bool {
 		return t.Bits() >= 32 && v.IsZero()
 	case isTime(t):
 		return v.Interface().(time.Time).IsZero()
-	case isBytes(t) && t.Kind() == reflect.Slice:
+	case roundtrip.IsBytes(t) && t.Kind() == reflect.Slice:
 		return v.Len() == 0
 	default:
-		return isBytes(t) && t.Len() >= 4 && v.IsZero()
+		return roundtrip.IsBytes(t) && t.Len() >= 4 && v.IsZero()
 	}
 }
 
@@ -117,55 +127,6 @@ func setDistinct(v reflect.Value, n uint64) {
 			v.Index(i).SetUint(n & 0xff)
 		}
 	}
-}
-
-// editValues is like [walkValues], but lets visit change the values. root must be settable. Memory that root refers to
-// is copied before it is visited, so shared values do not change.
-func editValues(root reflect.Value, visit func(v reflect.Value, field string, role Role)) {
-	budget := 10_000
-	var walk func(reflect.Value, string, Role)
-	copyOf := func(v reflect.Value, field string, role Role) reflect.Value {
-		own := reflect.New(v.Type()).Elem()
-		own.Set(v)
-		walk(own, field, role)
-		return own
-	}
-	walk = func(v reflect.Value, field string, role Role) {
-		if budget--; budget < 0 {
-			return
-		}
-		switch kind := v.Kind(); {
-		case kind == reflect.Struct && !isTime(v.Type()):
-			for f, value := range v.Fields() {
-				if f.IsExported() || f.Anonymous {
-					walk(value, field+"."+f.Name, cmp.Or(role, roleOf(f)))
-				}
-			}
-		case !v.CanSet(): // embedded and unexported
-		case isBytes(v.Type()):
-			visit(v, field, role)
-		case kind == reflect.Pointer && !v.IsNil():
-			v.Set(copyOf(v.Elem(), field, role).Addr())
-		case kind == reflect.Interface && !v.IsNil():
-			v.Set(copyOf(v.Elem(), field, role))
-		case kind == reflect.Map && !v.IsNil():
-			own := reflect.MakeMapWithSize(v.Type(), v.Len())
-			for key, elem := range v.Seq2() {
-				own.SetMapIndex(key, copyOf(elem, field, role))
-			}
-			v.Set(own)
-		case kind == reflect.Slice && !v.IsNil():
-			v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
-			fallthrough
-		case kind == reflect.Array:
-			for i := range v.Len() {
-				walk(v.Index(i), field, role)
-			}
-		default:
-			visit(v, field, role)
-		}
-	}
-	walk(root, "", "")
 }
 
 // HasErased reports whether an envelope decodes to erased values. It decrypts nothing.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // MaxValueBytes limits a prefix, or the text of a number. MaxListBytes limits the values of one set together.
@@ -40,46 +42,28 @@ func Problem(err error) error {
 }
 
 // CheckSize fails for a value with a number that would take long to encode. A decimal like 1e10000000 is small until then.
-func CheckSize(v reflect.Value) error {
-	if hasHugeNumber(v, 0) {
-		return errHuge
-	}
-	return nil
+func CheckSize(root reflect.Value) (err error) {
+	roundtrip.Walk(root, func(v reflect.Value, _ roundtrip.Path) bool {
+		if v.Kind() == reflect.Struct && v.CanInterface() && isHugeNumber(v.Interface()) {
+			err = errHuge
+		}
+		return err == nil && !roundtrip.HasScalarElements(v.Type())
+	})
+	return err
 }
 
-// hasHugeNumber looks for a number with too many digits in v. It skips unexported fields.
-func hasHugeNumber(v reflect.Value, depth int) bool {
-	v = reflect.Indirect(v)
-	if !v.IsValid() || !v.CanInterface() || depth > 8 {
-		return false
-	}
+// isHugeNumber reports whether value is a number with too many digits.
+func isHugeNumber(value any) bool {
 	digits := func(i *big.Int) int { return int(float64(i.BitLen())*0.30103) + 1 }
-	switch v.Kind() {
-	case reflect.Slice, reflect.Array, reflect.Map:
-		if v.Type().Elem().Kind() <= reflect.Complex128 { // bools or plain numbers
-			return false
-		}
-		for _, element := range v.Seq2() {
-			if hasHugeNumber(element, depth+1) {
-				return true
-			}
-		}
-	case reflect.Struct:
-		switch number := v.Interface().(type) {
-		case big.Int:
-			return digits(&number) > MaxValueBytes
-		case big.Rat:
-			return digits(number.Num())+digits(number.Denom()) > MaxValueBytes
-		case scaledNumber:
-			var length, exponent int
-			succeeds(func() bool { length, exponent = digits(number.Coefficient()), int(number.Exponent()); return true }) // it may embed nil
-			return length+exponent > maxWholeDigits || -exponent > maxFractionDigits
-		}
-		for i := range v.NumField() {
-			if hasHugeNumber(v.Field(i), depth+1) {
-				return true
-			}
-		}
+	switch number := value.(type) {
+	case big.Int:
+		return digits(&number) > MaxValueBytes
+	case big.Rat:
+		return digits(number.Num())+digits(number.Denom()) > MaxValueBytes
+	case scaledNumber:
+		var length, exponent int
+		succeeds(func() bool { length, exponent = digits(number.Coefficient()), int(number.Exponent()); return true }) // it may embed nil
+		return length+exponent > maxWholeDigits || -exponent > maxFractionDigits
 	}
 	return false
 }
