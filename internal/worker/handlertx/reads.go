@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// maxKnown limits the remembered statements. Once it is reached, one batch is inspected per recheckInterval.
+	// maxKnown limits the remembered statements. Each batch that runs a further one is inspected.
 	maxKnown        = 1000
 	recheckInterval = time.Minute
 )
@@ -35,12 +35,12 @@ type Reads struct {
 	// Untraced is set for code that a rebuild does not run. Its sources are recorded as [versions.UntracedSource].
 	Untraced bool
 
-	mu                      sync.Mutex
-	known                   map[uint64]bool // hashes of statements
-	knownSources            map[string]bool
-	inspectedAt, recordedAt time.Time
-	present                 presentReads
-	lookups                 lookups
+	mu           sync.Mutex
+	known        map[uint64]bool // hashes of statements
+	knownSources map[string]bool
+	recordedAt   time.Time
+	present      presentReads
+	lookups      lookups
 }
 
 // NoteRead records that the handler of ctx, if there is one, reads a projection. The handler may read on another
@@ -114,9 +114,6 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 func (r *Reads) unknown(texts []string) (hashes []uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.known) >= maxKnown && time.Since(r.inspectedAt) < recheckInterval {
-		return nil
-	}
 	for _, text := range texts {
 		h := fnv.New64a()
 		if h.Write([]byte(text)); !r.known[h.Sum64()] {
@@ -126,7 +123,7 @@ func (r *Reads) unknown(texts []string) (hashes []uint64) {
 	return hashes
 }
 
-// knowsAll reports whether all sources are recorded. maxKnown does not apply, because a source may be read only once.
+// knowsAll reports whether all sources are recorded.
 func (r *Reads) knowsAll(sources []string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,8 +133,8 @@ func (r *Reads) knowsAll(sources []string) bool {
 func (r *Reads) remember(hashes []uint64, sources []string, recorded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.inspectedAt = time.Now(); recorded {
-		r.recordedAt = r.inspectedAt
+	if recorded {
+		r.recordedAt = time.Now()
 	}
 	if r.Inline && time.Since(r.recordedAt) < recheckInterval { // the append may still be rolled back, and the record with it
 		return
