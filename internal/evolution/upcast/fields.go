@@ -244,7 +244,7 @@ func (c *Chain) TaggedFields() (fields []personal.Field) {
 // addTagged appends the tagged fields of a value of type t. at is the location of the value, and outer lists the types
 // that enclose it.
 func (c *Chain) addTagged(fields []personal.Field, t reflect.Type, at personal.Field, outer []reflect.Type) []personal.Field {
-	const maxRecursion = 3
+	const maxRecursion = personal.ListedRounds + 1
 	if len(slices.DeleteFunc(slices.Clone(outer), func(o reflect.Type) bool { return o != t })) >= maxRecursion ||
 		slices.Contains(outer, t) && !personal.Has(t) {
 		return fields

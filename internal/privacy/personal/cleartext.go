@@ -42,33 +42,71 @@ type Cleartext struct {
 func FindCleartext(data []byte, fields []Field) (found []Cleartext, ok bool) {
 	root, ok := decodeUntyped(data)
 	for _, f := range fields {
-		var walk func(value, subject any, depth int)
-		walk = func(value, subject any, depth int) {
+		recursions := f.recursions(fields)
+		var walk func(value, subject any, depth, rounds int)
+		walk = func(value, subject any, depth, rounds int) {
 			if depth == len(f.Path) {
-				if !isBlank(value) {
+				if !isBlank(value) && (rounds == 0 || rounds > ListedRounds) {
 					found = append(found, Cleartext{strings.Join(f.Path, "."), subject})
 				}
 				return
 			}
 			list, _ := value.([]any)
 			for _, elem := range list {
-				walk(elem, subject, depth)
+				walk(elem, subject, depth, rounds)
 			}
 			object, _ := value.(map[string]any)
+			for _, round := range recursions[depth] {
+				follow(object, round, func(inner any) { walk(inner, subject, depth, rounds+1) })
+			}
 			for name, member := range object {
 				if depth == f.SubjectDepth && !isBlank(member) && slices.ContainsFunc(f.SubjectNames, func(s string) bool { return strings.EqualFold(s, name) }) {
 					subject = member
 				}
 			}
-			for name, member := range object {
-				if f.Path[depth] == AnyKey || strings.EqualFold(f.Path[depth], name) {
-					walk(member, subject, depth+1)
-				}
-			}
+			follow(object, f.Path[depth:depth+1], func(member any) { walk(member, subject, depth+1, rounds) })
 		}
-		walk(root, nil, 0)
+		walk(root, nil, 0, 0)
 	}
 	return found, ok
+}
+
+// ListedRounds is how often the path of a [Field] passes through the recursion of a type. A payload can be deeper.
+const ListedRounds = 2
+
+// recursions returns the paths that lead from a place on f's path back to the same type, by the depth of that place. Such
+// a path shows in another field, which has it ListedRounds times at that place.
+func (f Field) recursions(fields []Field) map[int][][]string {
+	found := map[int][][]string{}
+	for _, other := range fields {
+		n := (len(other.Path) - len(f.Path)) / ListedRounds
+		for depth := 0; n > 0 && other.Version == f.Version && depth < len(f.Path); depth++ {
+			round := other.Path[depth : depth+n]
+			known := slices.ContainsFunc(found[depth], func(r []string) bool { return slices.EqualFunc(r, round, strings.EqualFold) })
+			if !known && round[0] == other.Path[depth+n] && slices.Equal(other.Path, slices.Concat(f.Path[:depth], slices.Repeat(round, ListedRounds), f.Path[depth:])) {
+				found[depth] = append(found[depth], round)
+			}
+		}
+	}
+	return found
+}
+
+// follow visits the parts of a decoded value that a path of stored names leads to.
+func follow(value any, path []string, visit func(any)) {
+	if len(path) == 0 {
+		visit(value)
+		return
+	}
+	list, _ := value.([]any)
+	for _, elem := range list {
+		follow(elem, path, visit)
+	}
+	object, _ := value.(map[string]any)
+	for name, member := range object {
+		if path[0] == AnyKey || strings.EqualFold(path[0], name) {
+			follow(member, path[1:], visit)
+		}
+	}
 }
 
 // Subject returns the subject of the value, or "" if the payload has none. Sixteen bytes are read as a UUID.
