@@ -53,7 +53,7 @@ func (p Path) String() string {
 // A walk has no limit of size or depth, so that a check cannot miss a value. It ends even if root has a cycle, but may
 // then visit a value by some of its paths only.
 func Walk(root reflect.Value, visit func(reflect.Value, Path) bool) {
-	w := walker{visit: visit, path: make(Path, 0, 4)}
+	w := walker{visit: visit}
 	w.walk(root)
 }
 
@@ -118,6 +118,9 @@ func (w *walker) walk(v reflect.Value) {
 }
 
 func (w *walker) step(s Step, v reflect.Value) {
+	if w.path == nil {
+		w.path = make(Path, 0, 4)
+	}
 	w.path = append(w.path, s)
 	w.walk(v)
 	w.path = w.path[:len(w.path)-1]
