@@ -67,7 +67,7 @@ func (c *command) decidedOn() string {
 			read.Add(m.id, m.base.partition, m.base.lastRead)
 		}
 	}
-	return tokens.Fit(c.withBoundaries(&read), eventstore.Token{}).String()
+	return c.withBoundaries(&read).String()
 }
 
 func (c *command) withBoundaries(read *tokens.Builder) eventstore.Token {

@@ -107,11 +107,43 @@ func insertMark(marks []Mark, m Mark) []Mark {
 // little-endian integers.
 const tokenFormat = 1
 
-// String returns the token as unpadded base64url, or "" for the zero Token.
+// maxTokenText is the length of the longest text of a token. Common proxies allow 4 kB for all headers of a response.
+const maxTokenText = 2048
+
+// String returns the token as unpadded base64url, or "" for the zero Token. The text has at most 2,048 characters. If
+// that is too short to name all streams of the token, the text covers further streams.
 func (t Token) String() string {
 	if t.IsZero() {
 		return ""
 	}
+	text := t.encode()
+	for listed := maxTokenStreams / 2; len(text) > maxTokenText; listed /= 2 {
+		if text = t.withShortLists(listed).encode(); listed == 0 && len(text) > maxTokenText {
+			return t.widened().encode()
+		}
+	}
+	return text
+}
+
+// withShortLists returns a token whose marks match any stream where those of t list more than n.
+func (t Token) withShortLists(n int) Token {
+	t.marks = slices.Clone(t.marks)
+	for i, m := range t.marks {
+		if len(m.Streams) > n {
+			t.marks[i].Streams = nil
+		}
+	}
+	return t
+}
+
+// widened returns a token with one [wide] mark, which covers t once it is parsed.
+func (t Token) widened() Token {
+	end := slices.MaxFunc(t.marks, func(a, b Mark) int { return a.Position.Compare(b.Position) }).Position
+	partitions := min(t.marks[len(t.marks)-1].Partition+1, wide.MaxPartitions)
+	return MakeToken(t.epoch, Mark{Position: end, Streams: wide.Hashes(partitions)})
+}
+
+func (t Token) encode() string {
 	b := append(make([]byte, 0, 64), tokenFormat)
 	b = append(b, t.epoch[:]...)
 	for _, m := range t.marks {
@@ -183,7 +215,7 @@ func ParseToken(text string) (Token, error) {
 	if t.IsZero() {
 		return invalid("is empty")
 	}
-	if t.String() != text {
+	if t.encode() != text {
 		return invalid("is damaged")
 	}
 	first := t.marks[0]

@@ -1,4 +1,4 @@
-// Package tokens builds, moves and shortens consistency tokens, and reads them from HTTP headers.
+// Package tokens builds and moves consistency tokens, and reads them from HTTP headers.
 package tokens
 
 import (
@@ -9,15 +9,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/tokens/wide"
 )
 
-const (
-	// MaxText is the length to which [Fit] shortens a token. Common proxies allow 4 kB for all headers of a response.
-	MaxText = 2048
-	// maxStreams is the number of streams that a mark can list.
-	maxStreams = 16
-)
+// maxStreams is the number of streams that a mark can list.
+const maxStreams = 16
 
 // Builder collects marks. Its size depends on the number of partitions, and not on that of the events. The zero value is
 // empty.
@@ -99,39 +94,6 @@ func Clamp(t eventstore.Token, low, high int64) eventstore.Token {
 	marks := slices.Clone(t.Marks())
 	for i, m := range marks {
 		marks[i].Position = eventstore.PositionAt(min(max(m.Position.Ordinal(), low), high))
-	}
-	return eventstore.MakeToken(t.Epoch(), marks...)
-}
-
-// Fit returns a token whose text has at most [MaxText] characters, and covers t once it is parsed. Use only that text.
-//
-// It first drops the longest lists of streams. If the partitions alone are too many, one [wide] mark replaces them. The
-// marks of latest, which t covers, then stay for the releases that take it for an ordinary mark.
-func Fit(t, latest eventstore.Token) eventstore.Token {
-	for listed := maxStreams / 2; len(t.String()) > MaxText; listed /= 2 {
-		marks := slices.Clone(t.Marks())
-		for i, m := range marks {
-			if len(m.Streams) > listed {
-				marks[i].Streams = nil
-			}
-		}
-		if t = eventstore.MakeToken(t.Epoch(), marks...); listed == 0 && len(t.String()) > MaxText {
-			return widen(t, latest)
-		}
-	}
-	return t
-}
-
-// maxKept is the number of marks without streams that always fit beside a wide one.
-const maxKept = 100
-
-func widen(t, latest eventstore.Token) eventstore.Token {
-	last := t.Marks()[len(t.Marks())-1].Partition
-	marks := []eventstore.Mark{{Position: eventstore.PositionAt(End(t)), Streams: wide.Hashes(min(last+1, wide.MaxPartitions))}}
-	for _, m := range latest.Marks() {
-		if m.Partition > 0 && len(marks) <= maxKept {
-			marks = append(marks, eventstore.Mark{Partition: m.Partition, Position: m.Position})
-		}
 	}
 	return eventstore.MakeToken(t.Epoch(), marks...)
 }

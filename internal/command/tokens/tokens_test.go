@@ -1,7 +1,9 @@
 package tokens
 
 import (
+	"encoding/base64"
 	"fmt"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -10,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func TestFitCoversEveryStream(t *testing.T) {
+func TestTextFitsAHeaderAndCoversEveryStream(t *testing.T) {
 	for _, partitions := range []int{1, 64, 256, 4096} {
 		for _, streams := range []int{1, 17, 300, 900, 20_000} {
 			var b Builder
@@ -19,10 +21,10 @@ func TestFitCoversEveryStream(t *testing.T) {
 				b.Add(stream(n), n%partitions, 1<<60+int64(n))
 			}
 			whole := b.Token(uuid.New())
-			text := Fit(whole, whole).String()
+			text := whole.String()
 			token, err := eventstore.ParseToken(text)
-			if err != nil || len(text) > MaxText || len(whole.String()) <= MaxText && text != whole.String() {
-				t.Fatalf("%d streams in %d partitions: got %d of %d characters, %v", streams, partitions, len(text), len(whole.String()), err)
+			if err != nil || len(text) > 2048 || token.String() != text || streams <= 17 && !reflect.DeepEqual(token, whole) {
+				t.Fatalf("%d streams in %d partitions: got %d characters, %v", streams, partitions, len(text), err)
 			}
 			for n := range streams {
 				m := token.Marks()[n%partitions]
@@ -34,10 +36,17 @@ func TestFitCoversEveryStream(t *testing.T) {
 	}
 }
 
-func TestWideTokenKeepsTheLatestWriteForEarlierReleases(t *testing.T) {
-	epoch := uuid.New()
-	marks := Fit(Everywhere(epoch, 4096, 9, nil), Of(epoch, eventstore.StreamID{Category: "order", ID: "1"}, 77, 9)).Marks()
-	if got, want := fmt.Sprint(marks), "[{0 9 [4096 3665494208 3665494209]} {77 9 []}]"; got != want {
-		t.Errorf("got the marks %s, want %s", got, want)
+// An earlier release has issued longer texts.
+func TestLongTextIsParsedWhole(t *testing.T) {
+	raw := append([]byte{1}, make([]byte, 16)...)
+	for partition := range byte(64) {
+		raw = append(raw, partition, 9, 16)
+		for hash := range byte(16) {
+			raw = append(raw, hash, 0, 0, 0)
+		}
+	}
+	token, err := eventstore.ParseToken(base64.RawURLEncoding.EncodeToString(raw))
+	if err != nil || len(token.Marks()) != 64 || len(token.Marks()[63].Streams) != 16 {
+		t.Errorf("got the marks %v, %v, want 64 with 16 streams each", token.Marks(), err)
 	}
 }
