@@ -35,7 +35,8 @@ const (
 // the current row without the token.
 //
 // A blocked key that is a stream ID affects only the tokens of that stream. Any other blocked key affects every token
-// of its partition, unless the context of the wait has another tenant.
+// of its partition, unless the context of the wait has another tenant. [View.Get] and [View.Watch] ignore a blocked key
+// if they can tell that its waiting events belong to other rows.
 type ParkedError struct {
 	Projection string
 	Version    int
@@ -110,8 +111,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 			hashed, hashes = append(hashed, int32(m.Partition)), append(hashes, int64(h))
 		}
 	}
-	var draining *laggard
-	var found *ParkedError
+	var blocked []blockedKey
 	err := queryByIndex(ctx, db, func(rows pgx.Rows) error {
 		for rows.Next() {
 			e := &ParkedError{Projection: ref.Name, Version: ref.Version}
@@ -128,19 +128,29 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 			if due != nil {
 				e.DueAt = *due
 			}
-			switch {
-			case e.State == string(parking.Draining), e.State == SequenceRetrying && q.awaitRetries:
-				draining = farther(draining, &laggard{name: ref.Name, version: ref.Version, have: first - 1})
-			case found == nil || found.State == SequenceRetrying && e.State == SequenceParked:
-				found = e
-			}
+			blocked = append(blocked, blockedKey{e, marks[e.Partition].Position.Ordinal(), keyed})
 		}
 		return rows.Err()
 	}, pgsql.Expand(waitParkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes, mapping.NewScope(ctx, q.store).Tenant)
-	switch {
-	case err != nil:
+	var relevant []blockedKey
+	if err == nil {
+		relevant, err = q.row.relevant(ctx, db, ref, blocked)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
-	case found == nil:
+	}
+	q.onlyForRow = q.onlyForRow || len(relevant) < len(blocked)
+	var draining *laggard
+	var found *ParkedError
+	for _, k := range relevant {
+		switch {
+		case k.State == string(parking.Draining), k.State == SequenceRetrying && q.awaitRetries:
+			draining = farther(draining, &laggard{name: ref.Name, version: ref.Version, have: k.Position.Ordinal() - 1})
+		case found == nil || found.State == SequenceRetrying && k.State == SequenceParked:
+			found = k.ParkedError
+		}
+	}
+	if found == nil {
 		return draining, nil
 	}
 	// There is no row if the dead letter was closed meanwhile.

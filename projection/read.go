@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -75,6 +76,7 @@ func (v *untypedView) get(ctx context.Context, db Querier, key, state any, opts 
 	if err := t.Keys.NormalizeInput(at); err != nil {
 		return r.wrapError(err)
 	}
+	r.row = wantedRow{v, at}
 	args, _, err := t.Keys.Args(1, func(int) reflect.Value { return at })
 	if err != nil {
 		return err
@@ -199,6 +201,11 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		return err
 	}
 	err := r.waitForToken(ctx, view, o.token, o.within)
+	if err == nil && r.onlyForRow { // a further read of the view must still wait for the request's token
+		readtoken.NoteCurrent(ctx)
+	} else {
+		noteOwnWait(ctx, o.token, view)
+	}
 	_, stale := errors.AsType[*StaleError](err)
 	if o.lenient && ctx.Err() == nil && (stale || errors.Is(err, ErrParked)) {
 		return nil
@@ -219,12 +226,14 @@ func (r *reader) waitForToken(ctx context.Context, view Named, token eventstore.
 	}
 	q := newTokenWait(token)
 	q.reading, q.inTx = true, r.failures > 0
+	q.row = r.row
 	if err := NewWaiter(r.db, WaiterConfig{}).observedWait(ctx, q, []Named{view}); err != nil {
 		return err
 	}
 	if q.pinned.db != nil && r.release == nil {
 		r.db, r.server, r.release = q.pinned.db, q.pinned.server, q.pinned.release
 	}
+	r.onlyForRow = q.onlyForRow
 	r.fallback = 0 // an earlier token may have chosen another version
 	r.unchanged = ""
 	if q.servingBuild != nil {

@@ -84,6 +84,9 @@ type reader struct {
 	ref   consumer.Ref
 	own   *mapping.Table
 	scope mapping.Scope
+	row   wantedRow
+	// onlyForRow is set if the latest wait has ignored a blocked key, which other rows may depend on.
+	onlyForRow bool
 	// from is the table to read, or nil until it is chosen. If that table belongs to the active version instead of the
 	// reader's own, fallback is the active version's number.
 	from     *mapping.Table

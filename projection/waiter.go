@@ -199,6 +199,8 @@ type tokenWait struct {
 	checkedBlocked bool            // blocked keys have been checked at least once
 	triedInline    bool            // pollInline has been called
 	unusual        bool            // pollUsual could not answer
+	row            wantedRow       // the only row that the read returns
+	onlyForRow     bool            // the wait has ignored a blocked key, which other rows may depend on
 
 	server *polledServer // shared with copies, as is replay
 	replay *standby.Replay

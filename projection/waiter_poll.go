@@ -257,5 +257,7 @@ func (r resolution) takingOver() bool {
 func (q *tokenWait) pollVersion(ctx context.Context, db Querier, ref consumer.Ref, version int) (*laggard, error) {
 	one := *q
 	one.names, one.versions, one.exact = []string{ref.Name}, []int32{int32(version)}, true
-	return one.poll(ctx, db)
+	behind, err := one.poll(ctx, db)
+	q.onlyForRow = one.onlyForRow
+	return behind, err
 }

@@ -40,7 +40,7 @@ func (w *Waiter) WaitForRequest(ctx context.Context, projections ...Named) error
 // waitForRequest waits for the tokens of the request of ctx, unless the read's own token covers them.
 func (r *reader) waitForRequest(ctx context.Context, view Named, o readOptions) error {
 	request := readtoken.From(ctx)
-	if request == nil || noteOwnWait(ctx, o.token, view) {
+	if request == nil || coversRequest(o.token, request) {
 		return nil
 	}
 	// Several tokens must be confirmed by one server. A single one needs no pinned connection at first, because the read
@@ -71,16 +71,17 @@ func (r *reader) waitForRequest(ctx context.Context, view Named, o readOptions) 
 	return err
 }
 
-// noteOwnWait reports whether the program's token covers those of the request of ctx, and if so tells the request.
-func noteOwnWait(ctx context.Context, token eventstore.Token, projections ...Named) bool {
-	request := readtoken.From(ctx)
-	if request == nil || slices.ContainsFunc(request.Tokens(), func(sent eventstore.Token) bool { return !covers(token, sent) }) {
-		return false
+// noteOwnWait tells the request of ctx if the program's token covers the request's tokens.
+func noteOwnWait(ctx context.Context, token eventstore.Token, projections ...Named) {
+	if request := readtoken.From(ctx); request != nil && coversRequest(token, request) {
+		for _, p := range projections {
+			request.NoteOwnWait(modelOf(p))
+		}
 	}
-	for _, p := range projections {
-		request.NoteOwnWait(modelOf(p))
-	}
-	return true
+}
+
+func coversRequest(token eventstore.Token, request readtoken.Request) bool {
+	return !slices.ContainsFunc(request.Tokens(), func(sent eventstore.Token) bool { return !covers(token, sent) })
 }
 
 func modelOf(p Named) string {

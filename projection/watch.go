@@ -116,7 +116,7 @@ func (v *untypedView) follow(ctx context.Context, pool *pgxpool.Pool, key reflec
 	var first watch.Row
 	var seen watch.Snapshot
 	if hasToken || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
-		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
+		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, wantedRow{v, key}, opts)
 		if err != nil && (hasToken || pgsql.Is(err, "22")) { // class 22 is "data exception"
 			return t.Keys.ExplainNarrowKey(err)
 		}
@@ -162,7 +162,7 @@ type watchSource struct {
 }
 
 func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, watch.Snapshot, error) {
-	rows, snapshot, err := s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
+	rows, snapshot, err := s.read(ctx, keys, known, wantedRow{}, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
 	if e, ok := errors.AsType[*RebuildingError](err); ok && e.Reason == reasonRetired {
 		err = watch.Lasting{Err: err}
 	}
@@ -172,8 +172,8 @@ func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []str
 	return rows, snapshot, err
 }
 
-func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
-	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table, scope: s.scope}
+func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, row wantedRow, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
+	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table, scope: s.scope, row: row}
 	var changed map[watch.Key]watch.Row
 	var snapshot watch.Snapshot
 	scan := func(rows pgx.Rows) (err error) {
