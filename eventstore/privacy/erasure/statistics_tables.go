@@ -30,18 +30,22 @@ func byOperation(subjects []string) map[inventory.Operation][]string {
 // contents are the classes of columns by whose values no statement selects rows.
 var contents = []inventory.Class{inventory.Payload, inventory.ErrorText, inventory.Metadata}
 
+// namesOfStreams are the columns whose values only the deletion of a tenant removes. The table streams keeps them.
+var namesOfStreams = []string{"stream_id", "partition_key", "tenant"}
+
 // sampledColumns returns the columns of a table whose statistics can hold values that op removes. That includes tables
 // that op leaves alone, because statistics outlive the rows of a queue.
 func sampledColumns(t inventory.Table, op inventory.Operation) []string {
 	action := t.Treatment(op).Action
 	columns := t.Columns.Of(contents...)
+	others := t.Columns.Of(inventory.Identifier, inventory.OperatorText, inventory.Secret)
 	switch {
 	case op == inventory.DeleteTenant && action != inventory.Unaffected:
-		return append(columns, t.Columns.Of(inventory.Identifier, inventory.OperatorText, inventory.Secret)...)
+		return append(columns, others...)
 	case action == inventory.Shredded:
 		return nil
-	case action == inventory.Deleted:
-		return append(columns, t.Columns.Of(inventory.Secret)...)
+	case action == inventory.Deleted, action == inventory.Awaited: // whole rows go, and a key can be a copy of a value
+		return append(columns, slices.DeleteFunc(others, func(c string) bool { return slices.Contains(namesOfStreams, c) })...)
 	case action == inventory.Redacted && t.Shared != "": // such as the key of a repaired row
 		return append(columns, t.Columns.Of(inventory.Identifier)...)
 	}
@@ -89,7 +93,8 @@ UPDATE {schema}.erasures SET statistics_kept = '{}', statistics_due = ARRAY(
      ORDER BY c.relkind, c.oid)
  WHERE subject = ANY ($1)`
 
-// listTables makes the statistics of erasures due. Their rows must be clean when tx commits.
+// listTables makes the statistics of erasures due. Their rows must be clean when tx commits. The trigger erase_results
+// thereby removes the large unencrypted results that name their subjects.
 func (e *Erasures) listTables(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	for op, subjects := range byOperation(subjects) {
 		var due, all []string

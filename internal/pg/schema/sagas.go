@@ -66,7 +66,7 @@ var sagaTables = []Table{
 		NotSearched: "an input is a reply, a timer or a copy of an event",
 		Treatments: Treatments{
 			Forget:       {Redacted, "the reasons and results in replies"},
-			DeleteStream: {Reported, "the status names each saga whose instances have buffered the stream's events; early events are deleted"},
+			DeleteStream: {Deleted, "early events; the status names each saga whose instances have buffered the stream's events"},
 			DeleteTenant: deleted,
 			Move:         {Copied, "events get their positions in the target"},
 			Adoption:     {Awaited, "early events stay behind, and are logged"},
