@@ -176,11 +176,14 @@ CREATE TABLE {schema}.erasures (
   statistics_due     text[],
   statistics_kept    text[],
   clean_at           timestamptz,
+  results_erased     boolean,
   PRIMARY KEY (subject)
 );
 CREATE INDEX erasures_open ON {schema}.erasures (number) WHERE completed_at IS NULL;
 CREATE TRIGGER erase_reports AFTER UPDATE OF completed_at ON {schema}.erasures
   FOR EACH STATEMENT EXECUTE FUNCTION {schema}.erase_reports();
+CREATE TRIGGER erase_results AFTER UPDATE ON {schema}.erasures REFERENCING OLD TABLE AS old_rows NEW TABLE AS new_rows
+  FOR EACH STATEMENT EXECUTE FUNCTION {schema}.erase_results();
 CREATE TRIGGER erase_tags AFTER INSERT OR UPDATE OF phase ON {schema}.erasures
   FOR EACH ROW EXECUTE FUNCTION {schema}.erase_tags();
 CREATE TRIGGER fence_backlogs AFTER UPDATE OF phase ON {schema}.erasures

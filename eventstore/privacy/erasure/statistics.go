@@ -158,6 +158,10 @@ var retriedSQL = `ARRAY(SELECT t FROM unnest(e.statistics_kept) t JOIN pg_class 
 var noteCleanIndexesSQL = indexesSQL + " UPDATE {schema}.erasures e SET outside = {schema}.with_clean_indexes(outside, projections)" + `
  WHERE subject = ANY ($1) AND NOT EXISTS (SELECT FROM indexes x WHERE ` + overlookedSQL + ")"
 
+// unlistedSQL is true for a completed erasure e that has yet to list its tables. One from before the column
+// results_erased lists them again, because it has kept some results, and has renewed the statistics of fewer columns.
+var unlistedSQL = `(e.statistics_due IS NULL OR e.results_erased IS NULL AND NOT ` + control.IsRemovalSQL + ` AND ` + atRestSQL + `)`
+
 // revisit renews the statistics that completed erasures have left. An earlier release may have completed them, or a
 // table may have been busy. It first removes any copies that they have missed, and reports whether there was work.
 func (e *Erasures) revisit(ctx context.Context, which selection, subject string) (found bool, err error) {
@@ -168,10 +172,10 @@ func (e *Erasures) revisit(ctx context.Context, which selection, subject string)
 	err = pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
 		var all, unlisted []string
 		err := tx.QueryRow(ctx, e.sql(`
-SELECT array_agg(subject), array_agg(subject) FILTER (WHERE statistics_due IS NULL) FROM (
-  SELECT subject, statistics_due FROM {schema}.erasures e
+SELECT array_agg(subject), array_agg(subject) FILTER (WHERE unlisted) FROM (
+  SELECT subject, `+unlistedSQL+` AS unlisted FROM {schema}.erasures e
    WHERE `+string(which)+` AND NOT `+missedSQL+`
-     AND (statistics_due IS DISTINCT FROM '{}' OR statistics_kept <> '{}' AND `+retriedSQL+` <> '{}')
+     AND (`+unlistedSQL+` OR statistics_due <> '{}' OR statistics_kept <> '{}' AND `+retriedSQL+` <> '{}')
    ORDER BY requested_at FOR UPDATE) e`), subject).Scan(&all, &unlisted)
 		if found = len(all) > 0; !found {
 			return err

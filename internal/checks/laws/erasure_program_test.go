@@ -222,6 +222,7 @@ func (p erasureProgram) build(pool *pgxpool.Pool) erasureApp {
 	daybook.Command(app.App, "member.ask", app.members, func(_ erasureAsk, m erasureMember) ([]erasureJoined, error) {
 		return nil, fmt.Errorf("%w from %s", errErasureAsked, m.Name)
 	})
+	app.addLists()
 	for i, v := range p.Views {
 		app.views = append(app.views, v.view(fmt.Sprint("view", i), p.Version))
 		app.Project(app.views[i])

@@ -35,6 +35,7 @@ const (
 type erasureWrite struct {
 	Shape                             uint8
 	Queued, Asks, Poison, OtherTenant bool
+	Listed                            bool // a queued command has the values in a large result
 }
 
 // erasurePerson is a subject with one stream.
@@ -155,6 +156,9 @@ func (w *erasureWorld) write(how erasureWrite) {
 		if !errors.Is(err, errErasureAsked) {
 			livetest.Check(w, err)
 		}
+	}
+	if how.Listed {
+		w.list(p, erasureList{IDs: 6000})
 	}
 }
 
