@@ -151,7 +151,7 @@ func (s *Store) appendWithHooks(ctx context.Context, conn *pgxpool.Conn, p *plan
 	}
 	err := pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
 		begun = true
-		txErr = s.appendInTx(ctx, tx, p, s.batchInTx(p))
+		txErr = s.appendInTx(ctx, tx, p, s.batchInTx(p, false))
 		return txErr
 	})
 	switch {
@@ -179,11 +179,16 @@ func (s *Store) newAppendBatch(brief bool) *pgx.Batch {
 }
 
 // batchInTx returns the statements of p for an open transaction. The store's planner settings apply only to them.
-func (s *Store) batchInTx(p *plan) *pgx.Batch {
+// A caller or a hook may add further appends to the transaction, which views must then show together with p.
+func (s *Store) batchInTx(p *plan, ofCaller bool) *pgx.Batch {
+	before, after := s.sql.applySettings, s.sql.restoreSettings
+	if p.events > 0 && (ofCaller || s.needsCaller(p)) {
+		before, after = s.sql.beforeAppend, s.sql.afterAppend
+	}
 	b := &pgx.Batch{}
-	b.Queue(s.sql.applySettings)
+	b.Queue(before)
 	p.queue(b)
-	b.Queue(s.sql.restoreSettings)
+	b.Queue(after)
 	return b
 }
 

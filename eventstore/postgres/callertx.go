@@ -45,7 +45,7 @@ func (s *Store) appendInCallerTx(ctx context.Context, p *plan) error {
 	p.reset()
 	p.inSavepoint = true
 	var hookErr error
-	err := s.callers.Write(ctx, s.batchInTx(p), func(ctx context.Context, tx pgx.Tx) error {
+	err := s.callers.Write(ctx, s.batchInTx(p, true), func(ctx context.Context, tx pgx.Tx) error {
 		hookErr = s.runHooks(ctx, tx, p)
 		return hookErr
 	})

@@ -62,7 +62,7 @@ var afterLastPageSQL = eventlog.RequireHistorySQL + ` IS NULL, h.safe, CASE WHEN
   SELECT FROM (SELECT position, xmin FROM {schema}.events
                 WHERE position > greatest($3::bigint, h.safe - ` + strconv.Itoa(eventlog.MaxExtent) + `) /*bound position*/
                 ORDER BY position LIMIT ` + strconv.Itoa(2*eventlog.MaxExtent) + `) e
-   GROUP BY e.xmin HAVING min(e.position) <= h.safe AND max(e.position) > h.safe) END
+   GROUP BY e.xmin HAVING min(e.position) <= h.safe AND max(e.position) > h.safe) AND NOT ` + eventlog.InCommitSQL("h.safe") + ` END
   FROM (SELECT coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint AS safe) h`
 
 // queueAfterLastPage adds the statement that follows a page which may end at the safe head.

@@ -124,6 +124,9 @@ func (s *Store) lockStreams(ctx context.Context, b *pgx.Batch, brief bool) (pgx.
 
 func (s *Store) lockBatch(ctx context.Context, claim *eventstore.Claim, names []string, partitions []int32) *pgx.Batch {
 	b := &pgx.Batch{}
+	if joined.Active(ctx) || len(s.cfg.Hooks) > 0 {
+		b.Queue(s.sql.passGate)
+	}
 	if claim != nil {
 		b.Queue(s.sql.lockKey, s.keyLock("key", *claim))
 	}
@@ -216,7 +219,7 @@ func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, 
 		return first, err
 	}
 	p.once.locked = true
-	if err := s.appendInTx(ctx, l.tx.tx, p, s.batchInTx(p)); err != nil {
+	if err := s.appendInTx(ctx, l.tx.tx, p, s.batchInTx(p, false)); err != nil {
 		return eventstore.Outcome{}, p.resolveCreationRace(ctx, l.tx.tx, l.tx.recordFailure(err))
 	}
 	l.appended = p

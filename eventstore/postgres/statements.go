@@ -16,6 +16,7 @@ type statements struct {
 	appends                                                                           appendsql.Statements
 	streams                                                                           streamread.Statements
 	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
+	beforeAppend, afterAppend, passGate                                               string
 	searchIDs, streamHead, lifecycle                                                  string
 	page, pageFiltered, pageManyTypes                                                 eventindex.Page
 	safeHead, lastDrawn                                                               string
@@ -59,6 +60,9 @@ func newStatements(schema string) statements {
 		pageManyTypes: eventindex.NewFilteredPage(schema, upcast.SelectsHashedSQL),
 		beforePage:    x(beforePageSQL),
 		afterLastPage: x(afterLastPageSQL),
+		beforeAppend:  x(applySettingsSQL + ", " + eventlog.PassGateSQL),
+		afterAppend:   x(restoreSettingsSQL + ", " + eventlog.NoteAppendSQL),
+		passGate:      x("SELECT " + eventlog.PassGateSQL),
 		bounds:        new(eventlog.Bounds),
 		imports:       importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}

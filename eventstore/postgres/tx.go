@@ -78,7 +78,7 @@ func (t *TxStore) append(ctx context.Context, writes []eventstore.Write) (*plan,
 	if err != nil || len(p.writes) == 0 {
 		return p, eventstore.AppendResult{}, err
 	}
-	b := t.store.batchInTx(p)
+	b := t.store.batchInTx(p, t.watch)
 	if t.watch {
 		t.store.callers.QueueWatch(b, t.tx.Conn())
 	}

@@ -108,6 +108,14 @@ CREATE TABLE {schema}.command_types (
 CREATE TRIGGER refuse_ignored_pause BEFORE INSERT OR UPDATE OF paused_at ON {schema}.command_types
   FOR EACH ROW WHEN (new.paused_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_pause();
 
+-- Each append but the first of a transaction has a row. It ends at that append's last position, and begins at or shortly
+-- before the transaction's first.
+CREATE TABLE {schema}.commits (
+  first_position bigint NOT NULL,
+  last_position  bigint NOT NULL,
+  PRIMARY KEY (last_position)
+);
+
 -- Consumers of the log: projections, later sagas and relays.
 CREATE TABLE {schema}.consumers (
   consumer    text COLLATE "C" NOT NULL,

@@ -39,6 +39,11 @@ var logTables = []Table{
 		Treatments: Treatments{Forget: shredded, DeleteStream: deleted, DeleteTenant: deleted, Move: copied},
 	},
 	{
+		Name: "commits", Owner: "internal/pg/eventlog", Since: 68, Worker: appendOnly,
+		Shared:     "the rows are ranges of log positions",
+		Treatments: Treatments{Move: {NotCopied, "moved events are stored in other transactions"}},
+	},
+	{
 		Name: "imports", Owner: "internal/pg/eventlog", Since: 35, Worker: appendOnly,
 		Shared:     "the rows are runs of log positions",
 		Treatments: Treatments{Move: {Recomputed, "for the events that the source had imported"}},

@@ -1,5 +1,5 @@
 -- A writer registers "I will write somewhere above X" before it draws its first position; readers stay at or below the
--- lowest X. Once per transaction; the setting is undone with a savepoint exactly as the lock is.
+-- lowest X. Once per transaction; the settings are undone with a savepoint exactly as the lock is.
 CREATE OR REPLACE FUNCTION {schema}.register_position()
  RETURNS trigger
  LANGUAGE plpgsql
@@ -12,6 +12,7 @@ DECLARE
   marked   text;
   recorded bigint;
   reserved bigint;
+  above    bigint;
 BEGIN
   IF coalesce(current_setting('daybook.registered_{tag}', true), '') <> '1' THEN
     SELECT s.timeline, q.log_cnt INTO recorded, reserved FROM {schema}.store s, {schema}.log_position q WHERE s.singleton;
@@ -20,10 +21,11 @@ BEGIN
         USING ERRCODE = 'check_violation', TABLE = TG_TABLE_NAME, HINT = 'Call ensure_ranges(2), then retry the transaction.';
     END IF;
     -- Assignments of expressions: PERFORM would start a query for each.
+    above := coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0);
     locked := pg_advisory_xact_lock_shared(
       ((('{schema}.log_position'::regclass::oid::bigint + 2147483648) % 4294967296) - 2147483648)::int,
-      (coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) & 2147483647)::int) IS NOT NULL;
-    marked := set_config('daybook.registered_{tag}', '1', true);
+      (above & 2147483647)::int) IS NOT NULL;
+    marked := set_config('daybook.registered_{tag}', '1', true) || set_config('daybook.above_{tag}', above::text, true);
   END IF;
   RETURN NULL;
 END $function$;
