@@ -63,12 +63,13 @@ func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f
 	return attemptResult{}, t.timeoutError(&stillRunsError{timeout}, len(events))
 }
 
-// batchLimit limits the size of transactions after a timeout.
+// batchLimit limits the size of transactions after a timeout, or a lack of memory.
 type batchLimit struct {
 	events    int  // 0 means no limit
 	slow      int  // slow transactions that have succeeded under this limit
 	onTrial   bool // the limit was raised although transactions were slow
 	badTrials int  // such limits that have led to a timeout
+	forMemory bool // a larger transaction has run out of memory, so a quick one says nothing about the next size
 }
 
 const (
@@ -85,19 +86,26 @@ func (b *batchLimit) shrink(n int) {
 	*b = batchLimit{events: max(n/2, 1), badTrials: b.badTrials}
 }
 
+// shrinkForMemory is shrink for a transaction that has run out of memory. Such a failure can also hit other sessions, so
+// the limit grows as rarely as after slow transactions.
+func (b *batchLimit) shrinkForMemory(n int) {
+	b.shrink(n)
+	b.forMemory = true
+}
+
 // grow doubles the limit after a transaction that took at most a quarter of the timeout. It also does so after several
 // slower ones, because their time may not depend on their size.
 func (b *batchLimit) grow(took, timeout time.Duration, batchSize int) {
 	if b.events == 0 {
 		return
 	}
-	slow := took > timeout/4
+	slow := b.forMemory || took > timeout/4
 	if slow {
 		if b.slow++; b.slow < trialAfter<<b.badTrials {
 			return
 		}
 	}
-	*b = batchLimit{events: 2 * b.events, onTrial: slow, badTrials: b.badTrials}
+	*b = batchLimit{events: 2 * b.events, onTrial: slow, badTrials: b.badTrials, forMemory: b.forMemory}
 	if b.events >= batchSize {
 		b.events = 0
 	}

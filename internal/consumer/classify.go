@@ -135,6 +135,9 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 			return fault
 		}
 	}
+	if class == classOutage && (pgsql.Is(err, outOfMemory) || conn.rejected != nil && conn.rejected.Code == outOfMemory) {
+		err = outOfMemoryError{err}
+	}
 	switch class {
 	case classFenced:
 		return fmt.Errorf("%w: %v", lease.ErrLost, err)
@@ -148,6 +151,20 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 		}
 	}
 	return f
+}
+
+// outOfMemory is the SQLSTATE of a server that lacks memory, or room for another lock.
+const outOfMemory = "53200"
+
+// outOfMemoryError marks an outage that the size of a transaction may have caused. It counts as one only if a single
+// event meets it too.
+type outOfMemoryError struct{ error }
+
+func (e outOfMemoryError) Unwrap() error { return e.error }
+
+func isOutOfMemory(err error) bool {
+	_, ok := errors.AsType[outOfMemoryError](err)
+	return ok
 }
 
 // kindOf returns the kind of a failure that the database did not cause.

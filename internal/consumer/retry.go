@@ -99,6 +99,11 @@ func (l *batchLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Fa
 	}
 	for failed == nil {
 		err := l.applyQueued(key, q, n)
+		if n > 1 && isOutOfMemory(err) {
+			l.w.batchLimit.shrinkForMemory(n)
+			n /= 2
+			continue
+		}
 		f, ok := errors.AsType[*failedError](err)
 		if !ok {
 			return nil, nil, err
