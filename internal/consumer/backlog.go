@@ -189,7 +189,7 @@ func (l *batchLoop) catchUp(more bool) error {
 		l.w.Logger().Info("tenant has caught up", "tenant", key.Tenant, "since", key.Since)
 	} else if len(l.backlogs.byKey) > 2*maxBursts {
 		b.events = nil
-		b.outline = outline{lastCut: b.outline.lastCut}
+		b.outline.forget()
 	}
 	return err
 }

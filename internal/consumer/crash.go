@@ -80,11 +80,7 @@ func (l *batchLoop) note(events []eventstore.RecordedEvent) (end func(), err err
 	if l.recovery.exempt || !crash.Watched(l.Pool) || len(events) == 0 || parks {
 		return func() {}, nil
 	}
-	ids := make([]crash.ID, len(events))
-	for i := range events {
-		ids[i] = crash.IDOf(events[i].ID[:])
-	}
-	switch end, err = l.notes().Begin(l.Held, ids...); {
+	switch end, err = l.notes().Begin(l.Held, crashIDs(events)...); {
 	case errors.Is(err, crash.ErrSplit):
 		l.singles = len(events)
 		return nil, &failedError{index: -1, err: err}
@@ -94,6 +90,26 @@ func (l *batchLoop) note(events []eventstore.RecordedEvent) (end func(), err err
 		return nil, &failedError{kind: eventstore.Permanent, err: err}
 	}
 	return end, err
+}
+
+// noteRest stores one note for a call with several suspects, and reports false if the last two such calls have not
+// returned. If the call applies them, end clears their own notes too.
+func (l *batchLoop) noteRest(events []eventstore.RecordedEvent) (end func(applied bool), ok bool) {
+	endCall, ok := l.notes().BeginOptional(l.Held, crash.IDOf(fmt.Append(nil, "rest ", events[0].ID)))
+	return func(applied bool) {
+		endCall()
+		if applied {
+			l.notes().Clear(l.Held, crashIDs(events)...)
+		}
+	}, ok
+}
+
+func crashIDs(events []eventstore.RecordedEvent) []crash.ID {
+	ids := make([]crash.ID, len(events))
+	for i := range events {
+		ids[i] = crash.IDOf(events[i].ID[:])
+	}
+	return ids
 }
 
 // transact is [term.transact] under a note. Batches, retries and drains all use it.

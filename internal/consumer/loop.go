@@ -209,7 +209,7 @@ func (l *batchLoop) apply(batch Batch) error {
 				l.w.SetState(lease.Running, "")
 			}
 			if batch.outline != nil && o.done > 0 && o.done < len(batch.Events) {
-				l.noteEnd(batch, o.done)
+				l.cutIfTooLarge(batch.outline, batch.Events[o.done-1].Position.Ordinal())
 			}
 			batch = batch.after(o.done)
 			n = len(batch.Events)
@@ -226,6 +226,9 @@ func (l *batchLoop) apply(batch Batch) error {
 // handleFailure returns how many events to try after a failed transaction, or the error that ends the term.
 func (l *batchLoop) handleFailure(batch Batch, o outcome) (int, error) {
 	failed, ok := errors.AsType[*failedError](o.err)
+	if !ok && o.ran > 1 && isOutOfMemory(o.err) {
+		return l.afterOutOfMemory(batch, max(o.done, o.lastRan+1))
+	}
 	if !ok {
 		return 0, o.err
 	}

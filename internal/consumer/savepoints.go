@@ -103,12 +103,12 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 		s.done = i
 		if batch.mayEnd(i) {
 			appendBegan = time.Now()
-			if whole := batch.after(i).smallest(); i+len(whole) <= n && s.applyTogether(whole) {
-				i += len(whole) - 1
-				continue
-			} else if s.err != nil {
-				return nil
-			}
+		}
+		if applied := s.applyExtent(batch, i, n); applied > 0 {
+			i += applied - 1
+			continue
+		} else if s.err != nil {
+			return nil
 		}
 		if l.skip(s.changes, s.blockedFrom, e) {
 			continue
@@ -118,6 +118,7 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 		if failed == nil && !errors.As(err, &failed) {
 			if s.ran > 0 && !batch.mayEnd(i) && s.overdue(appendBegan) {
 				l.cut(batch.outline, e.Position.Ordinal()-1, cutTooSlow)
+				appendBegan = time.Now() // if a commit was cut, its current append gets a timeout of its own
 			}
 			if s.ran > 0 && (l.Recovering() || s.overdue(s.began)) && batch.mayEnd(i) {
 				return nil // the rest gets another transaction
@@ -136,6 +137,12 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 			}
 			if !errors.Is(failed.err, crash.ErrKilled) && !l.rollbackEvent(s.conn) {
 				s.done, s.err = i+1, failed.at(i)
+				return nil
+			}
+			if applied := s.applyRest(batch, i, n, failed); applied > 0 {
+				i += applied - 1
+				continue
+			} else if s.err != nil {
 				return nil
 			}
 		}
@@ -163,12 +170,50 @@ func (s *savepointTx) applyEach(batch Batch, n int) (interrupt error) {
 	return nil
 }
 
-// applyTogether tries the events of one append in one savepoint, and reports whether they are applied. The rows of a view
-// may be valid only after all of them, as when two exchange a unique value. If the transaction is lost, it sets s.err.
+// applyExtent tries the commit, and then the append, that begins at index i of a view's first n events. It returns the
+// number of events that it has applied.
+func (s *savepointTx) applyExtent(batch Batch, i, n int) int {
+	if !s.l.w.spec.Applier.Relaxed() || s.notesEach {
+		return 0
+	}
+	var whole []eventstore.RecordedEvent
+	if batch.mayEnd(i) {
+		whole = batch.after(i).smallest()
+		if i+len(whole) <= n && s.applyTogether(whole) {
+			return len(whole)
+		}
+	}
+	if part := batch.appendAt(i); s.err == nil && len(part) != len(whole) && i+len(part) <= n && s.applyTogether(part) {
+		return len(part)
+	}
+	return 0
+}
+
+// applyRest tries the event at index i together with the rest of its extent, if it has failed alone during the search for
+// a deadly event. Without the crash, they would have been applied together. It returns the number of events applied.
+func (s *savepointTx) applyRest(batch Batch, i, n int, failed *failedError) int {
+	rest := batch.after(i).smallest()
+	if !s.notesEach || len(rest) < 2 || i+len(rest) > n || failed.timedOut || errors.Is(failed.err, crash.ErrKilled) {
+		return 0
+	}
+	end, ok := s.l.noteRest(rest)
+	if !ok {
+		return 0
+	}
+	applied := s.applyTogether(rest)
+	end(applied)
+	if !applied {
+		return 0
+	}
+	return len(rest)
+}
+
+// applyTogether tries events in one savepoint, and reports whether they are applied. The rows of a projection may be valid
+// only after all of them, as when two exchange a unique value. If the transaction is lost, it sets s.err.
 func (s *savepointTx) applyTogether(events []eventstore.RecordedEvent) bool {
 	l := s.l
 	n := len(events)
-	if n < 2 || !l.w.spec.Applier.Relaxed() || s.notesEach || l.limitSize(n) < n || s.overdue(s.began) || slices.ContainsFunc(events, s.mayNotRun) {
+	if n < 2 || l.limitSize(n) < n || s.overdue(s.began) || slices.ContainsFunc(events, s.mayNotRun) {
 		return false
 	}
 	admitted, err := s.carried.admit(events)

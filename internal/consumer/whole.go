@@ -32,8 +32,10 @@ func betweenAppends(s Source, p eventstore.Position) bool {
 type appends struct {
 	outline outline
 	open    []eventstore.RecordedEvent // read, but their extent continues
+	overlap overlap
 
 	cuts     int
+	warning  string
 	warnedAt time.Time
 }
 
@@ -68,10 +70,8 @@ func (l *batchLoop) extentAt(o *outline, first, end int64) (_ eventlog.Extent, s
 	if err := l.readOutline(o, max(first, end-eventlog.MaxExtent), end); err != nil {
 		return eventlog.Extent{}, false, err
 	}
+	l.cutIfTooLarge(o, end)
 	e, splits := o.splitAt(end)
-	if !splits {
-		l.cut(o, end, cutTooLarge)
-	}
 	return e, splits, nil
 }
 
@@ -82,6 +82,9 @@ func (l *batchLoop) withoutOpen(batch Batch) (Batch, error) {
 	}
 	batch.outline = &l.appends.outline
 	e, open, err := l.openAt(batch.Events[0].Position, batch.Floor)
+	if err == nil && !batch.More && l.endOverlap(batch.Floor.Ordinal()) {
+		e, open = batch.outline.splitAt(batch.Floor.Ordinal())
+	}
 	if open {
 		n := countThrough(batch.Events, e.First-1)
 		l.appends.open = batch.Events[n:]
@@ -154,12 +157,30 @@ func (l *batchLoop) wholeSize(batch Batch, n int) (int, error) {
 	return batch.fit(n), nil
 }
 
-// noteEnd reports a transaction for the first n events that has ended inside an extent because of its size.
-func (l *batchLoop) noteEnd(batch Batch, n int) {
-	end := batch.Events[n-1].Position.Ordinal()
-	if e, _ := batch.outline.extents.SplitAt(end); e.TooLarge() {
-		l.cut(batch.outline, end, cutTooLarge)
+// appendAt returns the events of the append that begins at index i, with those that interleave with it. It returns nil
+// if none begins there.
+func (b Batch) appendAt(i int) []eventstore.RecordedEvent {
+	if b.outline == nil {
+		return nil
 	}
+	e, splits := b.outline.appends.splitAt(b.Events[i].Position.Ordinal())
+	if !splits || countThrough(b.Events, e.First-1) != i {
+		return nil
+	}
+	return b.Events[i:countThrough(b.Events, e.Last)]
+}
+
+// afterOutOfMemory returns the size to try after a transaction for the first n events has exhausted the server's memory
+// or its table of locks.
+func (l *batchLoop) afterOutOfMemory(batch Batch, n int) (int, error) {
+	if err := l.outlineBatch(batch); err != nil {
+		return 0, err
+	}
+	if n <= len(batch.smallest()) {
+		l.cut(batch.outline, batch.Events[0].Position.Ordinal(), cutOutOfMemory)
+	}
+	l.w.batchLimit.shrinkForMemory(n)
+	return max(n/2, 1), nil
 }
 
 // afterAppendFailure adapts the search for a failed event to a transaction that cannot get smaller without splitting an

@@ -178,6 +178,11 @@ func (n Notes) BeginOptional(ctx context.Context, tasks ...ID) (end func(), ok b
 	return func() { c.clear(ctx) }, true
 }
 
+// Clear deletes the notes of messages that were handled under another note.
+func (n Notes) Clear(ctx context.Context, messages ...ID) {
+	call{n, processOf(n.Pool), messages}.clear(ctx)
+}
+
 // lock waits until no other exclusive call runs.
 func (p *process) lock(ctx context.Context) (unlock func(), err error) {
 	select {

@@ -254,7 +254,7 @@ func betweenAppends(ctx context.Context, db pgsql.DB, b Build, checkpoint int64)
 	if _, later, err := log.Step(ctx, checkpoint, checkpoint+eventlog.MaxExtent, 1); err != nil || later == 0 {
 		return err == nil, err
 	}
-	extents, err := log.Extents(ctx, checkpoint-eventlog.MaxExtent, checkpoint+eventlog.MaxExtent, b.Types)
-	e, splits := extents.SplitAt(checkpoint)
+	outline, err := log.Outline(ctx, checkpoint-eventlog.MaxExtent, checkpoint+eventlog.MaxExtent, b.Types)
+	e, splits := outline.SplitAt(checkpoint)
 	return err == nil && (!splits || e.TooLarge()), err
 }

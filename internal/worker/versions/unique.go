@@ -29,8 +29,8 @@ func completeHistory(ctx context.Context, tx pgx.Tx, b Build, page *eventstore.P
 		return err
 	}
 	log := logOf(tx, b.Store)
-	extents, err := log.Extents(ctx, b.Backfilled, min(end+eventlog.MaxExtent, b.Target), b.Types)
-	open, splits := extents.SplitAt(end)
+	outline, err := log.Outline(ctx, b.Backfilled, min(end+eventlog.MaxExtent, b.Target), b.Types)
+	open, splits := outline.SplitAt(end)
 	if err != nil || !splits || open.TooLarge() {
 		return err
 	}

@@ -1,0 +1,43 @@
+package eventlog
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestOutline(t *testing.T) {
+	span := func(first, last int64) Extent { return Extent{First: first, Last: last} }
+	for name, c := range map[string]struct {
+		appends, commits []Extent
+		want             Outline
+	}{
+		"no commit": {
+			appends: []Extent{span(1, 2), span(3, 6), span(4, 8)},
+			want:    Outline{Appends: Extents{span(1, 2), span(3, 8)}},
+		},
+		"a commit takes in the appends that cross it": {
+			appends: []Extent{span(1, 2), span(3, 5), span(7, 7), span(9, 10)},
+			commits: []Extent{span(4, 7)},
+			want:    Outline{Commits: Extents{span(3, 7)}, Appends: Extents{span(1, 2), span(3, 5), span(9, 10)}},
+		},
+		"a commit begins at the end of another": {
+			commits: []Extent{span(3, 6), span(1, 3), span(7, 8)},
+			want:    Outline{Commits: Extents{span(1, 6), span(7, 8)}},
+		},
+	} {
+		if got := NewOutline(c.appends, c.commits); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestOutlineKeepsTheAppendsOfACommitThatIsTooLarge(t *testing.T) {
+	inner := Extent{First: 5, Last: 9}
+	o := NewOutline([]Extent{inner}, []Extent{{First: 1, Last: 1 + MaxExtent}})
+	if e, splits := o.SplitAt(5); !splits || e != inner {
+		t.Errorf("at 5: %+v, %t, want %+v", e, splits, inner)
+	}
+	if e, splits := o.SplitAt(9); splits {
+		t.Errorf("at 9: %+v, want none", e)
+	}
+}
