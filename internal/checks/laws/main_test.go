@@ -48,7 +48,12 @@ func TestMain(m *testing.M) {
 // rapid takes its settings from flags, so a test that calls check must not be parallel.
 func check(t *testing.T, programs int, property func(*rapid.T)) {
 	t.Helper()
-	checks := testscale.N(programs)
+	checkExactly(t, testscale.N(programs), property)
+}
+
+// checkExactly is check for a number of programs that is already scaled.
+func checkExactly(t *testing.T, checks int, property func(*rapid.T)) {
+	t.Helper()
 	if testing.Short() {
 		checks *= 5 // rapid divides by five
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"pgregory.net/rapid"
 
@@ -30,12 +31,13 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// Law 3: a rebuilt view equals the live one, and a state view equals Load.
-func TestViewsEqualTheirRebuildsAndLoad(t *testing.T) { viewsCheck(t, 100, false) }
+// Law 3: a rebuilt view equals the live one, and a state view equals Load. The gate needs four programs to reach a
+// rebuild that folds in bulk.
+func TestViewsEqualTheirRebuildsAndLoad(t *testing.T) { viewsCheck(t, max(testscale.N(100), 4), false) }
 
 func TestViewsEqualTheirRebuildsAndLoadWithKills(t *testing.T) {
 	testscale.Long(t)
-	viewsCheck(t, 20, true)
+	viewsCheck(t, testscale.N(20), true)
 }
 
 // The rows of a replay need no database, so many more programs can run.
@@ -75,9 +77,12 @@ func TestViewsOfStatesNameUnstorableFields(t *testing.T) {
 }
 
 func viewsCheck(t *testing.T, programs int, kills bool) {
-	check(t, programs, func(r *rapid.T) {
+	checkExactly(t, programs, func(r *rapid.T) {
 		program := viewsDrawProgram(r)
 		appends := viewsDrawAppends(r)
+		if rapid.Bool().Draw(r, "in the caller's transaction") {
+			program.useCallerTx()
+		}
 		if !t.Run("program", func(t *testing.T) { viewsStart(t, program, kills).run(appends) }) {
 			r.Fatalf("the law fails for %+v", program)
 		}
@@ -207,7 +212,13 @@ func (w *viewsWorld) append(a viewsAppend) error {
 		if err != nil {
 			return err
 		}
-		if _, err := w.app.Store().Append(w.tenants[tenant], writes...); err != nil {
+		ctx := w.tenants[tenant]
+		if w.InCallerTx {
+			err = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return appendEach(ctx, w.app.WithTx(tx), writes) })
+		} else {
+			_, err = w.app.Store().Append(ctx, writes...)
+		}
+		if err != nil {
 			return err
 		}
 	}

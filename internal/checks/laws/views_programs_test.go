@@ -153,6 +153,8 @@ type viewsProgram struct {
 	Tenants   bool
 	BatchSize int
 	Views     []viewsSpec
+	// InCallerTx gives each stream of a transaction an append of its own.
+	InCallerTx bool
 
 	ViewInterval time.Duration
 }
@@ -189,6 +191,15 @@ func viewsDrawProgram(t *rapid.T) viewsProgram {
 		}
 	}
 	return p
+}
+
+// useCallerTx sets InCallerTx. An inline view must satisfy its unique index after each append, so it then has none.
+func (p *viewsProgram) useCallerTx() {
+	p.InCallerTx = true
+	for i := range p.Views {
+		v := &p.Views[i]
+		v.Unique = v.Unique && !v.Inline
+	}
 }
 
 func (v viewsSpec) evolve(s viewsState, e viewsEvent) viewsState {

@@ -38,6 +38,7 @@ func wholeSteps(kinds ...wholeStepKind) *rapid.Generator[[]wholeStep] {
 			Streams: rapid.IntRange(1, 9).Draw(t, "streams"),
 			Tenant:  rapid.IntRange(0, 1).Draw(t, "tenant"),
 			Fault:   rapid.SampledFrom([]wholeFault{5: wholeError, wholeOutage, wholeDisconnect, ""}).Draw(t, "fault"),
+			Commit:  rapid.SampledFrom([]wholeCommit{wholeInApp, wholeSingle, wholeInStore, wholeSingle}).Draw(t, "commit"),
 		}
 	})
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) wholeStep {
@@ -72,7 +73,7 @@ func (w *wholeWorld) play(steps []wholeStep) {
 	}
 }
 
-// Law 1: a view shows an append whole or not at all.
+// Law 1: a view shows a commit whole or not at all.
 func TestViewShowsAppendsWhole(t *testing.T) {
 	check(t, 300, func(rt *rapid.T) {
 		program := wholePrograms().Draw(rt, "program")
@@ -118,6 +119,15 @@ func wholeChild(ctx context.Context, w livetest.Worker) error {
 	return app.Run(ctx)
 }
 
+// killAt runs the program in a process that dies at a crash point.
+func (w *wholeWorld) killAt(point string) {
+	encoded, err := json.Marshal(w.wholeProgram)
+	livetest.Check(w.t, err)
+	child := livetest.Spawn(w.t, livetest.Child{DB: w.pool, Role: wholeRole, At: point + ":kill", Options: fmt.Sprint("0 0 ", string(encoded))})
+	child.WaitForLine("at ")
+	child.Wait()
+}
+
 // Repeated deaths in one batch make the next worker search it for a deadly event.
 func TestViewShowsAppendsWholeWithKills(t *testing.T) {
 	testscale.Long(t)
@@ -127,15 +137,11 @@ func TestViewShowsAppendsWholeWithKills(t *testing.T) {
 		steps := wholeSteps(wholeInTurn, wholeInterleaved, wholeAtOnce).Draw(rt, "appends")
 		kills := rapid.SliceOfN(rapid.SampledFrom([]string{"event:3", "event:20", "batch:1", "event:2"}), 3, 3).Draw(rt, "kills")
 		passed := t.Run("", func(t *testing.T) {
-			encoded, err := json.Marshal(program)
-			livetest.Check(t, err)
 			w := newWholeWorld(t, program, wholeHooks{})
 			w.play(steps)
 			for _, at := range kills {
 				w.append(w.app.Store(), wholeAppend{Events: 60, Streams: 3}) // enough to reach the crash point
-				child := livetest.Spawn(t, livetest.Child{DB: w.pool, Role: wholeRole, At: at + ":kill", Options: fmt.Sprint("0 0 ", string(encoded))})
-				child.WaitForLine("at ")
-				child.Wait()
+				w.killAt(at)
 				for i := range program.Projections {
 					w.read(i)
 				}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -24,9 +25,20 @@ type wholeAppend struct {
 	Events, Streams int
 	Tenant          int
 	Fault           wholeFault
+	Commit          wholeCommit
 	pauses          bool
 	gap             int // the positions that rolled-back transactions take before it, if it interleaves
 }
+
+// wholeCommit says how the streams of a wholeAppend are written. Except for wholeSingle, each gets an append of its own,
+// and they share the caller's transaction.
+type wholeCommit string
+
+const (
+	wholeSingle  wholeCommit = ""
+	wholeInApp   wholeCommit = "App.WithTx"
+	wholeInStore wholeCommit = "Store.WithTx"
+)
 
 // wholeWorld runs a program. It is also the oracle: after each transaction of a projection, before the worker goes on, it
 // compares that projection's rows with the sizes of the appends.
@@ -36,12 +48,15 @@ type wholeWorld struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
 	app     *daybook.App
+	store   *postgres.Store
 	log     livetest.LogBuffer
 	tenants [2]context.Context
 
 	mu     sync.Mutex
 	sizes  map[string]wholeRow
 	exempt map[string]bool // the appends that may show in part
+
+	cutsCommits bool // any commit may show in part
 }
 
 // wholePauseSQL holds an append at its wholePause while the test has the lock.
@@ -63,6 +78,9 @@ func newWholeWorld(t *testing.T, p wholeProgram, hooks wholeHooks) *wholeWorld {
 		}
 	})
 	livetest.Check(t, w.app.Migrate(t.Context()))
+	var err error
+	w.store, err = w.app.Open(t.Context())
+	livetest.Check(t, err)
 	livetest.Exec(t, w.pool, wholePauseSQL)
 	for i := range w.tenants {
 		w.tenants[i] = t.Context()
@@ -102,7 +120,7 @@ func (w *wholeWorld) read(i int) map[string]wholeRow {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for key, row := range seen {
-		if row != want[key] && !w.exempt[key] && !w.t.Failed() {
+		if row != want[key] && !w.exempt[key] && !w.cutsCommits && !w.t.Failed() {
 			w.t.Errorf("%s shows %+v of the append %s, which has %+v", wholeName(i), row, key, want[key])
 		}
 	}
@@ -128,8 +146,39 @@ func (w *wholeWorld) settle() {
 	}
 }
 
-// append stores an append under the next of the names a0, a1 and so on.
 func (w *wholeWorld) append(to eventstore.Appender, a wholeAppend) {
+	ctx, writes := w.tenants[a.Tenant], w.writes(a)
+	var err error
+	if _, inTx := to.(daybook.Tx); a.Commit == wholeSingle {
+		_, err = to.Append(ctx, writes...)
+	} else if inTx {
+		err = appendEach(ctx, to, writes)
+	} else {
+		err = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return appendEach(ctx, w.inTx(tx, a.Commit), writes) })
+	}
+	if err != nil {
+		w.t.Errorf("append %+v: %v", a, err)
+	}
+}
+
+func (w *wholeWorld) inTx(tx pgx.Tx, commit wholeCommit) eventstore.Appender {
+	if commit == wholeInApp {
+		return w.app.WithTx(tx)
+	}
+	return w.store.WithTx(tx)
+}
+
+func appendEach(ctx context.Context, to eventstore.Appender, writes []eventstore.Write) error {
+	for _, write := range writes {
+		if _, err := to.Append(ctx, write); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writes returns the events of a under the next of the names a0, a1 and so on, and tells the oracle of them.
+func (w *wholeWorld) writes(a wholeAppend) []eventstore.Write {
 	w.mu.Lock()
 	name := fmt.Sprint("a", len(w.sizes))
 	w.sizes[name] = wholeRow{Debits: (a.Events + 1) / 2, Credits: a.Events / 2}
@@ -165,9 +214,7 @@ func (w *wholeWorld) append(to eventstore.Appender, a wholeAppend) {
 			write.Events = append(write.Events, data)
 		}
 	}
-	if _, err := to.Append(w.tenants[a.Tenant], writes...); err != nil {
-		w.t.Errorf("append %s: %v", name, err)
-	}
+	return writes
 }
 
 // interleave puts the positions of inner between those of outer, and commits outer first. meanwhile then runs while the
