@@ -275,23 +275,41 @@ END $$`)
 func TestWholeAppendAfterACrashInIt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, stop := range []bool{false, true} {
-		program := wholeOne(wholeHandler)
-		program.Stop = stop
-		w := newWholeWorld(t, program, wholeHooks{})
-		livetest.Exec(t, w.pool, `
+	const (
+		check    = "ALTER TABLE readmodels.parts0_v1 ADD CHECK (debits = credits)"
+		deferred = `
 CREATE FUNCTION public.balanced() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   IF (SELECT sum(debits - credits) FROM readmodels.parts0) <> 0 THEN RAISE check_violation; END IF;
   RETURN NULL;
 END $$;
-CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON parts0_v1.parts0 INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION public.balanced()`)
-		w.append(w.app.Store(), wholeAppend{Events: 6, Streams: 3})
-		for range 2 { // the second process dies under a note
-			w.killAt("event:3")
-		}
-		w.run()
-		w.settle()
-		livetest.Until(t, w.pool, "no note and no dead letter is left", "SELECT NOT EXISTS (SELECT FROM daybook.suspects) AND NOT EXISTS (SELECT FROM daybook.letters)")
+CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON parts0_v1.parts0 INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION public.balanced()`
+	)
+	for name, c := range map[string]struct {
+		form              wholeForm
+		stop, tenants     bool
+		constraint, point string
+	}{
+		"view":               {form: wholeView, constraint: check, point: "fold:2"},
+		"view with tenants":  {form: wholeView, tenants: true, constraint: check, point: "fold:2"},
+		"handler":            {form: wholeHandler, constraint: deferred, point: "event:3"},
+		"handler that stops": {form: wholeHandler, stop: true, constraint: deferred, point: "event:3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			program := wholeOne(c.form)
+			program.Stop = c.stop
+			program.Tenants = c.tenants
+			w := newWholeWorld(t, program, wholeHooks{})
+			livetest.Exec(t, w.pool, c.constraint)
+			w.append(w.app.Store(), wholeAppend{Events: 6, Streams: 3})
+			for range 2 { // the second process dies under a note
+				w.killAt(c.point)
+			}
+			w.run()
+			w.settle()
+			livetest.Until(t, w.pool, "no note and no dead letter is left",
+				"SELECT NOT EXISTS (SELECT FROM daybook.suspects) AND NOT EXISTS (SELECT FROM daybook.letters)")
+		})
 	}
 }

@@ -104,6 +104,8 @@ type wholeHooks struct {
 	observer eventstore.Observer
 	// handle runs before a handler's own statement.
 	handle func(context.Context, pgx.Tx, wholePart) error
+	// fold runs before a view's fold of a debit.
+	fold func()
 }
 
 func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.App, closeApp func()) {
@@ -128,7 +130,7 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 		if v.Form == wholeHandler {
 			app.Project(p.handler(wholeName(i), v, hooks))
 		} else {
-			app.Project(p.view(wholeName(i), v))
+			app.Project(p.view(wholeName(i), v, hooks))
 		}
 	}
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
@@ -142,12 +144,17 @@ func (p wholeProgram) newApp(pool *pgxpool.Pool, hooks wholeHooks) (_ *daybook.A
 	}
 }
 
-func (p wholeProgram) view(name string, v wholeProjection) projection.View[string, wholeRow] {
+func (p wholeProgram) view(name string, v wholeProjection, hooks wholeHooks) projection.View[string, wholeRow] {
 	view := projection.View[string, wholeRow]{Name: name, Version: 1, Events: wholeEvents, Inline: v.Form == wholeInline}
 	view.FromLog = p.Subscribes
 	view.Folds = append(view.Folds, projection.On(
 		func(e projection.Event[wholeDebit]) string { return e.Payload.Append },
-		func(r wholeRow, _ projection.Event[wholeDebit]) wholeRow { return wholeRow{r.Debits + 1, r.Credits} }))
+		func(r wholeRow, _ projection.Event[wholeDebit]) wholeRow {
+			if hooks.fold != nil {
+				hooks.fold()
+			}
+			return wholeRow{r.Debits + 1, r.Credits}
+		}))
 	if v.Credits {
 		view.Folds = append(view.Folds, projection.On(
 			func(e projection.Event[wholeCredit]) string { return e.Payload.Append },

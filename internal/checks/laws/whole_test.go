@@ -114,6 +114,7 @@ func wholeChild(ctx context.Context, w livetest.Worker) error {
 			reach("event")
 			return nil
 		},
+		fold: func() { reach("fold") },
 	})
 	defer closeApp()
 	return app.Run(ctx)
