@@ -2,10 +2,12 @@ package released
 
 import (
 	"errors"
+	"flag"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +18,8 @@ import (
 
 // commits are the releases whose tests run, the latest first.
 var commits = []string{release.Commit, release.Fifth, release.Fourth}
+
+var onlyTests = flag.String("released.run", "", "compile each suite, but run only the tests whose names match this `regexp`")
 
 // programsDir is where testdata/programs is installed.
 const programsDir = "programs"
@@ -39,6 +43,8 @@ func TestReleases(t *testing.T) {
 func (s *selection) run(t *testing.T) {
 	t.Parallel()
 	s.report(t)
+	only, err := regexp.Compile(*onlyTests)
+	check(t, err)
 	tree := copyLibrary(t)
 	s.install(t, tree)
 	for _, c := range corrections {
@@ -52,6 +58,7 @@ func (s *selection) run(t *testing.T) {
 	for _, suite := range s.suites {
 		t.Run(suite.name(), func(t *testing.T) {
 			t.Parallel()
+			suite.tests = slices.DeleteFunc(slices.Clone(suite.tests), func(test string) bool { return !only.MatchString(test) })
 			check(t, errors.Join(suite.faults(t, tree, differencesOf(s.commit))...))
 		})
 	}
@@ -69,6 +76,9 @@ func (s *selection) report(t *testing.T) {
 	count := 0
 	for _, suite := range s.suites {
 		count += len(suite.tests)
+		if s.testsBehaviour(suite.dir) {
+			t.Logf("%s: %d of %d tests are selected", suite.dir, len(suite.tests), len(runnable(suite.src.tests)))
+		}
 	}
 	t.Logf("%d tests in %d packages are selected", count, len(s.suites))
 	for _, why := range slices.Sorted(maps.Keys(s.leftOut)) {
@@ -79,9 +89,12 @@ func (s *selection) report(t *testing.T) {
 // wantEveryKind fails if a rule of the selection finds nothing, as in a release with another layout.
 func (s *selection) wantEveryKind(t *testing.T) {
 	t.Helper()
-	for _, kind := range []struct{ dir, prefix string }{
-		{examplesDir, "Test"}, {guidesDir, "TestTutorial"}, {guidesDir, "TestSagaGuide"}, {".", "Example"}, {"internal", "TestWindowsGuide"},
-	} {
+	type kind struct{ dir, prefix string }
+	kinds := []kind{{examplesDir, "Test"}, {guidesDir, "TestTutorial"}, {guidesDir, "TestSagaGuide"}, {".", "Example"}, {"internal", "TestWindowsGuide"}}
+	if s.commit == release.Commit {
+		kinds = append(kinds, kind{lawsDir, "Test"}, kind{e2eDir, "Test"}, kind{"saga", "Test"}, kind{"aggregate", "Test"}, kind{"projection", "Test"})
+	}
+	for _, kind := range kinds {
 		if !slices.ContainsFunc(s.suites, func(suite suite) bool {
 			return within(suite.dir, kind.dir) &&
 				slices.ContainsFunc(suite.tests, func(test string) bool { return strings.HasPrefix(test, kind.prefix) })
@@ -132,6 +145,29 @@ func TestPrograms(t *testing.T) {
 		check(t, os.CopyFS(filepath.Join(tree, programsDir), os.DirFS("testdata/today")))
 		runPrograms(t, tree, differencesOf(release.Fourth))
 	})
+}
+
+// The programs of testdata/effects pin rules that no test of their release does.
+func TestProgramsWithEffects(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	t.Run(release.Commit, func(t *testing.T) {
+		t.Parallel()
+		tree := extract(t, release.Commit).dir
+		check(t, errors.Join(installEffects(t, tree).faults(t, tree, nil, release.Unoptimized)...))
+	})
+	t.Run("today", func(t *testing.T) {
+		t.Parallel()
+		tree := copyLibrary(t)
+		check(t, errors.Join(installEffects(t, tree).faults(t, tree, nil)...))
+	})
+}
+
+func installEffects(t *testing.T, tree string) suite {
+	t.Helper()
+	dir := filepath.Join(tree, programsDir)
+	check(t, os.CopyFS(dir, os.DirFS("testdata/effects")))
+	return programs(t, dir)
 }
 
 func programs(t *testing.T, dir string) suite {

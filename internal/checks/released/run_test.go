@@ -34,7 +34,7 @@ func compile(t *testing.T, tree, subcommand string, args ...string) error {
 func (s suite) faults(t *testing.T, tree string, listed []difference, buildFlags ...string) []error {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "suite.test")
-	args := slices.Concat(buildFlags, []string{"-c", "-vet=off", "-ldflags=-s -w", "-o", binary, "./" + s.dir})
+	args := slices.Concat(buildFlags, []string{"-c", "-vet=off", "-ldflags=-s -w", "-o", binary, "./" + s.buildDir()})
 	if err := compile(t, tree, "test", args...); err != nil {
 		return []error{err}
 	}
@@ -76,7 +76,7 @@ type run struct {
 func execute(t *testing.T, dir, binary string, tests ...string) run {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "tool", "test2json", binary, "-test.v=test2json", "-test.paniconexit0",
-		"-test.parallel=3", "-test.timeout=45m", "-test.run=^("+strings.Join(tests, "|")+")$")
+		"-test.parallel=3", "-test.timeout=90m", "-test.run=^("+strings.Join(tests, "|")+")$")
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	start := time.Now()
 	out, err := cmd.Output()

@@ -1,7 +1,6 @@
 package released
 
 import (
-	"bytes"
 	"maps"
 	"path"
 	"path/filepath"
@@ -19,24 +18,10 @@ const (
 	examplesDir = "examples"
 	pagesDir    = "docs"
 	guidesDir   = "internal/checks/docs"
+	lawsDir     = "internal/checks/laws"
+	e2eDir      = "internal/checks/e2e"
 	testkitDir  = "internal/testkit"
 )
-
-// reason says why a test is left out.
-type reason string
-
-const (
-	needsInternals   reason = "they use internal packages or unexported names"
-	inOtherModule    reason = "they belong to another module, whose tests need other servers"
-	withoutLibrary   reason = "they use no package of the library, like the checks of links"
-	needsRepository  reason = "they check go.mod and cmd/dev of a whole repository"
-	sweepsCrashes    reason = "they repeat an import for many crashes; DAYBOOK_TEST_SCALE=0.1 runs them"
-	sameInNewRelease reason = "a later release has the same code, which runs"
-)
-
-// repositoryTest runs `go mod tidy -diff`, which no mix of two versions can pass. The applications that it copies run
-// with their own tests.
-const repositoryTest = "TestReferenceApplications"
 
 // selection is what the check takes from one release.
 type selection struct {
@@ -49,32 +34,54 @@ type selection struct {
 // suite is the selected tests of one directory.
 type suite struct {
 	dir   string
-	tests []string          // those that must report a result
-	files map[string][]byte // nil if the directory is taken whole
+	tests []string // those that must report a result
+
+	src   *source        // nil if the directory is taken whole
+	roots []*declaration // the tests, and what must only compile
+	setup []*declaration
 }
 
 var exampleOrRegion = regexp.MustCompile(`(?m)^(func Example|\t*// region )`)
 
-func selectTests(t *testing.T, commit string) *selection {
+// extract returns a selection without any test.
+func extract(t *testing.T, commit string) *selection {
 	t.Helper()
 	s := &selection{commit: commit, dir: t.TempDir(), leftOut: map[reason][]string{}}
 	check(t, release.Extract(t.Context(), repository(t), commit, s.dir))
+	return s
+}
+
+func selectTests(t *testing.T, commit string) *selection {
+	t.Helper()
+	s := extract(t, commit)
 	dirs := map[string]bool{}
 	for _, name := range listFiles(t, s.dir) {
 		if strings.HasSuffix(name, "_test.go") && !hasElement(name, "testdata") &&
-			(within(name, examplesDir) || exampleOrRegion.Match(readFile(t, filepath.Join(s.dir, name)))) {
+			(within(name, examplesDir) || s.testsBehaviour(path.Dir(name)) || exampleOrRegion.Match(readFile(t, filepath.Join(s.dir, name)))) {
 			dirs[path.Dir(name)] = true
 		}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
-		src := parseTests(t, filepath.Join(s.dir, dir))
-		if within(dir, examplesDir) {
-			s.addExample(dir, src)
-		} else {
-			s.addPublicPart(dir, src)
-		}
+		s.add(t, dir)
 	}
 	return s
+}
+
+// testsBehaviour reports whether all tests of a directory are wanted, and not only those that the manual shows.
+func (s *selection) testsBehaviour(dir string) bool {
+	top, _, _ := strings.Cut(dir, "/")
+	return s.commit == release.Commit &&
+		(dir == lawsDir || dir == e2eDir || slices.Contains([]string{"saga", "aggregate", "projection"}, top) && !hasElement(dir, "internal"))
+}
+
+func (s *selection) add(t *testing.T, dir string) {
+	t.Helper()
+	src := parseTests(t, filepath.Join(s.dir, dir))
+	if within(dir, examplesDir) {
+		s.addExample(dir, src)
+	} else {
+		s.addPublicPart(dir, src)
+	}
 }
 
 func (s *selection) addExample(dir string, src *source) {
@@ -90,80 +97,78 @@ func (s *selection) addExample(dir string, src *source) {
 }
 
 func (s *selection) addPublicPart(dir string, src *source) {
-	var tests []*declaration
+	part := suite{dir: dir, src: src}
+	all, lacksSetup := s.testsBehaviour(dir), false
+	for _, d := range declarationsOf(src.files) {
+		isTest := slices.Contains(src.tests, d)
+		if wanted := d.isQuoted() || all && d.isSetup(); isTest || !wanted {
+			continue
+		}
+		switch _, found := s.obstacle(dir, d); {
+		case !d.isSetup() && !found:
+			part.roots = append(part.roots, d) // quoted code that no test calls must still compile
+		case d.isSetup() && found:
+			lacksSetup = true
+		case d.isSetup():
+			part.setup = append(part.setup, d)
+		}
+	}
 	for _, test := range src.tests {
-		if dir != guidesDir && !test.isExample() && !slices.ContainsFunc(reach(test), (*declaration).isQuoted) {
+		if !all && dir != guidesDir && !test.isExample() && !slices.ContainsFunc(reach(test), (*declaration).isQuoted) {
 			continue // a test of the library, and not of what the manual shows
 		}
 		if why, found := s.obstacle(dir, test); found {
 			s.leaveOut(why, dir, test.name())
+		} else if lacksSetup && slices.ContainsFunc(reach(test), (*declaration).startsChild) {
+			s.leaveOut(childNeedsInternals, dir, test.name())
 		} else {
-			tests = append(tests, test)
+			part.roots = append(part.roots, test)
 		}
 	}
-	// Quoted code that no test calls must still compile.
-	roots := slices.Clone(tests)
-	for _, f := range src.files {
-		for _, d := range f.declarations {
-			if !d.isQuoted() || slices.Contains(src.tests, d) {
-				continue
-			}
-			if _, found := s.obstacle(dir, d); !found {
-				roots = append(roots, d)
-			}
-		}
-	}
-	if len(roots) > 0 {
-		s.suites = append(s.suites, suite{dir: dir, tests: runnable(tests), files: src.only(roots)})
+	if len(part.roots) > 0 {
+		s.suites = append(s.suites, part.with(part.roots))
 	}
 }
 
-// obstacle returns the reason to leave a declaration out, if there is one.
-func (s *selection) obstacle(dir string, d *declaration) (why reason, found bool) {
-	var packages []string
-	for _, needed := range reach(d) {
-		for _, imported := range needed.imports {
-			if within(imported, module) {
-				packages = append(packages, imported)
-			}
-		}
-	}
-	top, _, _ := strings.Cut(dir, "/")
-	insideLibrary := dir != guidesDir && !strings.HasSuffix(d.file.syntax.Name.Name, "_test")
-	switch {
-	case top != "." && exists(filepath.Join(s.dir, top, "go.mod")):
-		return inOtherModule, true
-	case insideLibrary || slices.ContainsFunc(packages, isInternal):
-		return needsInternals, true
-	case len(packages) == 0:
-		return withoutLibrary, true
-	case d.name() == repositoryTest:
-		return needsRepository, true
-	}
-	return "", false
+// with returns the suite with other roots.
+func (s suite) with(roots []*declaration) suite {
+	s.roots = roots
+	s.tests = runnable(slices.DeleteFunc(slices.Clone(roots), func(d *declaration) bool { return !slices.Contains(s.src.tests, d) }))
+	return s
 }
 
-// isInternal reports whether a package is an internal part of the library, and not a fixture.
-func isInternal(pkg string) bool {
-	return hasElement(pkg, "internal") && !within(pkg, module+"/"+testkitDir)
-}
-
-// dropRepeats leaves out the suites that later has too, each of which would cost a link. The guides never count as
-// repeats, because they read the pages of their release.
+// dropRepeats leaves out the tests that later has too. A suite that loses all of them costs no link. A test of the guides
+// that reads files never counts as a repeat, because it follows the pages of its release.
 func (s *selection) dropRepeats(later *selection) {
 	var kept []suite
 	for _, own := range s.suites {
-		if own.files != nil && own.dir != guidesDir && slices.ContainsFunc(later.suites, own.hasSameFiles) {
-			s.leaveOut(sameInNewRelease, own.dir, own.tests...)
-		} else {
+		i := slices.IndexFunc(later.suites, func(other suite) bool { return other.dir == own.dir })
+		if own.src == nil || i < 0 {
 			kept = append(kept, own)
+			continue
+		}
+		runsLater := map[fingerprint]bool{}
+		for _, d := range later.suites[i].roots {
+			runsLater[later.suites[i].src.fingerprint(d)] = true
+		}
+		var repeats, others []*declaration
+		for _, d := range own.roots {
+			if runsLater[own.src.fingerprint(d)] && (own.dir != guidesDir || !slices.ContainsFunc(reach(d), (*declaration).usesFiles)) {
+				repeats = append(repeats, d)
+			} else {
+				others = append(others, d)
+			}
+		}
+		s.leaveOut(sameInNewRelease, own.dir, own.with(repeats).tests...)
+		if len(others) > 0 {
+			kept = append(kept, own.with(others))
 		}
 	}
 	s.suites = kept
 }
 
-func (s suite) hasSameFiles(other suite) bool {
-	return s.dir == other.dir && maps.EqualFunc(s.files, other.files, bytes.Equal)
+func (d *declaration) usesFiles() bool {
+	return slices.ContainsFunc(d.imports, func(pkg string) bool { return within(pkg, "os") || pkg == "path/filepath" })
 }
 
 func (s *selection) leaveOut(why reason, dir string, tests ...string) {

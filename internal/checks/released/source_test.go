@@ -1,8 +1,8 @@
 package released
 
 import (
-	"bytes"
 	"go/ast"
+	"go/build"
 	"go/doc"
 	"go/parser"
 	"go/token"
@@ -23,109 +23,150 @@ type source struct {
 }
 
 type sourceFile struct {
-	name         string
-	text         []byte
-	syntax       *ast.File
-	declarations []*declaration
+	name          string
+	text          []byte
+	syntax        *ast.File
+	insidePackage bool // it is part of the package that it tests
+	declarations  []*declaration
 }
 
 // declaration is a top-level declaration other than an import.
 type declaration struct {
 	ast.Decl
 	file    *sourceFile
-	needs   []*declaration // what it names, and the methods of its types
+	needs   []*declaration // what it names, and the exported methods of its types
+	methods []*declaration // the unexported methods of its types
+	selects []string       // the names of the fields and methods that it selects, or lists in an interface
 	imports []string
+	// These say how it uses the package that it tests. An exported name is noted only if it is unqualified.
+	usesExported, usesUnexported bool
 }
 
 var testName = regexp.MustCompile(`^(Test|Example|Fuzz)([^a-z]|$)`)
 
 func parseTests(t *testing.T, dir string) *source {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	pkg, err := build.ImportDir(dir, 0)
 	check(t, err)
 	s := &source{fset: token.NewFileSet()}
-	packages := map[string][]*sourceFile{}
-	for _, name := range names {
-		f := &sourceFile{name: filepath.Base(name), text: readFile(t, name)}
-		f.syntax, err = parser.ParseFile(s.fset, name, f.text, parser.ParseComments|parser.SkipObjectResolution)
-		check(t, err)
-		for _, decl := range f.syntax.Decls {
-			if group, ok := decl.(*ast.GenDecl); ok && group.Tok == token.IMPORT {
-				continue
-			}
-			d := &declaration{Decl: decl, file: f}
-			f.declarations = append(f.declarations, d)
-			if testName.MatchString(d.name()) && d.name() != "TestMain" {
-				s.tests = append(s.tests, d)
-			}
+	parse := func(names []string) (files []*sourceFile) {
+		for _, name := range names {
+			files = append(files, s.parseFile(t, filepath.Join(dir, name)))
 		}
-		s.files = append(s.files, f)
-		packages[f.syntax.Name.Name] = append(packages[f.syntax.Name.Name], f)
+		return files
 	}
-	for _, files := range packages {
-		s.resolve(files)
+	inside, outside := parse(pkg.TestGoFiles), parse(pkg.XTestGoFiles)
+	s.files = slices.Concat(inside, outside)
+	s.tests = slices.DeleteFunc(declarationsOf(s.files), func(d *declaration) bool { return !testName.MatchString(d.name()) || d.isSetup() })
+	for _, f := range inside {
+		f.insidePackage = true
 	}
+	if len(inside) > 0 {
+		s.resolve(inside, parse(pkg.GoFiles))
+	}
+	s.resolve(outside, nil)
+	markAddedExports(pkg.Name, inside, outside)
 	return s
 }
 
-// resolve notes what the declarations of one package need. It uses only the scopes of the type checker, so it loads no
-// import and ignores the errors. The selection therefore depends on the release alone, and a name that the working tree
-// has lost fails in the compiler.
-func (s *source) resolve(files []*sourceFile) {
-	var syntax []*ast.File
-	var all []*declaration
+func (s *source) parseFile(t *testing.T, name string) *sourceFile {
+	t.Helper()
+	f := &sourceFile{name: filepath.Base(name), text: readFile(t, name)}
+	var err error
+	f.syntax, err = parser.ParseFile(s.fset, name, f.text, parser.ParseComments|parser.SkipObjectResolution)
+	check(t, err)
+	for _, decl := range f.syntax.Decls {
+		if group, ok := decl.(*ast.GenDecl); !ok || group.Tok != token.IMPORT {
+			f.declarations = append(f.declarations, &declaration{Decl: decl, file: f, selects: selectedNames(decl)})
+		}
+	}
+	return f
+}
+
+func declarationsOf(files []*sourceFile) (all []*declaration) {
 	for _, f := range files {
-		syntax = append(syntax, f.syntax)
 		all = append(all, f.declarations...)
 	}
+	return all
+}
+
+// resolve notes what the declarations of one package's test files need. tested has the package's other files. It loads
+// no import, and ignores the errors of the type checker. The selection therefore depends on the release alone, and a
+// name that the working tree has lost fails in the compiler.
+func (s *source) resolve(files, tested []*sourceFile) {
+	var syntax []*ast.File
+	for _, f := range slices.Concat(tested, files) {
+		syntax = append(syntax, f.syntax)
+	}
+	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
 	config := types.Config{Importer: emptyPackages{}, Error: func(error) {}}
-	pkg, _ := config.Check("tests", s.fset, syntax, nil)
+	pkg, _ := config.Check("tests", s.fset, syntax, info)
+	all, ownMembers := declarationsOf(files), declaredMembers(declarationsOf(tested))
+	// declarationOf returns nil for an object of the tested package.
 	declarationOf := func(object types.Object) *declaration {
-		return all[slices.IndexFunc(all, func(d *declaration) bool { return d.contains(object.Pos()) })]
+		if i := slices.IndexFunc(all, func(d *declaration) bool { return d.contains(object.Pos()) }); i >= 0 {
+			return all[i]
+		}
+		return nil
 	}
 	for _, d := range all {
 		for _, name := range unqualifiedNames(d.Decl) {
+			if field, ok := info.Uses[name].(*types.Var); ok && field.IsField() {
+				continue // the key of a literal
+			}
 			scope, object := pkg.Scope().Innermost(name.Pos()).LookupParent(name.Name, name.Pos())
 			if imported, ok := object.(*types.PkgName); ok {
 				d.imports = append(d.imports, imported.Imported().Path())
 			} else if scope == pkg.Scope() {
-				needed := declarationOf(object)
-				d.needs = append(d.needs, needed)
-				if d.hasInReceiver(name) {
-					needed.needs = append(needed.needs, d)
-				}
+				d.refer(name, declarationOf(object))
+			}
+		}
+		for _, name := range memberNames(d.Decl) {
+			object := info.Uses[name]
+			if method, ok := object.(*types.Func); ok && declarationOf(method) != nil {
+				d.needs = append(d.needs, declarationOf(method)) // it may extend a type of the tested package
+			} else if !name.IsExported() && ownMembers[name.Name] {
+				// A member that the type checker cannot resolve without the imports is judged by its name.
+				d.usesUnexported = d.usesUnexported || object == nil || isMember(object) && declarationOf(object) == nil
 			}
 		}
 	}
 }
 
-// unqualifiedNames returns the identifiers of node that can refer to a declaration or an import. It leaves out those
-// that select or declare something.
-func unqualifiedNames(node ast.Node) []*ast.Ident {
-	var names, others []*ast.Ident
-	for n := range ast.Preorder(node) {
-		switch n := n.(type) {
-		case *ast.SelectorExpr:
-			others = append(others, n.Sel)
-		case *ast.Field:
-			others = append(others, n.Names...)
-		case *ast.ValueSpec:
-			others = append(others, n.Names...)
-		case *ast.FuncDecl:
-			others = append(others, n.Name)
-		case *ast.AssignStmt:
-			for _, left := range n.Lhs {
-				if name, ok := left.(*ast.Ident); ok && n.Tok == token.DEFINE {
-					others = append(others, name)
-				}
-			}
-		case *ast.Ident:
-			if !slices.Contains(others, n) {
-				names = append(names, n)
+func isMember(object types.Object) bool { return object.Parent() == nil }
+
+// refer notes that d has a name of its package's scope. needed declares the name, or is nil if the tested package does.
+func (d *declaration) refer(name *ast.Ident, needed *declaration) {
+	if needed == nil {
+		d.usesExported = true
+		d.usesUnexported = d.usesUnexported || !name.IsExported() || d.hasInReceiver(name)
+		return
+	}
+	d.needs = append(d.needs, needed)
+	switch {
+	case !d.hasInReceiver(name):
+	case token.IsExported(d.methodName()): // an interface of another package may need it
+		needed.needs = append(needed.needs, d)
+	default:
+		needed.methods = append(needed.methods, d)
+	}
+}
+
+// markAddedExports marks the external tests that use a name that a test file inside the package adds to it.
+func markAddedExports(pkgName string, inside, outside []*sourceFile) {
+	added := map[string]bool{}
+	for _, d := range declarationsOf(inside) {
+		for _, name := range declaredNames(d.Decl) {
+			added[name] = true
+		}
+	}
+	for _, d := range declarationsOf(outside) {
+		for n := range ast.Preorder(d.Decl) {
+			if selector, ok := n.(*ast.SelectorExpr); ok && added[selector.Sel.Name] && types.ExprString(selector.X) == pkgName {
+				d.usesUnexported = true
 			}
 		}
 	}
-	return names
 }
 
 // emptyPackages imports packages that have a name and nothing else.
@@ -146,6 +187,17 @@ func (d *declaration) name() string {
 	}
 	return ""
 }
+
+// methodName returns the name of a method, and "" for any other declaration.
+func (d *declaration) methodName() string {
+	if f, ok := d.Decl.(*ast.FuncDecl); ok && f.Recv != nil {
+		return f.Name.Name
+	}
+	return ""
+}
+
+// isSetup reports whether the declaration runs before the tests.
+func (d *declaration) isSetup() bool { return d.name() == "TestMain" || d.name() == "init" }
 
 func (d *declaration) contains(pos token.Pos) bool { return d.Pos() <= pos && pos < d.End() }
 
@@ -176,52 +228,6 @@ func (d *declaration) isQuoted() bool {
 		}
 	}
 	return false
-}
-
-// reach returns the roots and all that they need.
-func reach(roots ...*declaration) []*declaration {
-	reached := slices.Clone(roots)
-	for i := 0; i < len(reached); i++ {
-		for _, d := range reached[i].needs {
-			if !slices.Contains(reached, d) {
-				reached = append(reached, d)
-			}
-		}
-	}
-	return reached
-}
-
-// only returns the text of the files that the roots need, by name. Other declarations and their imports are blanked.
-func (s *source) only(roots []*declaration) map[string][]byte {
-	reached := reach(roots...)
-	texts := map[string][]byte{}
-	for _, f := range s.files {
-		text := bytes.Clone(f.text)
-		var imports []string
-		for _, d := range f.declarations {
-			if slices.Contains(reached, d) {
-				imports = append(imports, d.imports...)
-				texts[f.name] = text
-			} else {
-				s.blank(text, d)
-			}
-		}
-		for _, spec := range f.syntax.Imports {
-			if !slices.Contains(imports, importPath(spec)) && spec.Name.String() != "_" {
-				s.blank(text, spec)
-			}
-		}
-	}
-	return texts
-}
-
-func (s *source) blank(text []byte, node ast.Node) {
-	file := s.fset.File(node.Pos())
-	for i := file.Offset(node.Pos()); i < file.Offset(node.End()); i++ {
-		if text[i] != '\n' {
-			text[i] = ' '
-		}
-	}
 }
 
 func importPath(spec *ast.ImportSpec) string { return strings.Trim(spec.Path.Value, `"`) }

@@ -19,6 +19,9 @@ const module = "github.com/daybook-go/daybook"
 // fixturesDir takes the place of internal for the packages that come from a release.
 const fixturesDir = "internal/fromrelease"
 
+// movedDir is the directory, below that of a package, for the tests that were part of the package.
+const movedDir = "fromrelease"
+
 // copyLibrary returns a copy of the working tree without its tests, examples and pages. Uncommitted changes are included.
 // Under -trimpath, the copy shares the compiled packages of the working tree.
 func copyLibrary(t *testing.T) string {
@@ -42,8 +45,8 @@ func (s *selection) install(t *testing.T, tree string) {
 	dirs := []string{examplesDir, pagesDir}
 	for _, suite := range s.suites {
 		dirs = append(dirs, path.Join(suite.dir, "testdata"))
-		for name, text := range suite.files {
-			s.installFile(t, tree, path.Join(suite.dir, name), text)
+		if suite.src != nil {
+			s.installSuite(t, tree, suite)
 		}
 	}
 	for _, name := range listFiles(t, s.dir) {
@@ -53,14 +56,36 @@ func (s *selection) install(t *testing.T, tree string) {
 	}
 }
 
-// installFile writes a file of the release, and points its internal imports to the release's own packages.
+// installSuite writes the selected tests of a suite that is not taken whole.
+func (s *selection) installSuite(t *testing.T, tree string, suite suite) {
+	t.Helper()
+	dir := suite.buildDir()
+	for name, text := range suite.src.only(slices.Concat(suite.roots, suite.setup), path.Join(module, suite.dir)) {
+		s.installFile(t, tree, path.Join(dir, name), text)
+	}
+	if testdata := filepath.Join(s.dir, suite.dir, "testdata"); dir != suite.dir && exists(testdata) { // a test may embed it
+		check(t, os.CopyFS(filepath.Join(tree, dir, "testdata"), os.DirFS(testdata)))
+	}
+}
+
+// buildDir returns the directory in which the suite is compiled. Tests that were part of the package that they test get
+// a package of their own, so that their names cannot collide with its unexported ones. They still run in their directory.
+func (s suite) buildDir() string {
+	if slices.ContainsFunc(slices.Concat(s.roots, s.setup), func(d *declaration) bool { return d.file.insidePackage }) && s.dir != guidesDir {
+		return path.Join(s.dir, movedDir)
+	}
+	return s.dir
+}
+
+// installFile writes a file of the release, and points its internal imports to the release's own packages, unless they
+// are shared.
 func (s *selection) installFile(t *testing.T, tree, name string, text []byte) {
 	t.Helper()
 	if strings.HasSuffix(name, ".go") && !hasElement(name, "testdata") {
 		syntax, err := parser.ParseFile(token.NewFileSet(), name, text, parser.ImportsOnly)
 		check(t, err)
 		for _, spec := range syntax.Imports {
-			if pkg, ok := strings.CutPrefix(importPath(spec), module+"/internal/"); ok {
+			if pkg, ok := strings.CutPrefix(importPath(spec), module+"/internal/"); ok && !s.shares(strings.TrimSuffix(path.Dir(name), "/"+movedDir), "internal/"+pkg) {
 				s.installFixture(t, tree, pkg)
 				text = bytes.Replace(text, []byte(spec.Path.Value), []byte(`"`+path.Join(module, fixturesDir, pkg)+`"`), 1)
 			}
