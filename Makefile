@@ -46,10 +46,10 @@ integration: ## the tests with brokers, PgBouncer, standbys and other servers; A
 	go run ./cmd/dev integration -- $(DETECTOR) $(ARGS)
 
 released: ## the tests of earlier releases, unchanged, against this library
-	go run ./cmd/dev test $(SERVER) -- -v -run=. $(ARGS) ./internal/checks/released
+	go run ./cmd/dev test $(SERVER) -- -v -run=. -timeout=120m ./internal/checks/released $(ARGS)
 
-matrix: ## nightly, and before a release: every check; it goes on after a failure
-	$(MAKE) --keep-going lint-all long released torture18 integration sweeps newest-go vulncheck
+matrix: ## nightly, and before a release: every check; it goes on after a failure; WITHOUT=sweeps leaves a part out
+	$(MAKE) --keep-going $(filter-out $(WITHOUT),lint-all long released torture18 integration sweeps newest-go vulncheck)
 
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)
@@ -64,7 +64,7 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Parts of check and matrix.
-.PHONY: suites lint-all sweeps newest-go vulncheck
+.PHONY: suites lint-all sweeps full-chains full-tortures full-laws newest-go vulncheck
 
 suites:
 	go run ./cmd/dev test --suites $(SERVER) -- $(DETECTOR)
@@ -72,9 +72,17 @@ suites:
 lint-all:
 	go run ./cmd/dev lint --all-releases
 
-sweeps:
+sweeps: full-chains full-tortures full-laws
+
+full-chains:
 	FULL=1 go run ./cmd/dev test -- -run=TestChainOfOperations -parallel=2 ./internal/checks/operations
+
+full-tortures:
 	FULL=1 go run ./cmd/dev integration -- -p=1 '-run=^(TestDrill|TestTorture.*)$$'
+
+# The laws take about 45 minutes on two cores, which is too close to the usual limit of a package.
+full-laws:
+	FULL=1 go run ./cmd/dev long -- -timeout=120m ./internal/checks/laws
 
 newest-go:
 	GOTOOLCHAIN=$(NEWEST_GO) go version

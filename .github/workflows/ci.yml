@@ -16,10 +16,15 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # A push or pull request runs the gate. The nightly run, and one that is started by hand, runs `make matrix`.
+  # A push or pull request runs the gate. The nightly run, and one that is started by hand, runs `make matrix`. That
+  # is split, because a job may take only six hours.
   checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        mode: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["sweeps", "rest"]' || '["gate"]') }}
     env:
-      MODE: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'matrix' || 'gate' }}
+      MODE: ${{ matrix.mode }}
     runs-on: ubuntu-24.04
     # The tests are written for Debian's packages. --init reaps the processes that crash tests leave behind. With
     # 8 GB of shared memory free, .ci/run keeps the test databases there. Tests also run programs from there, which
@@ -44,12 +49,12 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - uses: mamba-org/setup-micromamba@v2
-        if: env.MODE == 'matrix'
+        if: env.MODE != 'gate'
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
       - name: Find the latest release of Go
-        if: env.MODE == 'matrix'
+        if: env.MODE == 'rest'
         run: |
           curl -fsS -o "$RUNNER_TEMP/version" 'https://go.dev/VERSION?m=text'
           echo "NEWEST_GO=$(head -n 1 "$RUNNER_TEMP/version")" >>"$GITHUB_ENV"
