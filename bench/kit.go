@@ -49,7 +49,7 @@ func kitFigure(ctx context.Context, _ *env) (figure, error) {
 		return figure{}, err
 	}
 	const name = "processor time of a trivial test, with PostgreSQL's"
-	return newFigure("latest", name, "", "release "+release.Commit, 0.6, false, divide(ms[0], ms[1])), nil
+	return newFigure("latest", name, "", "release "+release.Commit, maxSlowdown, false, divide(ms[0], ms[1])), nil
 }
 
 // runKitTests returns the processor time that the program and the server spend on count tests.

@@ -18,6 +18,12 @@ import (
 // speedBaseline is the release with which the group release compares this tree.
 const speedBaseline = "b93cd91c"
 
+// These bound the rates and the times of this tree, divided by those of the latest release.
+const (
+	minKeptRate = 0.95
+	maxSlowdown = 1.1
+)
+
 // ledgerFigures runs a measurement of package ledger for a group.
 func ledgerFigures(group string, measure func(context.Context, ledger.Rig) ([]ledger.Result, error)) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) (figures []figure, _ error) {
@@ -91,7 +97,7 @@ func buildTwice(ctx context.Context, program, commit, temp string) (own, release
 	}
 	// The release's module bench gets today's workloads.
 	module := filepath.Join(source, "bench")
-	for _, dir := range []string{"callers", "child", "flatsaga", "kit", "ledger", "memory", "redisrelay", "service", "statements"} {
+	for _, dir := range []string{"callers", "child", "flatsaga", "kit", "ledger", "memory", "peersagas", "redisrelay", "sagaturns", "service", "statements"} {
 		target := filepath.Join(module, dir)
 		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
 			return "", "", err

@@ -15,10 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/checks/release"
 )
 
-// shippedBaseline is the release whose reference ledger the bounds refer to.
-const shippedBaseline = "ee8c4b46"
-
-// shippedLedger compares the reference ledger of this tree with that of a release, over HTTP.
+// shippedLedger compares the reference ledger of this tree with that of the latest release, over HTTP.
 func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err error) {
 	temp, err := os.MkdirTemp("", "daybook-shipped-")
 	if err != nil {
@@ -26,7 +23,7 @@ func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err 
 	}
 	defer os.RemoveAll(temp)
 	source := filepath.Join(temp, "source")
-	if err := release.Extract(ctx, "..", shippedBaseline, source); err != nil {
+	if err := release.Extract(ctx, "..", release.Commit, source); err != nil {
 		return nil, err
 	}
 	own, err := startShipped(ctx, rig, "..", filepath.Join(temp, "own"))
@@ -43,7 +40,7 @@ func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err 
 	ratios := func(title string, measure func(*shipped.Service, context.Context, time.Duration) (float64, error)) ([]float64, error) {
 		sides := []side{
 			{"Daybook", func() (float64, error) { return measure(own, ctx, rig.Slot) }},
-			{shippedBaseline, func() (float64, error) { return measure(released, ctx, rig.Slot) }},
+			{release.Commit, func() (float64, error) { return measure(released, ctx, rig.Slot) }},
 		}
 		for _, s := range sides {
 			if _, err := s.measure(); err != nil {
@@ -61,10 +58,10 @@ func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err 
 		return nil, err
 	}
 	times, err := ratios("median ms", (*shipped.Service).Lone)
-	const against = "release " + shippedBaseline
+	const against = "release " + release.Commit
 	return []ledger.Result{
-		{Name: fmt.Sprintf("transfer rate of the reference ledger over HTTP, %d callers", shipped.Callers), Against: against, Bound: 2, Rounds: rates},
-		{Name: "time of a lone transfer and its read over HTTP", Against: against, Bound: 0.6, AtMost: true, Rounds: times},
+		{Name: fmt.Sprintf("transfer rate of the reference ledger over HTTP, %d callers", shipped.Callers), Against: against, Bound: minKeptRate, Rounds: rates},
+		{Name: "time of a lone transfer and its read over HTTP", Against: against, Bound: maxSlowdown, AtMost: true, Rounds: times},
 	}, err
 }
 

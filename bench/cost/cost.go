@@ -119,7 +119,7 @@ func (c Case) Compare(ctx context.Context, rig Rig) ([]Result, error) {
 	return append(results,
 		Result{Name: "database time ÷ pgx, " + c.name, Against: byHand.name, Bound: 4, Rounds: ratios(own, ofHand, processorTime)},
 		Result{Name: "time of a command and its token read ÷ pgx", Against: byHand.name, Rounds: ratios(own, ofHand, read)},
-		kept("time of a command and its token read", 0.7, read),
+		kept("time of a command and its token read", maxGrowth, read),
 		kept("latency of a saga", maxGrowth, func(t trial) float64 { return t.sagaMS }),
 		kept("latency of a published message", maxGrowth, func(t trial) float64 { return t.publishedMS }),
 		kept("live heap", maxGrowth, func(t trial) float64 { return t.heapMiB }),

@@ -12,6 +12,9 @@ import (
 const (
 	// minKept is the share of each rate of the latest release that this tree must keep.
 	minKept = 0.95
+	// maxFurtherStatements leaves room for the statements of the workers, which vary with the rate, but not for one more
+	// in each command.
+	maxFurtherStatements = 0.5
 	// turns is how often each build runs in one round. Short turns cancel changes in the machine's speed, which exceed
 	// the differences of interest.
 	turns = 12
@@ -29,11 +32,17 @@ func (b Builds) KeptRates(ctx context.Context, rig Rig) (results []Result, _ err
 			{Spread.name, load{Callers: callerCount, Accounts: accounts}},
 			{Hot.name, load{Callers: callerCount, Accounts: accounts, Hot: true}},
 		} {
-			rounds, err := rig.takeTurns(c.work, own, released)
+			rounds, further, err := rig.takeTurns(c.work, own, released)
 			if err != nil {
 				return err
 			}
 			results = append(results, Result{Name: "transfer rate, " + c.name, Against: "release " + b.Release, Bound: minKept, Rounds: rounds})
+			if c.work.Callers == 1 && !c.work.Read { // several callers share their statements
+				results = append(results, Result{
+					Name: "further statements per transfer, " + c.name, Against: "release " + b.Release + ", subtracted",
+					Bound: maxFurtherStatements, AtMost: true, Rounds: []float64{further},
+				})
+			}
 		}
 		_, ownErr := own.ask(order{Action: auditBank})
 		_, releasedErr := released.ask(order{Action: auditBank})
@@ -42,13 +51,14 @@ func (b Builds) KeptRates(ctx context.Context, rig Rig) (results []Result, _ err
 	return results, err
 }
 
-// takeTurns returns the rate of own divided by that of released, for each round.
-func (r Rig) takeTurns(work load, own, released *process) ([]float64, error) {
+// takeTurns returns the rate of own divided by that of released, for each round. It also returns how many more
+// statements own has sent per transfer.
+func (r Rig) takeTurns(work load, own, released *process) (ratios []float64, further float64, _ error) {
 	sides := [2]*contestant{{name: "Daybook", run: own.sendUntilCurrent}, {name: "the release", run: released.sendUntilCurrent}}
 	ownBefore, releasedBefore := own.statements, released.statements
 	work.Duration = r.Slot
 	if err := errors.Join(sides[0].warmUp(work), sides[1].warmUp(work)); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	work.Duration = r.Slot / 8
 	rounds, err := r.Compare("transfers/s", Side{"Daybook ÷ release", func() (float64, error) {
@@ -65,12 +75,12 @@ func (r Rig) takeTurns(work load, own, released *process) ([]float64, error) {
 		return sums[0] / sums[1], nil
 	}})
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	fmt.Printf("  statements per transfer, with those of the workers: Daybook %.2f, the release %.2f\n",
-		float64(own.statements-ownBefore)/float64(len(sides[0].total.Latencies)),
-		float64(released.statements-releasedBefore)/float64(len(sides[1].total.Latencies)))
-	return rounds[0], nil
+	ofOwn := float64(own.statements-ownBefore) / float64(len(sides[0].total.Latencies))
+	ofReleased := float64(released.statements-releasedBefore) / float64(len(sides[1].total.Latencies))
+	fmt.Printf("  statements per transfer, with those of the workers: Daybook %.2f, the release %.2f\n", ofOwn, ofReleased)
+	return rounds[0], ofOwn - ofReleased, nil
 }
 
 // KeptRebuild compares the rate of a rebuild with that of the latest release. The log that is written first can read
