@@ -296,7 +296,8 @@ func testAheadRespectsLeases(t *testing.T, pool *pgxpool.Pool) {
 
 func testPauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(0), timers.Setting{Name: "i/claimed", After: 10 * time.Second}, timers.Setting{Name: "i/exhausted", After: 11 * time.Second},
-		timers.Setting{Name: "i/waits", After: 20 * time.Second}, timers.Setting{Name: "j", After: 20 * time.Second})
+		timers.Setting{Name: "i/waits", After: 20 * time.Second}, timers.Setting{Name: "j", After: 20 * time.Second},
+		timers.Setting{Name: "i/never", After: 200 * 365 * 24 * time.Hour})
 	claimed, instance := claim(t, pool, "A", at(12), time.Minute), timers.Prefix("i/")
 	send(t, pool, func(b *pgx.Batch) {
 		timers.Retry(b, schema, at(13), []timers.Failure{{Timer: claimed[1], After: timers.Never, Err: errors.New("no\x00t yet")}})

@@ -224,7 +224,8 @@ UPDATE {schema}.timers SET due_at = due_at + p.shift, visible_at = due_at + p.sh
   FROM (SELECT coalesce(coalesce($4::timestamptz, clock_timestamp()) - $6::timestamptz, '0') AS shift) p
  WHERE queue = $1 AND name >= $2 AND name < $3 AND visible_at = due_at + $5::interval`
 
+	// A timer that is set to a far time, as for "never", is not exhausted.
 	reviveSQL = `
 UPDATE {schema}.timers SET visible_at = due_at, token = token + 1, attempts = 0
- WHERE queue = $1 AND name >= $2 AND name < $3 AND ` + exhaustedSQL
+ WHERE queue = $1 AND name >= $2 AND name < $3 AND visible_at <> due_at AND ` + exhaustedSQL
 )
