@@ -157,8 +157,8 @@ func TestLargeAppendTakesOneLock(t *testing.T) {
 	}
 	tx := begin(t, pool)
 	livetest.Check(t, put(t, s.WithTx(tx), "bulk", payloads...))
-	if n := livetest.QueryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`); n > 2 {
-		t.Errorf("the append holds %d advisory locks, want the store's and that of its position", n)
+	if n := livetest.QueryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`); n > 3 {
+		t.Errorf("the append holds %d advisory locks, want the store's, that of its position and the gate of callers' transactions", n)
 	}
 	done := make(chan error)
 	go func() { done <- put(t, s, "late", Named{"7"}) }()
