@@ -1,7 +1,6 @@
 package daybook
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,29 +93,16 @@ func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, 
 // if the same command was queued or executed under that key, because queueing it again then leads to its first outcome.
 func (a *App) enqueueUnlessInvalid(ctx context.Context, prepared bus.Command, invalid error) (uuid.UUID, error) {
 	if invalid != nil {
-		if known, err := a.isDuplicate(ctx, prepared); !known {
-			return uuid.Nil, cmp.Or(err, invalid)
+		repeat := prepared
+		keydetail.SetInvalid(&repeat, invalid)
+		if operation, err := a.enqueue(ctx, repeat); !errors.Is(err, invalid) {
+			return operation, err
+		}
+		if _, err := a.bus.Dispatch(ctx, repeat); err != nil {
+			return uuid.Nil, err
 		}
 	}
 	return a.enqueue(ctx, prepared)
-}
-
-func (a *App) isDuplicate(ctx context.Context, prepared bus.Command) (known bool, err error) {
-	lookUp := func(ctx context.Context, _ pgx.Tx) (err error) {
-		//lint:ignore SA1019 Holds is deprecated only for applications.
-		known, err = a.queue.Holds(ctx, prepared)
-		return err
-	}
-	if joined.Active(ctx) {
-		err = a.writeInTx(ctx, lookUp)
-	} else {
-		err = lookUp(ctx, nil)
-	}
-	if known || err != nil {
-		return err == nil, err
-	}
-	//lint:ignore SA1019 HasOutcome is deprecated only for applications.
-	return a.bus.HasOutcome(ctx, prepared)
 }
 
 func (a *App) enqueue(ctx context.Context, prepared bus.Command) (uuid.UUID, error) {

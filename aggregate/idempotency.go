@@ -54,7 +54,11 @@ type IdempotencyOption struct {
 	failIfRunning bool
 	usage         *keyUsage // nil unless the key came from a context
 	derived       bool      // see executeInAttempt
+	repeat
 }
+
+// repeat lets IdempotencyOption embed a keydetail.Repeat without exporting the field.
+type repeat = keydetail.Repeat
 
 func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }
 
@@ -132,8 +136,6 @@ type commandKey struct {
 	unidentified *eventstore.Outcome
 	// refusedByHandler is set if the key already had a refusal that names no stream, as those of [StoreRefusal] do.
 	refusedByHandler bool
-	// onlyLooks is set if no command runs under the key; see [FirstOutcome].
-	onlyLooks bool
 }
 
 func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
@@ -330,6 +332,9 @@ func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts
 	tenant, err := abilities.Tenant(ctx)
 	if err != nil {
 		return eventstore.Outcome{}, err
+	}
+	if keydetail.InvalidOf(&option) != nil {
+		return option.firstOutcome(ctx, abilities, tenant)
 	}
 	k, err := newCommandKey(ctx, abilities, tenant, &option, expireOperation, nil)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // keyLocks serializes the calls in this process that share an idempotency key. It is global because a key is not tied
@@ -46,7 +47,7 @@ func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err 
 	waited := held.granted != nil
 	k.likelyDuplicate = waited || history != nil && history.likelyDuplicate(k.claim)
 	return func(repeated bool) {
-		if history != nil && !k.onlyLooks {
+		if history != nil && keydetail.InvalidOf(k.option) == nil {
 			history.add(k.claim, repeated)
 		}
 		release()

@@ -1,40 +1,41 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
-// FirstOutcome returns the success or refusal that is stored for the key and the request of ctx. It does not use the key,
-// and finds neither an expiry nor the outcome of another request. Like a duplicate, it waits for a call with that key
-// that runs in this process. It exists for package bus.
-//
-// Deprecated: It only connects Daybook's packages. Handle and Transact return the first outcome.
-func FirstOutcome(ctx context.Context, store eventstore.OnceAppender) (_ eventstore.Outcome, found bool, _ error) {
-	given := keyFromContext(ctx)
-	if given == nil {
-		return eventstore.Outcome{}, false, nil
+// repeatOnly returns the first outcome of a command that has failed validation with invalid. It decides nothing.
+func (c *command) repeatOnly(ctx context.Context, invalid error) (Receipt, error) {
+	outcome, found, err := c.key.lookUp(ctx)
+	switch {
+	case err != nil:
+		return Receipt{}, wrapStoreError(c.operation, err)
+	case !found:
+		return Receipt{}, invalid
 	}
-	option := *given
-	option.usage = &keyUsage{inHandler: given.usage.inHandler}
-	abilities := ability.Of(store)
-	tenant, err := abilities.Tenant(ctx)
-	if err != nil {
-		return eventstore.Outcome{}, false, err
-	}
-	k, err := newCommandKey(ctx, abilities, tenant, &option, "transact", nil)
+	return c.duplicateReceipt(outcome)
+}
+
+// firstOutcome returns the success or refusal that is stored for the key and the request of a bus command, whose handler
+// has ctx. For an expiry, another request or an unused key, it returns the error of the option's [keydetail.Repeat]. Like
+// a duplicate, it waits for a call with that key that runs in this process.
+func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability.Set, tenant string) (eventstore.Outcome, error) {
+	invalid := keydetail.InvalidOf(o)
+	k, err := newCommandKey(ctx, abilities, tenant, o, "transact", nil)
 	if err != nil { // no outcome can be stored under such a key
-		return eventstore.Outcome{}, false, nil
+		return eventstore.Outcome{}, invalid
 	}
-	k.onlyLooks = true
 	unlock, err := k.lock(ctx)
 	if err != nil {
-		return eventstore.Outcome{}, false, err
+		return eventstore.Outcome{}, err
 	}
 	defer unlock(false)
 
@@ -42,18 +43,18 @@ func FirstOutcome(ctx context.Context, store eventstore.OnceAppender) (_ eventst
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {
 		if len(outcome.Streams) > 0 {
-			request := encodeRequest(handleOperation(tenancy.Short(tenant, outcome.Streams[0].Stream)), option.request)
-			k.aliases = slices.Insert(k.aliases, 0, slices.Concat(request, option.detail(ctx)))
+			request := encodeRequest(handleOperation(tenancy.Short(tenant, outcome.Streams[0].Stream)), o.request)
+			k.aliases = slices.Insert(k.aliases, 0, slices.Concat(request, o.detail(ctx)))
 		}
 		outcome, found, err = k.lookUpAliases(ctx, nil)
 	}
 	if !found || outcome.Kind == eventstore.OutcomeExpired {
-		return eventstore.Outcome{}, false, err
+		return eventstore.Outcome{}, cmp.Or(err, invalid)
 	}
 	for n, s := range outcome.Streams {
 		outcome.Streams[n].Stream = tenancy.Short(tenant, s.Stream)
 	}
-	return outcome, true, err
+	return outcome, err
 }
 
 // handleOperation is the operation of a call of Handle. It is stored as a part of the request.

@@ -118,6 +118,9 @@ func (c *command) executeWithKey(ctx context.Context, option *IdempotencyOption)
 			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
 		}
 		defer func() { unlock(receipt.Repeated) }()
+		if invalid := keydetail.InvalidOf(option); invalid != nil { // the key may have been cleaned since the bus found it
+			return c.repeatOnly(ctx, invalid)
+		}
 	}
 	defer c.leaveQueues()
 	c.chains = chainsOf(ctx, c.abilities)

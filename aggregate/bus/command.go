@@ -61,10 +61,14 @@ type Command struct {
 
 	state *dispatchState // nil outside a dispatch
 	mask
+	repeat
 }
 
 // mask lets Command embed a keydetail.Mask without exporting the field.
 type mask = keydetail.Mask
+
+// repeat does the same for a keydetail.Repeat.
+type repeat = keydetail.Repeat
 
 // PastDeadline reports whether the command has a deadline that is not after now.
 func (c *Command) PastDeadline(now time.Time) bool {

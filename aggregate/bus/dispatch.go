@@ -35,15 +35,16 @@ type dispatchState struct {
 	attempts int
 	// keyed is set by Idempotent. It makes a retry after an unconfirmed append safe.
 	keyed bool
-	// outcomes is the store of Idempotent, if keyed is set.
-	outcomes eventstore.OnceAppender
+	// outcomes is the store of Idempotent, and keyOptions are the options of its key, if keyed is set.
+	outcomes   eventstore.OnceAppender
+	keyOptions []aggregate.KeyOption
 	// private holds the command's key if Send generated it and no other call can use it.
 	private keydetail.Private
 	// generatedKey is the command's key if Send generated it. No earlier call has an outcome under it.
 	generatedKey string
 	// invalid is the error of Validate, if it has let the command pass as a duplicate.
 	invalid error
-	// duplicate is set if the bus itself has found the command's outcome.
+	// duplicate is set if the bus itself has answered with the command's first outcome.
 	duplicate bool
 	// late is set if the last run skipped the handler because the deadline had passed.
 	late bool
@@ -115,6 +116,9 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
 	if err := c.fillDefaults(route); err != nil {
 		return Reply{}, err
+	}
+	if invalid := keydetail.InvalidOf(&c); invalid != nil {
+		return Reply{}, b.requireDuplicate(c.withMetadata(ctx), c, route, invalid)
 	}
 	return b.runChain(ctx, &c, route, false)
 }
@@ -266,7 +270,8 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		return Reply{}, notStartedError(c, err)
 	}
 	handlerCtx := handlerContext(ctx, c)
-	if err := c.confirmDuplicate(handlerCtx); err != nil {
+	refusal, err := c.confirmDuplicate(handlerCtx)
+	if err != nil {
 		return Reply{}, err
 	}
 	state.handled = true
@@ -315,6 +320,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		state.recognized = reply.Refused && !saysRefused && !own
 	}()
 	defer b.recoverPanic(ctx, c, &err)
+	if refusal != nil {
+		return Reply{}, refusal
+	}
 	reply, err = state.route.handle(handlerCtx, c.withServerFields())
 	saysRefused = reply.Refused
 	if err != nil && c.refusedBeforeKey(handlerCtx, reply, err) {

@@ -3,10 +3,15 @@ package bus
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/command/validation"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // A check that depends on the time or on state can pass for a command, and fail for its duplicate. The functions in this
@@ -15,36 +20,35 @@ import (
 // errNoOutcome means that a command's key has no outcome of the same request.
 var errNoOutcome = errors.New("bus: the command has no outcome")
 
-// HasOutcome reports whether the success or refusal of a prepared command is stored under its key. It calls no handler.
-// It exists for packages daybook and commandhttp.
-//
-// Deprecated: It only connects Daybook's packages. Send the command again to get its outcome.
-func (b *Bus) HasOutcome(ctx context.Context, c Command) (_ bool, err error) {
-	defer b.recoverPanic(ctx, &c, &err)
-	r, known := b.routes.Load().byName[c.Type]
-	if !known || r.decodePayload(&c) != nil {
-		return false, nil
-	}
-	c.fillKeyAndScope()
-	return b.hasOutcome(c.withMetadata(ctx), c, r)
-}
-
-// hasOutcome passes a copy of a command through [Idempotent] alone, which knows its store and its request.
-func (b *Bus) hasOutcome(ctx context.Context, c Command, r *route) (bool, error) {
+// requireDuplicate returns nil if a command that has failed validation with invalid has an outcome. It passes a copy of the
+// command through [Idempotent] alone, which knows its store and its request.
+func (b *Bus) requireDuplicate(ctx context.Context, c Command, r *route, invalid error) error {
 	if b.lookUp == nil || r.withoutKey {
-		return false, nil
+		return invalid
 	}
 	c.state = &dispatchState{bus: b, route: r, base: ctx}
-	_, err := b.lookUp(ctx, &c)
-	if errors.Is(err, errNoOutcome) || errors.Is(err, ErrInvalidCommand) {
-		return false, nil
+	switch _, err := b.lookUp(ctx, &c); {
+	case err == nil:
+		return nil
+	case errors.Is(err, errNoOutcome), errors.Is(err, ErrInvalidCommand):
+		return invalid
+	default:
+		return validation.AfterLookup(invalid, err)
 	}
-	return err == nil, err
+}
+
+// onlyRepeating adds the mark of [keydetail.Repeat] to the options of a key, unless invalid is nil.
+func onlyRepeating(options []aggregate.KeyOption, invalid error) []aggregate.KeyOption {
+	if invalid == nil {
+		return options
+	}
+	return append(slices.Clip(options), func(o *aggregate.IdempotencyOption) { keydetail.SetInvalid(o, invalid) })
 }
 
 // requireOutcome is the handler of [Bus.lookUp].
 func requireOutcome(ctx context.Context, c *Command) (Reply, error) {
 	_, err := c.firstOutcome(handlerContext(ctx, c))
+	c.state.duplicate = err == nil
 	return Reply{}, err
 }
 
@@ -54,13 +58,10 @@ func (c *Command) firstOutcome(ctx context.Context) (eventstore.Outcome, error) 
 	if !s.keyed {
 		return eventstore.Outcome{}, errNoOutcome
 	}
-	//lint:ignore SA1019 FirstOutcome is deprecated only for applications.
-	outcome, found, err := aggregate.FirstOutcome(ctx, s.outcomes)
-	elsewhere := s.route.stream != nil && len(outcome.Streams) > 0 && outcome.Streams[0].Stream.String() != c.Target
-	if err == nil && (!found || elsewhere) {
+	outcome, err := aggregate.Expire(ctx, s.outcomes, c.Key, onlyRepeating(s.keyOptions, errNoOutcome)...) // stores nothing
+	if err == nil && s.route.stream != nil && len(outcome.Streams) > 0 && outcome.Streams[0].Stream.String() != c.Target {
 		err = errNoOutcome
 	}
-	s.duplicate = err == nil
 	return outcome, err
 }
 
@@ -71,11 +72,8 @@ func (c *Command) admitDuplicate(ctx context.Context, invalid error) error {
 	if s.stage != nil || c.Key == s.generatedKey {
 		return invalid
 	}
-	switch found, err := s.bus.hasOutcome(ctx, *c, s.route); {
-	case err != nil: // invalid would say that the command has had no effect
+	if err := s.bus.requireDuplicate(ctx, *c, s.route, invalid); err != nil {
 		return err
-	case !found:
-		return invalid
 	}
 	s.invalid = invalid
 	return nil
@@ -83,15 +81,29 @@ func (c *Command) admitDuplicate(ctx context.Context, invalid error) error {
 
 // confirmDuplicate keeps an invalid command from its handler unless it still has an outcome. Middleware may have changed
 // the command or its scope since [Command.admitDuplicate].
-func (c *Command) confirmDuplicate(ctx context.Context) error {
-	if c.state.invalid == nil {
-		return nil
+//
+// If the handler itself has refused the first call, that refusal takes its place. It might now get further than it did
+// then, and have an effect.
+func (c *Command) confirmDuplicate(ctx context.Context) (refusal, err error) {
+	s := c.state
+	if s.invalid == nil {
+		return nil, nil
 	}
-	_, err := c.firstOutcome(ctx)
+	first, err := c.firstOutcome(ctx)
 	if errors.Is(err, errNoOutcome) {
-		return c.state.invalid
+		return nil, s.invalid
 	}
-	return err
+	if err != nil || first.Kind != eventstore.OutcomeRefused || len(first.Streams) > 0 {
+		return nil, err
+	}
+	for _, declared := range s.bus.refusals.All() {
+		if declared.Code == first.Code {
+			keydetail.NoteCall(ctx, refusals.Possible, nil) // as for the first call
+			stored := &aggregate.RefusedError{Code: first.Code, Text: first.Text, At: first.At}
+			return fmt.Errorf("%w%.0w", stored, declared.Err), nil // the stored text is that of the declared error
+		}
+	}
+	return nil, nil
 }
 
 // preferFirstSuccess takes the result of a handler that has rejected its command before it used the key. If that command
@@ -109,6 +121,7 @@ func (c *Command) preferFirstSuccess(ctx context.Context, rejected Reply, reject
 	}
 	s.bus.logger.WarnContext(ctx, "bus: a handler has refused the duplicate of a success, which is returned without its Result",
 		"type", s.route.name, "remedy", "check the rule inside aggregate.Transact or the decision")
+	s.duplicate = true
 	reply := Reply{Repeated: true, Token: first.Token}
 	if len(first.Streams) == 1 {
 		reply.Stream, reply.Version = first.Streams[0].Stream, first.Streams[0].Version

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -166,4 +167,69 @@ func TestHandlerRefusesTheDuplicateOfASuccess(t *testing.T) {
 	wantError(t, err, errStale)
 	_, err = f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("bob"))
 	wantError(t, err, errStale)
+}
+
+// repeatInvalid sends a quote to handle under one key: first while it is valid, and then after it has expired.
+func repeatInvalid(t *testing.T, f *fixture, handle func(ctx context.Context, c quoted, again bool) error) (bus.Reply, error) {
+	again := false
+	bus.Handle(f.Bus, bus.TypeOf[quoted]("till.quoted"), func(ctx context.Context, c quoted) (bus.Reply, error) {
+		return bus.Reply{}, handle(ctx, c, again)
+	})
+	command := quoted{10, time.Now().Add(time.Minute)}
+	if reply, err := f.Send(t.Context(), command, bus.WithKey("k")); err != nil && !reply.Stored {
+		t.Fatal(err)
+	}
+	time.Sleep(time.Hour) // on the fake clock
+	again = true
+	return f.Send(t.Context(), command, bus.WithKey("k"))
+}
+
+func TestInvalidDuplicateOfAHandlersRefusalReachesNoHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, _ := quoting(t)
+		type declaring struct{}
+		bus.HandleAddressed(f.Bus, bus.TypeOf[declaring]("till.declaring"), f.tills,
+			func(declaring, till) ([]event, error) { return nil, nil }, aggregate.Refuses("empty", errEmpty))
+		reply, err := repeatInvalid(t, f, func(_ context.Context, _ quoted, again bool) error {
+			if again {
+				t.Error("the handler has run, and could have passed the rule that stopped it at first")
+			}
+			return errEmpty
+		})
+		wantError(t, err, errEmpty)
+		if !reply.Refused || !reply.Repeated || !reply.Stored || reply.Code != "empty" || strings.Count(err.Error(), errEmpty.Error()) != 1 {
+			t.Errorf("got %+v, %v; want the stored refusal", reply, err)
+		}
+	})
+}
+
+func TestInvalidDuplicateDoesNotSucceedWithoutItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, _ := quoting(t)
+		_, err := repeatInvalid(t, f, func(ctx context.Context, _ quoted, again bool) (err error) {
+			if !again {
+				_, err = f.tills.Handle(ctx, "1", quoted{Cents: 1000}.Decide)
+			}
+			return err
+		})
+		wantError(t, err, bus.ErrKeyUnused)
+	})
+}
+
+func TestInvalidDuplicateHasNoEffectOnceItsKeyIsCleaned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, _ := quoting(t)
+		tills, decisions := f.tills, 0
+		_, err := repeatInvalid(t, f, func(ctx context.Context, _ quoted, again bool) error {
+			if again { // the memory store never cleans, so a store without the key takes its place
+				tills = aggregate.NewRepository(memory.New(memory.Config{}), tillType)
+			}
+			_, err := tills.Handle(ctx, "1", func(till) ([]event, error) { decisions++; return nil, nil })
+			return err
+		})
+		wantError(t, err, errStale)
+		if decisions != 1 {
+			t.Errorf("got %d decisions, want only that of the valid command", decisions)
+		}
+	})
 }

@@ -87,7 +87,8 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	if c.Key != state.private.Key { // middleware has replaced the generated key
 		state.private.Key = ""
 	}
-	ctx = aggregate.ContextWithIdempotencyKey(ctx, c.Key, options...)
+	state.keyOptions = options
+	ctx = aggregate.ContextWithIdempotencyKey(ctx, c.Key, onlyRepeating(options, state.invalid)...)
 	state.late = false
 	reply, err := next(ctx, c)
 	if !state.late {

@@ -4,7 +4,7 @@
 //
 //   - ability: what a store can do, and why not; the speed-ups that are off.
 //   - conduct: what a bus middleware promises, which decides on private keys and local steps.
-//   - validation: calling a command's Validate.
+//   - validation: calling a command's Validate, and the error of an invalid command that is no duplicate.
 //   - refusals: the errors that the aggregates and commands of a bus declare, and what a handler may have done before a
 //     refusal.
 //   - chain: the uncommitted appends on which commands build, and the turns of processes on a hot stream.

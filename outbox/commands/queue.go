@@ -71,7 +71,7 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 
 // OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key. A
 // store with tenants derives the stored ID from it and the tenant; [Queue.Operation] accepts both.
-func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, key) }
+func OperationID(scope, key string) uuid.UUID { return keydetail.OperationID(scope, key) }
 
 // Enqueue stores a command and its operation, in state accepted, and commits them. It returns the
 // operation's ID. Create the command with [bus.Bus.Prepare]. A command with a key from [bus.WithKey] gets its ID from
@@ -90,6 +90,9 @@ func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, k
 //
 // A deadline of ctx limits this call, not the command.
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
+	if invalid := keydetail.InvalidOf(&c); invalid != nil {
+		return q.firstOperation(ctx, c, invalid)
+	}
 	call := q.beginCall(ctx, "enqueue")
 	id, err := q.enqueue(ctx, c)
 	keydetail.NoteWrite(ctx, err)

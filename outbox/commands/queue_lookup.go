@@ -5,34 +5,38 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/validation"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
-// Holds reports whether [Queue.Enqueue] has accepted the same command under the same ID, or the same scope and key. It
-// stores nothing. It exists for packages daybook and commandhttp.
-//
-// Deprecated: It only connects Daybook's packages. Enqueue the command again to get its operation.
-func (q *Queue) Holds(ctx context.Context, c bus.Command) (bool, error) {
-	held, err := q.holds(ctx, c)
-	if err != nil && !errors.Is(err, pgx.ErrNoRows) && !errors.Is(err, eventstore.ErrInvalid) {
-		return false, fmt.Errorf("commands: look up %q: %w", c.Type, pgsql.MarkOwn(err))
+// firstOperation returns the operation of a command that has failed validation with invalid, if [Queue.Enqueue] has accepted
+// the same command under the same ID, or the same scope and key. It stores nothing.
+func (q *Queue) firstOperation(ctx context.Context, c bus.Command, invalid error) (uuid.UUID, error) {
+	held, err := q.holds(ctx, &c)
+	switch {
+	case err != nil && !errors.Is(err, pgx.ErrNoRows):
+		return uuid.Nil, validation.AfterLookup(invalid, fmt.Errorf("commands: look up %q: %w", c.Type, pgsql.MarkOwn(err)))
+	case !held:
+		return uuid.Nil, invalid
 	}
-	return held && err == nil, nil
+	keydetail.NoteWrite(ctx, nil)
+	return c.ID, nil
 }
 
-func (q *Queue) holds(ctx context.Context, c bus.Command) (bool, error) {
-	c, err := wire.AssignIdentity(ctx, c)
-	if err != nil {
+// holds gives c its stored ID, and reports whether the operation with that ID has the same scope and request.
+func (q *Queue) holds(ctx context.Context, c *bus.Command) (_ bool, err error) {
+	if *c, err = wire.AssignIdentity(ctx, *c); err != nil {
 		return false, err
 	}
-	if _, err := wire.Encode(c); err != nil { // no such command was accepted, and its scope may be no valid text
+	if _, err := wire.Encode(*c); err != nil { // no such command was accepted, and its scope may be no valid text
 		return false, nil
 	}
 	var db pgsql.DB = q.pool
@@ -41,7 +45,7 @@ func (q *Queue) holds(ctx context.Context, c bus.Command) (bool, error) {
 	}
 	tenant, secret, err := q.admit(ctx, db, c.Metadata.Tenant)
 	if err == nil && tenant != "" {
-		c, err = wire.InTenant(ctx, c)
+		*c, err = wire.InTenant(ctx, *c)
 	}
 	if err != nil {
 		return false, err
@@ -52,5 +56,5 @@ func (q *Queue) holds(ctx context.Context, c bus.Command) (bool, error) {
 	if err != nil || !sameScope || len(fingerprint) == 0 {
 		return false, err
 	}
-	return wire.RequestOf(secret, c).Matches(fingerprint)
+	return wire.RequestOf(secret, *c).Matches(fingerprint)
 }

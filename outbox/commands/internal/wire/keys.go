@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
@@ -34,13 +32,6 @@ func ScopeOf(c bus.Command) string {
 
 // HasCallerKey reports whether a command has an idempotency key other than its ID.
 func HasCallerKey(c bus.Command) bool { return KeyOf(c) != c.ID.String() }
-
-var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
-
-// OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
-func OperationID(scope, key string) uuid.UUID {
-	return uuid.NewSHA1(operationNamespace, fmt.Appendf(nil, "%d:%s%s", len(scope), scope, key))
-}
 
 // RequestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
 // not part of it, so a retry may change that.

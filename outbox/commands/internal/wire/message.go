@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
@@ -45,7 +46,7 @@ func AssignIdentity(ctx context.Context, c bus.Command) (bus.Command, error) {
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
 	c.Scope = ScopeOf(c)
 	if HasCallerKey(c) {
-		c.ID = OperationID(c.Scope, c.Key)
+		c.ID = keydetail.OperationID(c.Scope, c.Key)
 	}
 	if c.ID == uuid.Nil {
 		id, err := uuid.NewV7()
