@@ -305,9 +305,13 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 // command finishes in time, it responds with the command's result instead.
 func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, filled filledTimes, opts []bus.SendOption,
 	reads *tokenReads) error {
-	// Reject an invalid command now, as a synchronous request would.
+	// Reject an invalid command now, as a synchronous request would, unless it is a duplicate.
+	var invalid error
 	if err := validation.Check(&c); err != nil {
-		return &bus.InvalidCommandError{Err: err}
+		invalid = &bus.InvalidCommandError{Err: err}
+		if headers.key == "" {
+			return invalid
+		}
 	}
 	if len(headers.versions) == 1 {
 		opts = append(opts, bus.IfVersion(headers.versions[0]))
@@ -322,9 +326,9 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 		// The command may wait in the queue, so it must not inherit the request's deadline.
 		prepared, err := req.api.cfg.Bus.Prepare(context.WithoutCancel(req.r.Context()), c, append(slices.Clip(opts), mask)...)
 		if err != nil {
-			return err
+			return cmp.Or(invalid, err)
 		}
-		id, err = req.api.cfg.Operations.Enqueue(ctx, prepared)
+		id, err = req.api.enqueueUnlessInvalid(ctx, prepared, invalid)
 		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 		if err == nil && !req.api.cfg.Bus.RouteInfo(prepared.Type).Pure {
 			reads.reportIfIgnored(queuedHandler)
