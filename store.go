@@ -55,6 +55,7 @@ func (a *App) setUpStore(*wiring.Program) error {
 	a.abilities.Cache = ability.On(defaultCacheBytes)
 	a.abilities.Chains = ability.On(store.chains)
 	a.abilities.AwaitFinal = store.awaitFinal
+	a.abilities.AwaitKey = store.awaitKey
 	// The bus needs the store, and the checks need the bus, so neither exists yet.
 	a.abilities.App = ability.On(ability.App{
 		Hooks:                    a.hooks,
@@ -117,6 +118,14 @@ func (l lazyStore) awaitFinal(ctx context.Context, p eventstore.Position) (reach
 		return false, err
 	}
 	return s.Abilities().AwaitFinal(ctx, p)
+}
+
+func (l lazyStore) awaitKey(ctx context.Context, claim eventstore.Claim) error {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return s.Abilities().AwaitKey(ctx, claim)
 }
 
 type eventSeq = iter.Seq2[eventstore.RecordedEvent, error]

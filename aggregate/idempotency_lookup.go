@@ -26,7 +26,7 @@ func (c *command) repeatOnly(ctx context.Context, invalid error) (Receipt, error
 
 // firstOutcome returns the success or refusal that is stored for the key and the request of a bus command, whose handler
 // has ctx. For an expiry, another request or an unused key, it returns the error of the option's [keydetail.Repeat]. Like
-// a duplicate, it waits for a call with that key that runs in this process.
+// a duplicate, it waits for a call with that key that runs in this process, or has written and not yet committed.
 func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability.Set, tenant string) (eventstore.Outcome, error) {
 	invalid := keydetail.InvalidOf(o)
 	k, err := newCommandKey(ctx, abilities, tenant, o, "transact", nil)
@@ -38,6 +38,9 @@ func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability
 		return eventstore.Outcome{}, err
 	}
 	defer unlock(false)
+	if err := k.awaitWriter(ctx); err != nil {
+		return eventstore.Outcome{}, err
+	}
 
 	// The stored request begins with its operation, which the caller does not know. That of Handle names its stream.
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
@@ -55,6 +58,20 @@ func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability
 		outcome.Streams[n].Stream = tenancy.Short(tenant, s.Stream)
 	}
 	return outcome, err
+}
+
+// awaitWriter waits for a transaction that has written under the key.
+func (k *commandKey) awaitWriter(ctx context.Context) (err error) {
+	switch a := k.abilities; {
+	case a.AwaitKey != nil:
+		err = a.AwaitKey(ctx, k.claim)
+	case a.Locks.IsOn(): // a wrapper may hide a PostgreSQL store
+		err = a.Locks.Value.WithStreamsLocked(ctx, &k.claim, nil, func(context.Context, eventstore.LockedStreams) error { return nil })
+	}
+	if errors.Is(err, eventstore.ErrInvalid) { // a transaction that cannot lock, such as a read-only one, may still read
+		return nil
+	}
+	return err
 }
 
 // handleOperation is the operation of a call of Handle. It is stored as a part of the request.

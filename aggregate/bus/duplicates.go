@@ -112,7 +112,7 @@ func (c *Command) preferFirstSuccess(ctx context.Context, rejected Reply, reject
 	s := c.state
 	first, err := c.firstOutcome(ctx)
 	switch {
-	case errors.Is(err, errNoOutcome), err != nil && joined.Active(ctx): // the handler may have broken the transaction
+	case errors.Is(err, errNoOutcome), errors.Is(err, eventstore.ErrInvalid) && joined.Active(ctx): // the handler may have broken the transaction
 		return rejected, rejection
 	case err != nil:
 		return Reply{}, err

@@ -22,7 +22,11 @@ func (a *API) enqueueUnlessInvalid(ctx context.Context, c bus.Command, invalid e
 	repeat := c
 	keydetail.SetInvalid(&repeat, invalid)
 	// An application's own queue does not know the mark, so it sees the command only if it has an operation for the key.
-	_, err := queue.Operation(ctx, c.Scope, keydetail.OperationID(c.Scope, c.Key))
+	// Daybook's queue always sees it, because only Enqueue waits for an operation that is not committed yet.
+	var err error
+	if _, knowsMark := queue.(keydetail.RepeatQueue); !knowsMark {
+		_, err = queue.Operation(ctx, c.Scope, keydetail.OperationID(c.Scope, c.Key))
+	}
 	if err == nil {
 		id, err := queue.Enqueue(ctx, repeat)
 		if !isAny(err, invalid, eventstore.ErrReusedKey) {

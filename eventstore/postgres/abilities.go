@@ -41,6 +41,7 @@ func (s *Store) newAbilities(pool *pgxpool.Pool) *ability.Set {
 	set.SnapshotType = reflect.TypeFor[*Snapshots]()
 	set.MarkSnapshots = s.markSnapshots
 	set.AwaitFinal = s.awaitFinal
+	set.AwaitKey = s.awaitKey
 	// An App replaces this collector with its own. Without an App, the cache and local steps are off by default.
 	set.Speedups = new(ability.Collector)
 	set.Speedups.Omit(ability.Cache, ability.LocalSteps)

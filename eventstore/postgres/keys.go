@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -84,6 +85,26 @@ func (s *Store) tryLockKey(ctx context.Context, tx pgsql.DB, lock int64, claim e
 		return &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
 	return nil
+}
+
+const awaitKeySQL = `SELECT pg_advisory_xact_lock_shared($1::bigint)`
+
+// errKeyFree makes awaitKey roll its savepoint back, which releases the lock.
+var errKeyFree = errors.New("postgres: key free")
+
+// awaitKey implements the ability AwaitKey.
+func (s *Store) awaitKey(ctx context.Context, claim eventstore.Claim) (err error) {
+	b := &pgx.Batch{}
+	b.Queue(awaitKeySQL, s.keyLock("key", claim))
+	if joined.Active(ctx) {
+		err = s.callers.Write(ctx, b, func(context.Context, pgx.Tx) error { return errKeyFree })
+	} else {
+		err = s.pool.SendBatch(ctx, b).Close()
+	}
+	if err == nil || errors.Is(err, errKeyFree) {
+		return nil
+	}
+	return fmt.Errorf("postgres: wait for key: %w", mapError(err))
 }
 
 // rollback rolls tx back and releases its connection, even if ctx has ended.

@@ -43,6 +43,8 @@ type QueueConfig struct {
 // Queue stores commands for a [Dispatcher] and reports their status. It implements [bus.Operations], is safe for
 // concurrent use, and needs no closing.
 type Queue struct {
+	repeatReader
+
 	pool    *pgxpool.Pool
 	schema  string
 	writer  *keyed.Writer
@@ -55,7 +57,13 @@ type Queue struct {
 	addSQL, findSQL, existingSQL, secretSQL string
 }
 
-var _ bus.Operations = (*Queue)(nil)
+// repeatReader lets Queue embed a keydetail.RepeatReader without exporting the field.
+type repeatReader = keydetail.RepeatReader
+
+var (
+	_ bus.Operations        = (*Queue)(nil)
+	_ keydetail.RepeatQueue = (*Queue)(nil)
+)
 
 // NewQueue returns a queue that uses pool. It does not access the database, and the queue never closes pool.
 func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox/commands/internal/keyed"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -50,6 +51,9 @@ func (q *Queue) holds(ctx context.Context, c *bus.Command) (_ bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	if err := q.awaitOperation(ctx, db, c, tenancy.Scope(tenant, c.Scope)); err != nil {
+		return false, err
+	}
 	var sameScope bool
 	var fingerprint []byte
 	err = db.QueryRow(ctx, q.existingSQL, c.ID.String(), tenancy.Scope(tenant, c.Scope)).Scan(&sameScope, &fingerprint)
@@ -57,4 +61,21 @@ func (q *Queue) holds(ctx context.Context, c *bus.Command) (_ bool, err error) {
 		return false, err
 	}
 	return wire.RequestOf(secret, *c).Matches(fingerprint)
+}
+
+// awaitOperation waits for a transaction that has stored the operation of c. Only an insert waits for an uncommitted row,
+// so it makes one and rolls it back.
+func (q *Queue) awaitOperation(ctx context.Context, db pgsql.DB, c *bus.Command, scope string) error {
+	begin, end := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", []string{"ROLLBACK"}
+	if callertx.Writing(ctx) != nil {
+		begin, end = "SAVEPOINT daybook_lookup", []string{"ROLLBACK TO SAVEPOINT daybook_lookup", "RELEASE SAVEPOINT daybook_lookup"}
+	}
+	b := &pgx.Batch{}
+	b.Queue(begin)
+	b.Queue(q.addSQL, c.ID.String(), scope, c.Type, []byte{}, wire.DeadlineOf(*c))
+	for _, sql := range end {
+		b.Queue(sql)
+	}
+	// After an error, the pool closes the connection, or the caller's write rolls back to its own savepoint.
+	return keyed.MarkBusy(db.SendBatch(ctx, b).Close())
 }

@@ -54,6 +54,9 @@ type Set struct {
 	// AwaitFinal waits until no more events can appear at or before p. reached is false if the log ends before p. Only
 	// Daybook's own stores have it.
 	AwaitFinal func(ctx context.Context, p eventstore.Position) (reached bool, err error)
+	// AwaitKey waits for a transaction that has written under the claim's key, and keeps no lock. Only a PostgreSQL store
+	// has it.
+	AwaitKey func(ctx context.Context, claim eventstore.Claim) error
 
 	history  historian // may be nil
 	detours  *detours

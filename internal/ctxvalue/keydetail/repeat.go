@@ -27,6 +27,14 @@ func SetInvalid(c Repeatable, invalid error) { c.repeatMark().invalid = invalid 
 // InvalidOf returns the error that was passed to [SetInvalid], or nil.
 func InvalidOf(c Repeatable) error { return c.repeatMark().invalid }
 
+// RepeatReader is embedded by a queue that honors the mark of [Repeat].
+type RepeatReader struct{}
+
+func (RepeatReader) readsRepeat() {}
+
+// RepeatQueue is a queue that embeds a [RepeatReader].
+type RepeatQueue interface{ readsRepeat() }
+
 var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
 
 // OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
