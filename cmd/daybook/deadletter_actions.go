@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -84,6 +87,10 @@ func (s *settings) previewDeadLetters(ctx context.Context, letters *deadletter.L
 	if err != nil {
 		return 0, false, err
 	}
+	if verb == "redrive" && slices.ContainsFunc(p.Examples, isReactorCommand) {
+		printLine(s.errOut, "note: for a reactor's failed commands, success means that they were sent again; "+
+			"one that fails again becomes a new dead letter: see "+s.hint("daybook deadletter list"))
+	}
 	text := fmt.Sprintf("%s of %s %s, with %s queued behind", pluralize(p.Letters, "dead letter"), sanitize(p.Consumer, 200), versionLabel(p.Version), pluralize(p.Queued, "message"))
 	if act.dryRun {
 		printf(s.out, "%s", text)
@@ -99,6 +106,13 @@ func (s *settings) previewDeadLetters(ctx context.Context, letters *deadletter.L
 	}
 	expect, err = s.confirm(ctx, act, verb, p.Letters, "dead letter", text+" them")
 	return expect, false, err
+}
+
+// isReactorCommand reports whether l is the reply to a reactor's failed command. The store does not record which sagas are
+// reactors, so only the error tells.
+func isReactorCommand(l deadletter.Letter) bool {
+	saga, replies := registry.SagaOf(l.Consumer)
+	return replies && strings.Contains(l.Error, fmt.Sprintf("saga: reactor %q: command ", saga))
 }
 
 func redrivePlans(letters *deadletter.Letters) planKind[deadletter.Plan] {
