@@ -52,7 +52,11 @@ func (d *Dispatcher) logRetry(e *entry) {
 	}
 	attributes := e.logAttributes("reason", personal.LoggableRetry(e.event.Data, e.retry.reason))
 	if d.hasOwnHandler(e.command) {
-		attributes = append(attributes, "remedy", refusals.Remedy)
+		remedy := refusals.Remedy
+		if e.fromSaga {
+			remedy = refusals.SagaRemedy
+		}
+		attributes = append(attributes, "remedy", remedy)
 	}
 	d.log.Warn("a command will be retried", attributes...)
 }

@@ -271,6 +271,19 @@ func TestRetriesOfOneTypeAreLoggedOnce(t *testing.T) {
 	}
 }
 
+func TestRetryOfASagasCommandAdvisesRefuse(t *testing.T) {
+	t.Parallel()
+	f := newSagaFixture(t)
+	f.failWith(bus.RetryAfter(time.Hour, errDown))
+	var log livetest.LogBuffer
+	f.run(Config{Logger: log.Logger()})
+	f.insertAndEnqueue(f.newCommand(anything{"a"}))
+	livetest.Eventually(t, "the retry is logged", func() bool { return strings.Contains(log.String(), "will be retried") })
+	if got := log.String(); !strings.Contains(got, "bus.Refuse") || strings.Contains(got, "aggregate.Refuses") {
+		t.Errorf("got the log %s, want the advice bus.Refuse without aggregate.Refuses", got)
+	}
+}
+
 func TestStoppedClockDoesNotFreezeRetries(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

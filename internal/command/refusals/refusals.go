@@ -54,3 +54,7 @@ func (s *Set) Match(err error) (Declaration, bool) {
 // Remedy is logged beside an error of a handler that may be an undeclared refusal.
 const Remedy = "if this error is a business refusal, declare it with aggregate.Refuses, or return it with bus.Refuse " +
 	"if the handler has had no effect; after the handler's own append, use bus.Permanent"
+
+// SagaRemedy is [Remedy] for the command of a saga, which must also learn whether the handler has had an effect.
+const SagaRemedy = "if this error is a business refusal, return it with bus.Refuse if the handler has had no effect, " +
+	"and otherwise with bus.Permanent"
