@@ -101,6 +101,10 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 	var listed []string
 	for _, f := range found {
 		if strings.HasPrefix(f.Code, "saga-") {
+			_, last, _ := strings.Cut(f.Cause, "last happened at ")
+			if _, err := time.Parse(time.RFC3339, last); err != nil || !strings.Contains(f.Remedy, "a new Version, you accept it, or 30 days") {
+				t.Errorf("got %q and %q, want the last time and how the suspicion ends", f.Cause, f.Remedy)
+			}
 			_, where, _ := strings.Cut(f.Cause, "(")
 			where, _, _ = strings.Cut(where, ")")
 			listed = append(listed, fmt.Sprintf("%s, %s, %t, %t", f.ID(), where, f.Suspicion, f.Accepted))

@@ -99,7 +99,7 @@ func Review(ctx context.Context, tx pgx.Tx, schema, saga string, stored []Kind, 
 }
 
 var findingsSQL = `
-SELECT d.saga, d.cause, sum(d.count)::bigint, array_agg(d.type ORDER BY d.type), bool_and(d.accepted)
+SELECT d.saga, d.cause, sum(d.count)::bigint, array_agg(d.type ORDER BY d.type), bool_and(d.accepted), max(d.dropped_at)
   FROM ` + countsSQL + ` d
  WHERE d.dropped_at > now() - $1::interval AND NOT ` + registry.SagaRetiredSQL(registry.SagaConsumerSQL("d.saga"), "1") + `
  GROUP BY d.saga, d.cause ORDER BY d.saga, d.cause`
@@ -113,8 +113,14 @@ func Findings(ctx context.Context, db pgsql.DB, schema string) ([]finding.Findin
 		var count int64
 		var types []string
 		var accepted bool
-		err := row.Scan(&saga, &cause, &count, &types, &accepted)
+		var last time.Time
+		err := row.Scan(&saga, &cause, &count, &types, &accepted, &last)
 		f := cause.Finding(saga, count, types...)
+		if cause.IsGuess() { // a corrected handler or function changes no definition, so its suspicion stays
+			f.Cause += "; this last happened at " + last.UTC().Format(time.RFC3339)
+			f.Remedy += fmt.Sprintf("; after a fix, this stays listed until the saga has a new Version, you accept it, "+
+				"or %d days have passed since it last happened", keep/(24*time.Hour))
+		}
 		f.Accepted = accepted
 		f.Suspicion = cause.IsSuspicion()
 		return f, err
