@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"html/template"
+	"math"
 	"regexp"
 	"strings"
 	"time"
@@ -77,6 +78,8 @@ func agoHTML(t time.Time) template.HTML {
 	switch {
 	case age.Abs() < time.Second:
 		return timeHTML(t, "just now")
+	case age.Abs() == math.MaxInt64: // too far for a Duration
+		return timeHTML(t, "on "+t.UTC().Format(time.DateOnly))
 	case age < 0:
 		return timeHTML(t, "in "+duration(age.Abs()))
 	}

@@ -25,6 +25,12 @@ func TestFormats(t *testing.T) {
 	}
 }
 
+func TestFarTimeIsShownAsADate(t *testing.T) {
+	if got := string(agoHTML(time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC))); !strings.Contains(got, ">on 9999-01-01<") {
+		t.Errorf("got %s, want the date", got)
+	}
+}
+
 func TestJSONIsEscaped(t *testing.T) {
 	ownTags := regexp.MustCompile(`</?(pre|span)( class="\w+")?>|\s`)
 	for _, text := range []string{`{"<b>\":":["</pre>&amp;\\",-1.5e+3,null,9007199254740993]}`, `<b>invalid`, `"é"`, ``} {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -17,7 +18,7 @@ func formatAge(t, now time.Time) string {
 	case t.IsZero():
 		return "-"
 	case t.After(now):
-		return "in " + overview.Span(t.Sub(now))
+		return formatDue(t, now)
 	}
 	return overview.Span(now.Sub(t))
 }
@@ -30,8 +31,12 @@ func formatTime(t, now time.Time) string {
 	return t.Format(time.RFC3339) + " (" + formatAge(t, now) + ")"
 }
 
-// formatDue returns a due time relative to now, such as "in 9m" or "9m ago".
+// formatDue returns a due time relative to now, such as "in 9m" or "9m ago". A time that is too far ahead for a
+// Duration gives its year.
 func formatDue(t, now time.Time) string {
+	if t.Sub(now) == math.MaxInt64 {
+		return fmt.Sprintf("in the year %d", t.Year())
+	}
 	if t.After(now) {
 		return "in " + overview.Span(t.Sub(now))
 	}

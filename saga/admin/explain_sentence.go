@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -119,7 +120,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 		return "; it " + sanitize(t.Does, 300)
 	}
 	text := fmt.Sprintf("; next, at %s, ", formatTime(t.DueAt))
-	if d := t.DueAt.Sub(r.now); d > 0 {
+	if d := t.DueAt.Sub(r.now); d > 0 && d < math.MaxInt64 { // Sub saturates after 292 years
 		text = fmt.Sprintf("; next, at %s (in %s), ", formatTime(t.DueAt), formatDuration(d))
 	}
 	text += "timer " + sanitize(t.Name, 100)

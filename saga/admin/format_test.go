@@ -2,6 +2,7 @@ package admin
 
 import (
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -31,5 +32,13 @@ func TestStepThatFailedRepeatedlyIsNotCalledRefused(t *testing.T) {
 		if got := (StepInfo{State: "refused", Text: text}).StateText(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestFarTimerHasOnlyItsDate(t *testing.T) {
+	never := time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+	r := inspection{now: time.Now(), timers: []TimerInfo{{Name: "pay", DueAt: never, FreeAt: never, visible: never}}}
+	if got, want := r.nextTimer(Explanation{}), "; next, at 9999-01-01T00:00:00Z, timer pay"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
