@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/base/finding"
+	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
@@ -38,7 +39,7 @@ func Losses(ctx context.Context, db pgsql.DB, schema string) (found []Stored, _ 
 			f.Cause += ", such as the targets of these mirrors: " + strings.Join(slices.Sorted(maps.Keys(views)), ", ")
 			f.Remedy += "; call Resend on each mirror, and when its copy has ended, delete the target's rows with an earlier Revision"
 		}
-		f.Remedy += "; then run `daybook epoch accept-loss " + loss.Name + "`, or add " + f.ID() + " to Config.Accept"
+		f.Remedy += "; then run `" + safetext.Command("daybook epoch accept-loss %s", loss.Name) + "`, or add " + f.ID() + " to Config.Accept"
 		found = append(found, Stored{f, "the database", Audit, loss.At})
 	}
 	return found, nil
