@@ -68,10 +68,10 @@ func (s *Store) Write(ctx context.Context, b *pgx.Batch, f func(context.Context,
 		return nil
 	})
 	all.Queue(modeSQL).QueryRow(func(row pgx.Row) error { return t.checkMode(row, &xid) })
-	s.Limit.queue(all, tx.Conn())
 	if b != nil {
 		all.QueuedQueries = append(all.QueuedQueries, b.QueuedQueries...)
 	}
+	s.Limit.queue(all, tx.Conn()) // last, so that the wait for other transactions does not count
 	if err := tx.SendBatch(ctx, all).Close(); err != nil {
 		return err
 	}
