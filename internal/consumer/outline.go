@@ -92,7 +92,7 @@ var (
 		"its events need more locks or memory together than PostgreSQL has", "raise max_locks_per_transaction, or append fewer events at once",
 	}
 	cutOverlapping = cutReason{
-		"slow transactions with several appends keep overlapping", "commit within two seconds of a transaction's first append",
+		"slow transactions with several appends keep overlapping", "commit within eight seconds of a transaction's first append",
 	}
 )
 
