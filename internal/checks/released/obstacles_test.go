@@ -17,6 +17,7 @@ const (
 	withoutLibrary      reason = "they use no package of the library, like the checks of links"
 	needsRepository     reason = "they check go.mod and cmd/dev of a whole repository"
 	listsSource         reason = "they list the names in the library's source, to which a later release may add"
+	namesOwnPackage     reason = "they look for the name of their own package, and run under another"
 	sweepsCrashes       reason = "they repeat an import for many crashes; DAYBOOK_TEST_SCALE=0.1 runs them"
 	sameInNewRelease    reason = "a later release has the same code, which runs"
 )
@@ -28,6 +29,7 @@ var unfit = map[string]reason{
 	// own tests.
 	"TestReferenceApplications": needsRepository,
 	"exportedErrors":            listsSource,
+	"TestStackOfAPanicIsLogged": namesOwnPackage,
 }
 
 // fixtures are the internal packages that any test may use, with those below them. The test gets the release's copy.
