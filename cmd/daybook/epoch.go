@@ -67,6 +67,14 @@ and other systems. A later loss is a new finding.`,
 	return cmd
 }
 
+// suspectLoss lists a new epoch among the findings. postgres.SetEpoch does not, because programs also call it for the copies
+// of a template. A store whose schema is too old for findings gets the warning instead.
+func (s *settings) suspectLoss(ctx context.Context, pool *pgxpool.Pool) {
+	if err := losses.RecordNewEpoch(ctx, pgsql.ReadCommitted(pool), s.schema); err != nil {
+		printf(s.errOut, "warning: the suspicion %s was not recorded: %s\n", findingstore.CommitsLost, sanitize(err.Error(), 200))
+	}
+}
+
 // acceptLoss accepts a loss of commits, by its name or the ID of its finding.
 func (s *settings) acceptLoss(ctx context.Context, name string) error {
 	name = strings.TrimPrefix(name, findingstore.CommitsLost+":")
@@ -96,6 +104,7 @@ func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) er
 			s.releaseAfterEpoch(ctx, pool)
 		}
 		if action == postgres.EpochNew {
+			s.suspectLoss(ctx, pool)
 			s.remindOfMirrors(ctx, pool)
 		}
 		if s.json {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
-	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -26,7 +25,6 @@ const (
 	EpochKeep EpochAction = iota + 1
 	// EpochNew declares that data may be missing or different, as after restoring a backup or writing to a copy. The
 	// store gets a new epoch. Tokens of the old epoch are rejected, and consumers that were ahead must be rebuilt.
-	// The suspicion commits-lost is listed until an operator accepts it.
 	EpochNew
 )
 
@@ -123,9 +121,6 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	b.Queue(pgsql.Expand(setEpochSQL, schema), action == EpochNew)
 	if action == EpochNew {
 		registry.QueueFenceAll(b, schema)
-		if version >= findingsVersion {
-			losses.QueueNewEpoch(b, schema)
-		}
 	}
 	send := func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() }
 	if err := pgsql.Transact(ctx, pool, pgsql.MaintenanceTx(), send); err != nil {
@@ -134,8 +129,8 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	return readEpoch(ctx, pool, schema)
 }
 
-// The first schema versions that have timelines, online rebuilds and findings.
-const timelinesVersion, rebuildsVersion, findingsVersion = 9, 10, 16
+// The first schema versions that have timelines and online rebuilds.
+const timelinesVersion, rebuildsVersion = 9, 10
 
 const (
 	// After a move to another cluster, a different timeline does not indicate a failover.

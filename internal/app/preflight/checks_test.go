@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -228,6 +229,8 @@ func testLosses(f *fixture) {
 	f.passes(c, "lost commits")
 	info, err := postgres.SetEpoch(f.Context(), f.Pool, "", postgres.EpochNew)
 	livetest.Check(f, err)
+	f.passes(c, "lost commits")
+	livetest.Check(f, losses.RecordNewEpoch(f.Context(), f.Pool, "daybook"))
 	f.raises(c, "lost commits", "commits-lost:epoch-"+info.Epoch.String()[:8])
 }
 

@@ -41,11 +41,12 @@ SELECT '', coalesce((SELECT min(upper(r)) - 1 FROM unnest(s.skipped) r WHERE upp
 	return err
 }
 
-// QueueNewEpoch records a suspected loss for the epoch that the store has just been given.
-func QueueNewEpoch(b *pgx.Batch, schema string) {
-	b.Queue(pgsql.Expand(insertSQL+`
+// RecordNewEpoch records a suspected loss for the epoch that an operator has just given the store.
+func RecordNewEpoch(ctx context.Context, db pgsql.DB, schema string) error {
+	_, err := db.Exec(ctx, pgsql.Expand(insertSQL+`
 SELECT '', 'epoch-' || left(s.epoch::text, 8), 'loss suspected', clock_timestamp(), '[]' FROM {schema}.store s WHERE s.singleton
     ON CONFLICT DO NOTHING`, schema))
+	return err
 }
 
 // Accept accepts what is known of a loss, and reports whether there is one of that name. A suspected loss is open again
