@@ -45,9 +45,12 @@ var shared = []string{
 	"internal/worker/registry", "internal/worker/report", "internal/worker/versions",
 }
 
+// sentinels is the internal package whose errors eventstore exports. With a copy, the errors of a fixture would not match them.
+const sentinels = "internal/base/outage"
+
 // shares reports whether the tests of a directory get the working tree's version of an internal package.
 func (s *selection) shares(dir, pkg string) bool {
-	return s.testsBehaviour(dir) && slices.Contains(shared, pkg)
+	return pkg == sentinels || s.testsBehaviour(dir) && slices.Contains(shared, pkg)
 }
 
 // obstacle returns the reason to leave a declaration out, if there is one.
