@@ -66,10 +66,10 @@ func (c *Command) firstOutcome(ctx context.Context) (eventstore.Outcome, error) 
 }
 
 // admitDuplicate takes the error of a command that has failed validation. It returns nil if the command has an outcome,
-// which its handler is to return.
+// which its handler is to return. A dispatcher reports the outcome of a queued command itself, without the handler.
 func (c *Command) admitDuplicate(ctx context.Context, invalid error) error {
 	s := c.state
-	if s.stage != nil || c.Key == s.generatedKey {
+	if s.stage != nil || s.queued || c.Key == s.generatedKey {
 		return invalid
 	}
 	if err := s.bus.requireDuplicate(ctx, *c, s.route, invalid); err != nil {

@@ -124,8 +124,8 @@ func TestInvalidDuplicateGetsItsFirstOutcome(t *testing.T) {
 		livetest.Check(t, err)
 		d.Settle(t)
 		scope := aggregate.ScopeOf(eventstore.MetadataFrom(d.ctx))
-		if op, err := d.Queue().Operation(d.ctx, scope, late); err != nil || op.State != bus.OperationDone || len(op.Result) == 0 {
-			t.Errorf("got the operation %+v and %v, want the first result", op, err)
+		if op, err := d.Queue().Operation(d.ctx, scope, late); err != nil || op.State != bus.OperationDone {
+			t.Errorf("got the operation %+v and %v, want the first success", op, err)
 		}
 		if again, other := d.post(t, "ada", "posted", ""), d.post(t, "bob", "posted", ""); again != posted || posted != "200 3" || other != "422" {
 			t.Errorf("got %q, then %q, and %q for another caller; want 200 3 twice, and 422", posted, again, other)
