@@ -54,6 +54,7 @@ type IdempotencyOption struct {
 	failIfRunning bool
 	usage         *keyUsage // nil unless the key came from a context
 	derived       bool      // see executeInAttempt
+	//lint:ignore U1000 package keydetail calls its promoted methods
 	repeat
 }
 

@@ -61,6 +61,7 @@ type Command struct {
 
 	state *dispatchState // nil outside a dispatch
 	mask
+	//lint:ignore U1000 package keydetail calls its promoted methods
 	repeat
 }
 

@@ -43,6 +43,7 @@ type QueueConfig struct {
 // Queue stores commands for a [Dispatcher] and reports their status. It implements [bus.Operations], is safe for
 // concurrent use, and needs no closing.
 type Queue struct {
+	//lint:ignore U1000 package keydetail calls its promoted methods
 	repeatReader
 
 	pool    *pgxpool.Pool
