@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -85,7 +86,11 @@ func TestWaiterDoesNotTrustProgressThatTheDatabaseLost(t *testing.T) {
 	w := newFixture(t, v)
 	w.start(w.runner(Config{Lease: time.Minute}, v))
 	token := w.append("s", added{1})
-	w.wait(token, v)
+	// A wait could see the commit before the worker signals it. The next one would then take that signal for a new commit.
+	livetest.Eventually(t, "the worker signals its commit", func() bool {
+		reached, _ := consumer.ReachedBy(consumer.Ref(v.ConsumerRef()), token.Epoch())
+		return !reached.Applied.Floor().Before(token.Marks()[0].Position)
+	})
 	// The lease changes too, so that the worker cannot catch up during the test.
 	w.exec("UPDATE daybook.segments SET floor = 0, owner = 'other', epoch = epoch + 1")
 	w.exec("DELETE FROM daybook.checkpoints")
