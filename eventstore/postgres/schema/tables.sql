@@ -108,14 +108,6 @@ CREATE TABLE {schema}.command_types (
 CREATE TRIGGER refuse_ignored_pause BEFORE INSERT OR UPDATE OF paused_at ON {schema}.command_types
   FOR EACH ROW WHEN (new.paused_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_pause();
 
--- Each append but the first of a transaction has a row. It ends at that append's last position, and begins at or shortly
--- before the transaction's first.
-CREATE TABLE {schema}.commits (
-  first_position bigint NOT NULL,
-  last_position  bigint NOT NULL,
-  PRIMARY KEY (last_position)
-);
-
 -- Consumers of the log: projections, later sagas and relays.
 CREATE TABLE {schema}.consumers (
   consumer    text COLLATE "C" NOT NULL,
@@ -337,6 +329,14 @@ CREATE TABLE {schema}.inbox_versions (
   PRIMARY KEY (consumer, version, key),
   CONSTRAINT inbox_versions_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
+
+-- Each append but the first of a transaction has a row. It ends at that append's last position, and begins at or shortly
+-- before the transaction's first.
+CREATE TABLE {schema}.joined_appends (
+  first_position bigint NOT NULL,
+  last_position  bigint NOT NULL,
+  PRIMARY KEY (last_position)
+);
 
 CREATE TABLE {schema}.keyring (
   one      boolean NOT NULL DEFAULT true,

@@ -7,14 +7,14 @@ import (
 )
 
 // A caller's transaction can have several appends. Each has its own time, and usually its own savepoint, so the events
-// do not show that they belong together. The table commits does.
+// do not show that they belong together. The table joined_appends does.
 //
 // If such transactions always overlap, the log has no position that lies between all of them. Each therefore holds a
 // shared lock, the gate. A request for the exclusive lock waits for the open transactions, and new ones wait behind it.
 
 const (
-	gateKey   = `hashtextextended('{schema}.commits', 0)`
-	closerKey = `hashtextextended('{schema}.commits', 1)`
+	gateKey   = `hashtextextended('{schema}.joined_appends', 0)`
+	closerKey = `hashtextextended('{schema}.joined_appends', 1)`
 
 	// PassGateSQL is an expression that precedes an append in a transaction that may have several. It must also precede
 	// the locks on streams, for which an open transaction may be waiting.
@@ -31,12 +31,12 @@ SELECT CASE WHEN set_config('lock_timeout', $1::text, true) IS NOT NULL AND pg_t
 // LaterAppendsSQL selects a row for each append that ends in (after, through] and is not the first of its transaction.
 // The row has the append's last position and xmin, and the position at which the transaction begins.
 func LaterAppendsSQL(after, through string) string {
-	return `SELECT first_position, last_position, xmin FROM {schema}.commits WHERE last_position > ` + after + ` AND last_position <= ` + through
+	return `SELECT first_position, last_position, xmin FROM {schema}.joined_appends WHERE last_position > ` + after + ` AND last_position <= ` + through
 }
 
 // InCommitSQL is true if a committed transaction has one append at or before a position, and another after it.
 func InCommitSQL(position string) string {
-	return `EXISTS (SELECT FROM {schema}.commits WHERE last_position > ` + position + ` AND first_position <= ` + position + `)`
+	return `EXISTS (SELECT FROM {schema}.joined_appends WHERE last_position > ` + position + ` AND first_position <= ` + position + `)`
 }
 
 // SeparateCommits holds back new transactions that may have several appends until the open ones have ended. It fails

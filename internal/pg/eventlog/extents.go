@@ -94,7 +94,7 @@ func (o Outline) SplitAt(position int64) (Extent, bool) {
 // The events of an append have the same transaction ID and time. Neither is enough to tell appends apart: a restore
 // gives all rows one transaction, and a test's clock gives them one time. The limit keeps the plan on the index.
 //
-// The outer query pairs an append with its row in commits, because the plan of a join would depend on statistics. A row
+// The outer query pairs an append with its row in joined_appends, because the plan of a join would depend on statistics. A row
 // has no partner if its append ends with a mapped message.
 var outlineSQL = `
 SELECT min(u.first), u.last, coalesce(sum(u.bytes), 0), min(u.began)

@@ -39,7 +39,7 @@ var logTables = []Table{
 		Treatments: Treatments{Forget: shredded, DeleteStream: deleted, DeleteTenant: deleted, Move: copied},
 	},
 	{
-		Name: "commits", Owner: "internal/pg/eventlog", Since: 68, Worker: appendOnly,
+		Name: "joined_appends", Owner: "internal/pg/eventlog", Since: 68, Worker: appendOnly,
 		Shared:     "the rows are ranges of log positions",
 		Treatments: Treatments{Move: {NotCopied, "moved events are stored in other transactions"}},
 	},

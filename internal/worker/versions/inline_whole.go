@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// An append queues its events in its own transaction or savepoint, so their rows have its ID. So has its row in commits.
+// An append queues its events in its own transaction or savepoint, so their rows have its ID. So has its row in joined_appends.
 var queuedAppendsSQL = `
 SELECT min(q.position), max(q.position), min(q.began)
   FROM ((SELECT position, NULL::bigint, xmin FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2 AND position <= $3 ORDER BY position)

@@ -17,6 +17,6 @@ BEGIN
   EXCEPTION WHEN object_not_in_prerequisite_state THEN
     RETURN NULL;
   END;
-  INSERT INTO {schema}.commits (first_position, last_position) SELECT lowest, highest WHERE highest > lowest ON CONFLICT DO NOTHING;
+  INSERT INTO {schema}.joined_appends (first_position, last_position) SELECT lowest, highest WHERE highest > lowest ON CONFLICT DO NOTHING;
   RETURN NULL;
 END $function$;

@@ -4,7 +4,7 @@
 
 -- Each append but the first of a transaction has a row. It ends at that append's last position, and begins at or shortly
 -- before the transaction's first.
-CREATE TABLE {schema}.commits (
+CREATE TABLE {schema}.joined_appends (
   first_position bigint NOT NULL,
   last_position  bigint PRIMARY KEY
 );
@@ -15,7 +15,7 @@ DECLARE
 BEGIN
   FOR g IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role, x.privilege_type AS privilege
              FROM pg_class c, aclexplode(c.relacl) x WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type IN ('SELECT', 'INSERT') LOOP
-    EXECUTE format('GRANT %s ON {schema}.commits TO %s', g.privilege, g.role);
+    EXECUTE format('GRANT %s ON {schema}.joined_appends TO %s', g.privilege, g.role);
   END LOOP;
 END $$;
 
@@ -62,7 +62,7 @@ BEGIN
   EXCEPTION WHEN object_not_in_prerequisite_state THEN
     RETURN NULL;
   END;
-  INSERT INTO {schema}.commits (first_position, last_position) SELECT lowest, highest WHERE highest > lowest ON CONFLICT DO NOTHING;
+  INSERT INTO {schema}.joined_appends (first_position, last_position) SELECT lowest, highest WHERE highest > lowest ON CONFLICT DO NOTHING;
   RETURN NULL;
 END $$;
 GRANT EXECUTE ON FUNCTION {schema}.note_append() TO PUBLIC;
