@@ -47,15 +47,16 @@ var differences = map[string][]difference{
 	"delete tenant": {
 		{target, "*/erasures/record of the tenant", is("[operator ticket 8 complete: true]"), "one record of the deletion stays"},
 		{target, "{waiting,finished,continued}/{effects,erasures,schedules,past states,history files}/*", is(absent), "nothing of the tenant remains or runs"},
-		{target, "*/{parked letters,statement of *,receipts of *,event table of *,contact of *,period of *,partition key of *,error of *,hour *,requested pauses,stray answer}", is(absent), "its rows are gone"},
+		{target, "*/{parked letters,statement of *,receipts of *,event table of *,contact of *,period of *,partition key of *,version of *,error of *,hour *,requested pauses,stray answer}", is(absent), "its rows are gone"},
 		{target, "*/views/global view of *", is("ErrNotFound"), "a global view is rebuilt without its events"},
 		{target, "*/{sagas,held timers,refused steps,split orders}/instance *", is("ErrNoInstance"), "its sagas are removed, and not compensated"},
 		{target, "finished/*/* accepted", is("false"), "an operator finds no work of it"},
-		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,search,tags,windows,messaging,letters,sagas,split orders,retried writes,dropped events,* commands}/*", is("ErrUnknownTenant"),
+		{target, "{waiting,finished,continued}/{streams,people,idempotency,views,search,tags,windows,messaging,letters,sagas,split orders,retried writes,dropped events,commits,* commands}/*", is("ErrUnknownTenant"),
 			"its name is never used again"},
 	},
 
 	"export and import": {
+		{everyTenant, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), "a file has no sagas"},
 		{everyTenant, "operating/*/refusal of the inline handler", is("which an inline projection would miss"), "only Store.Import can run inline handlers"},
 		{everyTenant, "operating/*/discard again", is("needed"), "a file has no dead letters, so each projection tries every event"},
 		{target, "operating/*/refusal of the history files", is(newDirectory), otherLog},
@@ -84,6 +85,7 @@ var differences = map[string][]difference{
 	"dump and restore": {},
 
 	"adopt": {
+		{target, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), otherCounts},
 		{target, "operating/*/refusal before finishing {messaging,letters,held timers}", is("has a dead letter"), needsOperator},
 		{target, "operating/*/refusal before finishing failed commands", is("has failed: retry or dismiss it"), needsOperator},
 		{target, "operating/*/refusal before finishing {sagas,split orders,refused steps}", is("has the unfinished instance"), "waiting sagas and timers are not copied"},
@@ -102,6 +104,7 @@ var differences = map[string][]difference{
 	},
 
 	"move": {
+		{target, "continued/audits/finding saga-refusal-undeclared:bond", is(absent), otherCounts},
 		{target, "continued/effects/inbox received price 1", is("once"), otherInbox},
 	},
 }
@@ -111,6 +114,7 @@ const (
 	otherLog         = "a position has a meaning only in its own log"
 	otherInbox       = "the new store has its own topics, whose inbox knows no versions yet"
 	otherOperationID = "the ID of an operation depends on its tenant, so finished operations are not copied"
+	otherCounts      = "each store counts the suspicions of its own sagas, and reports one again when it recurs"
 	needsOperator    = "only an operator can decide what becomes of it"
 	unfinished       = "an export is no backup: the source's unfinished work does not continue in the target"
 )
