@@ -33,14 +33,14 @@ func (req *request) takeTokens() {
 
 func (req *request) hasTenant() bool { return tenancy.From(req.r.Context()) != "" }
 
-// nextToken returns a token that covers own, which may be zero, and the usable tokens of the request.
+// nextToken returns a token that covers own, which may be zero, and the usable tokens of the request. Use only its text.
 //
 // The marks that the client has sent move up to the end of own. Otherwise a position that a failover has lost would stay
 // in the client's token, and fail all its reads.
 func (req *request) nextToken(own eventstore.Token) eventstore.Token {
 	req.api.noteReached(own)
 	if len(req.carried.sent) == 0 {
-		return own
+		return tokens.WithLatest(own, own)
 	}
 	store := req.storeOf(own)
 	earlier, others := req.sortTokens(store)
@@ -61,7 +61,7 @@ func (req *request) nextToken(own eventstore.Token) eventstore.Token {
 	passed, rest := splitPassed(earlier, own)
 	merged, _ := own.Merge(passed) // cannot fail within an epoch
 	merged, _ = merged.Merge(tokens.Clamp(rest, tokens.End(own), end))
-	return merged
+	return tokens.WithLatest(merged, own)
 }
 
 // splitPassed separates the marks of earlier that own has reached in their partitions. They need not move, so a repeated

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/tokens/wide"
 )
 
 // maxStreams is the number of streams that a mark can list.
@@ -94,6 +95,28 @@ func Clamp(t eventstore.Token, low, high int64) eventstore.Token {
 	marks := slices.Clone(t.Marks())
 	for i, m := range marks {
 		marks[i].Position = eventstore.PositionAt(min(max(m.Position.Ordinal(), low), high))
+	}
+	return eventstore.MakeToken(t.Epoch(), marks...)
+}
+
+// maxKept is the number of marks without streams that always fit beside a wide one.
+const maxKept = 100
+
+// WithLatest returns a token whose text covers t once it is parsed. Use only that text.
+//
+// If t has too many partitions for a header, one [wide] mark replaces them. The marks of latest, which t covers, then
+// follow it for the releases that take it for an ordinary mark.
+func WithLatest(t, latest eventstore.Token) eventstore.Token {
+	count := len(t.Marks())
+	if count <= maxKept || len(t.String()) > count { // only the text of a wide mark is shorter than the list of marks
+		return t
+	}
+	partitions := min(t.Marks()[count-1].Partition+1, wide.MaxPartitions)
+	marks := []eventstore.Mark{{Position: eventstore.PositionAt(End(t)), Streams: wide.Hashes(partitions)}}
+	for _, m := range latest.Marks() {
+		if m.Partition > 0 && len(marks) <= maxKept {
+			marks = append(marks, eventstore.Mark{Partition: m.Partition, Position: m.Position})
+		}
 	}
 	return eventstore.MakeToken(t.Epoch(), marks...)
 }

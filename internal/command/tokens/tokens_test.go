@@ -36,6 +36,18 @@ func TestTextFitsAHeaderAndCoversEveryStream(t *testing.T) {
 	}
 }
 
+func TestWideTokenKeepsTheLatestWriteForEarlierReleases(t *testing.T) {
+	epoch := uuid.New()
+	latest := Of(epoch, eventstore.StreamID{Category: "order", ID: "1"}, 77, 9)
+	marks := WithLatest(Everywhere(epoch, 4096, 9, nil), latest).Marks()
+	if got, want := fmt.Sprint(marks), "[{0 9 [4096 3665494208 3665494209]} {77 9 []}]"; got != want {
+		t.Errorf("got the marks %s, want %s", got, want)
+	}
+	if fits := Everywhere(epoch, 200, 9, nil); !reflect.DeepEqual(WithLatest(fits, latest), fits) {
+		t.Error("a token that fits a header was widened")
+	}
+}
+
 // An earlier release has issued longer texts.
 func TestLongTextIsParsedWhole(t *testing.T) {
 	raw := append([]byte{1}, make([]byte, 16)...)
