@@ -122,7 +122,7 @@ func (w wantedRow) isRowOfEvents(ctx context.Context, db Querier, c *compiled, k
 	err := queryByIndex(ctx, db, func(rows pgx.Rows) (err error) {
 		events, _, err = eventlog.Collect(rows, 0)
 		return err
-	}, pgsql.Expand(blockedEventsSQL, w.view.ConsumerRef().Store), streams, k.Position.Ordinal(), k.through, maxExaminedRows+1)
+	}, pgsql.Expand(eventlog.OfStreamsSQL, w.view.ConsumerRef().Store), streams, k.Position.Ordinal(), k.through, maxExaminedRows+1)
 	if err != nil || len(events) == 0 || events[0].Position != k.Position || pagesize.Full(events, maxExaminedRows+1) {
 		return true, err
 	}
@@ -137,9 +137,3 @@ SELECT source = '' AND has_table_privilege('{schema}.events', 'SELECT') FROM {sc
 
 const blockedStreamsSQL = `
 SELECT stream_id FROM {schema}.streams WHERE partition_key = $1 AND partition_key <> '' OR stream_id = $1 AND partition_key = '' LIMIT $2`
-
-// blockedEventsSQL selects the first $4 events of the streams $1 from position $2 to $3. OFFSET 0 keeps the plan on the
-// index of streams.
-var blockedEventsSQL = pagesize.SQL(eventlog.Columns, `
-SELECT e.* FROM unnest($1::text[]) s, LATERAL (SELECT * FROM {schema}.events WHERE stream_id = s AND position BETWEEN $2 AND $3 OFFSET 0) e
- ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)

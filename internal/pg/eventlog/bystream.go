@@ -23,6 +23,12 @@ SELECT ` + FoldColumns + `, e.stream_id FROM {schema}.events e
  WHERE (e.stream_id, e.version) > ($1::text, $2::bigint) AND e.stream_id >= $1::text AND e.stream_id < $3::text
  ORDER BY e.stream_id, e.version LIMIT $4`
 
+// OfStreamsSQL selects the first $4 events of the streams $1 from position $2 to $3, for [Collect]. OFFSET 0 keeps the plan
+// on the index of streams.
+var OfStreamsSQL = pagesize.SQL(Columns, `
+SELECT e.* FROM unnest($1::text[]) s, LATERAL (SELECT * FROM {schema}.events WHERE stream_id = s AND position BETWEEN $2 AND $3 OFFSET 0) e
+ ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)
+
 // ScanByStream passes the events of the streams in [first, end) to f, ordered by stream and version. They have only
 // their stream and [FoldColumns]. f must not keep the slice. The scan uses a series of short read-only transactions,
 // and fails with an [*eventstore.HistoryError] if a table partition is missing.
