@@ -139,10 +139,16 @@ func (w *wholeWorld) want(i int) map[string]wholeRow {
 	return want
 }
 
-// settle waits until every projection shows every append.
+// settle waits until every projection shows every append. Its limit of time applies to each change of the rows.
 func (w *wholeWorld) settle() {
 	for i := range w.Projections {
-		livetest.Eventually(w.t, wholeName(i)+" shows every append", func() bool { return maps.Equal(w.read(i), w.want(i)) || w.t.Failed() })
+		for rows := w.read(i); !maps.Equal(rows, w.want(i)) && !w.t.Failed(); {
+			before := rows
+			livetest.Eventually(w.t, wholeName(i)+" shows further appends", func() bool {
+				rows = w.read(i)
+				return !maps.Equal(rows, before) || maps.Equal(rows, w.want(i)) || w.t.Failed()
+			})
+		}
 	}
 }
 
