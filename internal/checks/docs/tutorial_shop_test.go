@@ -32,6 +32,10 @@ type shop struct {
 // builds the CLI in the repository, because `go tool` ignores GOFLAGS and would compile every package again.
 func newShop(t *testing.T) *shop {
 	t.Helper()
+	download := exec.CommandContext(t.Context(), "go", "mod", "download") // a workspace reads the go.mod of every requirement
+	if out, err := download.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", download, err, out)
+	}
 	s := &shop{dir: t.TempDir(), database: pgtest.URL(pgtest.Empty(t)), address: freeAddress(t)}
 	s.env = append(os.Environ(), "GOWORK="+filepath.Join(s.dir, "go.work"), "GOPROXY=off", "REPOSITORY="+root(t), "DATABASE="+s.database,
 		"CLI="+filepath.Join(t.TempDir(), "daybook"), "DAYBOOK_DATABASE_URL=", "DAYBOOK_SERVER_DIR="+t.TempDir())

@@ -27,6 +27,7 @@ const programsDir = "programs"
 func TestReleases(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	output(t, repository(t), "go", "mod", "download") // some tests build without a proxy
 	var selections []*selection
 	for _, commit := range commits {
 		s := selectTests(t, commit)
