@@ -118,6 +118,7 @@ func (l *batchLoop) backlogOf(key parking.BlockedKey) *backlog {
 	b := l.backlogs.byKey[key.Key]
 	if b == nil {
 		b = &backlog{sizer: newSizer(1, l.Config.BatchSize, l.bursts.overhead), stretch: 1, trendAt: time.Now(), trendQueued: key.Queued}
+		b.outline.commits.lastCut = l.appends.outline.commits.lastCut
 		l.backlogs.byKey[key.Key] = b
 		l.w.Logger().Info("tenant is behind; the other tenants go on", "tenant", key.Tenant, "position", key.First.String())
 	}
@@ -233,6 +234,10 @@ func (l *batchLoop) applySlice(key parking.BlockedKey, b *backlog) error {
 	l.recovery.exempt = !b.notes.Take(l.Pool, n, l.Config.BatchSize)
 	err := l.apply(batch)
 	l.recovery.exempt = false
+	if errors.Is(err, errYielded) {
+		b.events = nil
+		return nil
+	}
 	b.sizer.observe(n, time.Since(began))
 	return err
 }

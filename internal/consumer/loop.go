@@ -191,7 +191,7 @@ func (l *batchLoop) apply(batch Batch) error {
 		if l.usesSavepoints() {
 			o = l.applyWithSavepoints(batch, size)
 		} else {
-			o = l.applyAsBatch(batch, size)
+			o = l.applyOrYield(batch, size)
 		}
 		took := time.Since(began)
 		if batch.backlog == nil {
@@ -225,6 +225,9 @@ func (l *batchLoop) apply(batch Batch) error {
 
 // handleFailure returns how many events to try after a failed transaction, or the error that ends the term.
 func (l *batchLoop) handleFailure(batch Batch, o outcome) (int, error) {
+	if errors.Is(o.err, errYielded) {
+		return l.afterYield(batch)
+	}
 	failed, ok := errors.AsType[*failedError](o.err)
 	if !ok && o.ran > 1 && isOutOfMemory(o.err) {
 		return l.afterOutOfMemory(batch, max(o.done, o.lastRan+1))
@@ -283,7 +286,7 @@ func blameHandler(err error) error {
 }
 
 // applyAsBatch applies the first n events with one plan, skipping those of blocked keys.
-func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
+func (l *batchLoop) applyAsBatch(ctx context.Context, batch Batch, n int) outcome {
 	s := l.selectEvents(batch, n)
 	o := outcome{done: s.n, to: batch.progressAfter(l.reached, l.Partitions, s.n), ran: len(s.events)}
 	if len(s.events) == 0 {
@@ -292,7 +295,7 @@ func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
 		return o
 	}
 	began := time.Now()
-	o.err = l.transact(l.work, s.events, o.to, s.changes)
+	o.err = l.transact(ctx, s.events, o.to, s.changes)
 	if o.committed = o.err == nil; o.committed {
 		l.w.batchLimit.grow(time.Since(began), l.w.cfg.Timeout, l.Config.BatchSize)
 		l.SetRecovered()

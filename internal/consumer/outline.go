@@ -91,6 +91,9 @@ var (
 	cutOutOfMemory = cutReason{
 		"its events need more locks or memory together than PostgreSQL has", "raise max_locks_per_transaction, or append fewer events at once",
 	}
+	cutForNeighbours = cutReason{
+		"it has 1,000 or more events of one tenant, and has kept other tenants waiting for half a second", "commit fewer events at once",
+	}
 	cutOverlapping = cutReason{
 		"slow transactions with several appends keep overlapping", "commit within eight seconds of a transaction's first append",
 	}

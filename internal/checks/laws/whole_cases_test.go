@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -126,6 +127,25 @@ func TestWholeAppendsInTheBacklogOfATenant(t *testing.T) {
 	w.waitForLog("tenant has caught up")
 	w.append(w.app.Store(), wholeAppend{Events: 400})
 	w.waitForLog("a large append has kept all tenants waiting")
+}
+
+// The handler needs more than the half second after which the commit would yield to another tenant.
+func TestWholeCommitOfATenantWithoutNeighbours(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	program := wholeOne(wholeHandler)
+	program.Tenants = true
+	var slow sync.Once
+	w := newWholeWorld(t, program, wholeHooks{handle: func(ctx context.Context, tx pgx.Tx, _ wholePart) (err error) {
+		slow.Do(func() { _, err = tx.Exec(ctx, "SELECT pg_sleep(1)") })
+		return err
+	}})
+	w.append(w.app.Store(), wholeAppend{Events: 1200, Streams: 30, Commit: wholeInApp})
+	w.run()
+	w.settle()
+	if strings.Contains(w.log.String(), "readers may see a part") {
+		t.Errorf("the commit was cut:\n%s", w.log.String())
+	}
 }
 
 // The throttled rebuild passes its target, and the view that it replaces, in the middle of an append.

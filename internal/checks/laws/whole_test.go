@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"testing"
 
@@ -46,8 +47,29 @@ func wholeSteps(kinds ...wholeStepKind) *rapid.Generator[[]wholeStep] {
 	}), 1, 3)
 }
 
+// withoutLargeCommit leaves out an exception of the law: concurrent commits with 1,000 events of one tenant can yield to
+// another tenant.
+func withoutLargeCommit(appends []wholeAppend) []wholeAppend {
+	if !slices.ContainsFunc(appends, func(a wholeAppend) bool { return a.Commit != wholeSingle }) {
+		return appends
+	}
+	appends = slices.Clone(appends)
+	var events [2]int
+	for i := range appends {
+		a := &appends[i]
+		if events[a.Tenant]+a.Events > 950 {
+			a.Events = 2
+		}
+		events[a.Tenant] += a.Events
+	}
+	return appends
+}
+
 func (w *wholeWorld) play(steps []wholeStep) {
 	for _, step := range steps {
+		if w.Tenants && step.Kind != wholeInTurn {
+			step.Appends = withoutLargeCommit(step.Appends)
+		}
 		switch step.Kind {
 		case wholeInTurn:
 			for _, a := range step.Appends {
