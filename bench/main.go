@@ -27,6 +27,7 @@ import (
 
 	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/bench/cost"
+	"github.com/daybook-go/daybook/bench/deployments"
 	"github.com/daybook-go/daybook/bench/ledger"
 	"github.com/daybook-go/daybook/bench/queue"
 	"github.com/daybook-go/daybook/bench/readside"
@@ -174,6 +175,14 @@ var groups = []group{
 	{"rebuild/rehearse", withRebuildLog(rehearsalFigures)},
 	{"rebuild/state", stateRebuildFigures},
 	{"rebuild/types", typeRebuildFigures},
+	{"rebuild/plain", deploymentFigures("rebuild", deployments.Plain.Measure)},
+	{"rebuild/index", deploymentFigures("rebuild", deployments.Indexed.Measure)},
+	{"rebuild/ten", deploymentFigures("rebuild", deployments.TenViews.Measure)},
+	{"rebuild/tenants", deploymentFigures("rebuild", deployments.Tenants.Measure)},
+	{"rebuild/list", deploymentFigures("rebuild", deployments.Lists.Measure)},
+	{"rebuild/commands", deploymentFigures("rebuild", commandsDuringRebuild)},
+	{"rebuild/poison", deploymentFigures("rebuild", deployments.Poison)},
+	{"rebuild-long", deploymentFigures("rebuild-long", deployments.Growth)},
 	{"window", windowFigures},
 	{"fanout", fanoutFigures},
 	{"hot", hotFigures},
@@ -248,6 +257,9 @@ func run(ctx context.Context, only string) error {
 	}
 	if ledger.IsSecondProcess() {
 		return ledger.Serve(ctx)
+	}
+	if deployments.IsProcess() {
+		return deployments.Serve(ctx)
 	}
 	if recovery.IsWorker() {
 		return recovery.Work(ctx)

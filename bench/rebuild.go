@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of rebuild/view, rebuild/handler, rebuild/rehearse and release/rebuild, a multiple of 200")
+var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of the rebuilds, except rebuild/state and rebuild/types, a multiple of 200")
 
 // rebuilds measures replays of one log.
 type rebuilds struct {

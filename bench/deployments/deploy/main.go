@@ -1,0 +1,15 @@
+// Command deploy is one deployment of the entry rebuild/commands. The benchmark builds it with two versions of Daybook.
+package main
+
+import (
+	"context"
+	"log"
+
+	"github.com/daybook-go/daybook/bench/deployments"
+)
+
+func main() {
+	if err := deployments.Serve(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+}
