@@ -3,6 +3,7 @@ package projection
 import (
 	"bytes"
 	"context"
+	"errors"
 	"reflect"
 	"slices"
 
@@ -15,8 +16,11 @@ import (
 )
 
 const (
-	// bulkMemory limits the bytes of rows that all segments of one view buffer between two commits.
-	bulkMemory = 32 << 20
+	// bulkMemory limits the bytes of rows that a view buffers between two commits. Its worker ends the buffer earlier if other
+	// views need a part of that, or if the process has little memory.
+	bulkMemory = consumer.BulkMemory
+	// waitingMemory limits the bytes of the events that wait in all segments of one view.
+	waitingMemory = 32 << 20
 	// flushRows and flushBytes limit the size of one statement of a flush.
 	flushRows, flushBytes = 10_000, 4 << 20
 	// waitingStep estimates the bytes of a step that waits, without its payload.
@@ -48,7 +52,7 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 	p := &b.buffer
 	first, firstStep := len(p.keys), len(p.steps)
 	if err := p.addEvents(events); err != nil {
-		return false, err
+		return false, asFoldError(events, err)
 	}
 	if err := p.checkKeys(ctx, p.steps[firstStep:]); err != nil {
 		return false, err
@@ -66,17 +70,24 @@ func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.Rec
 	for i := first; i < len(p.rows) && b.large > 0; i++ {
 		b.waiting += max(b.average, wire.HeapSize(p.stateAt(i)))
 	}
-	limit := bulkMemory / max(p.c.build.Segments, 1)
-	if b.waiting >= min(waitFactor*b.large, limit-b.size) {
+	if b.waiting >= min(waitFactor*b.large, waitingMemory/max(p.c.build.Segments, 1)) {
 		err = b.fold()
 	}
-	return b.size >= limit, err
+	return b.size >= bulkMemory, err
+}
+
+// asFoldError adds the position to an error that blames one of events.
+func asFoldError(events []eventstore.RecordedEvent, err error) error {
+	if failed, ok := errors.AsType[*consumer.EventError](err); ok {
+		return &consumer.FoldError{At: events[failed.Index].Position, Err: err}
+	}
+	return err
 }
 
 // fold applies the waiting events.
 func (b *bulkFold) fold() error {
 	if err := b.buffer.fold(); err != nil {
-		return err
+		return asFoldError(b.buffer.events, err)
 	}
 	b.endPage()
 	return nil
@@ -110,6 +121,7 @@ func (b *bulkFold) endPage() {
 }
 
 func (b *bulkFold) Rows() int { return len(b.sizes) }
+func (b *bulkFold) Size() int { return b.size + b.waiting }
 
 // part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
 func (b *bulkFold) part(from, to int) *viewPlan {

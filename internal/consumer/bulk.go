@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,126 +12,190 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// Bulk folds many batches in memory and writes the result in one transaction. It is not reused. After any error, its
-// events are read again and passed to the [Applier].
+// Bulk folds many batches in memory and writes the result in one transaction. It is not reused. After an error, another
+// Bulk gets the events before the failure, and the [Applier] gets the failed ones.
 type Bulk interface {
-	// Add folds events. db is not a transaction. If full is true, only the rest of an append follows before Flush.
+	// Add folds events. db is not a transaction. If full is true, only the rest of an append follows before Flush. If
+	// one event is at fault, the error should be a [*FoldError].
 	Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error)
 	// Rows returns the number of rows that Flush would write, or 0 if that is unknown.
 	Rows() int
+	// Size estimates the bytes that the Bulk holds.
+	Size() int
 	// Flush writes the result in the transaction of the checkpoint.
 	Flush(ctx context.Context, tx pgx.Tx) error
 }
 
-// maxBulks is the number of [Bulk] values that the workers of a pool may fill at once, which limits their memory.
-// Further workers apply ordinary batches.
-const maxBulks = 2
-
 // rowCost is the usual time to write a row of a [Bulk], and to load it again for the next one.
 const rowCost = 10 * time.Microsecond
 
-// bulkDuration returns how long a [Bulk] may be filled. That limits the work that a crash loses, and the age of the
-// reported progress. It grows if the last flush was slow, or if the next one has many rows.
+// bulkDuration returns how long a [Bulk] may be filled, which limits the work that a crash loses. It grows if the last
+// flush was slow, or if the next one has many rows.
 func bulkDuration(lastFlush time.Duration, rows int) time.Duration {
-	return min(max(2*time.Second, 20*lastFlush, 20*time.Duration(rows)*rowCost), 10*time.Second)
+	return min(max(2*time.Second, 20*lastFlush, 60*time.Duration(rows)*rowCost), time.Minute)
 }
 
-type bulksKey struct{}
+// filling is a [Bulk] with what the worker has added to it.
+type filling struct {
+	Bulk
+	memory  *bulkShare
+	began   time.Time
+	limit   int64            // the last position that it may cover
+	to      Progress         // after its events
+	events  int              // their number, with the skipped ones
+	skipped *parking.Changes // nil unless a key is blocked
+	cut     bool             // the feed has delivered events beyond limit
+}
+
+// mayFoldInBulk reports whether a batch may begin a [Bulk]. Retries wait until that has ended, because they could change
+// its rows. A key that drains, and a backlog, need many turns between batches instead.
+func (l *batchLoop) mayFoldInBulk(batch Batch) bool {
+	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || !l.recovery.exempt {
+		return false
+	}
+	return l.Blocked.Len() == 0 || !l.holdsQueued && l.Blocked.Counts().Draining == 0 && len(l.Blocked.Behind()) == 0
+}
 
 // applyInBulk applies a batch together with the following ones if the worker is far behind. Otherwise it applies only
 // that batch.
 func (l *batchLoop) applyInBulk(batch Batch) error {
-	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 ||
-		!l.reached.Covers(l.w.bulkFailed) || !l.recovery.exempt {
+	if !l.mayFoldInBulk(batch) {
 		return l.applyWhole(batch)
 	}
-	running := lease.Shared[atomic.Int64](l.Pool, bulksKey{})
-	var bulk Bulk
-	if running.Add(1) <= maxBulks {
-		bulk = l.w.spec.Rebuild.Bulk()
-	}
-	var end func()
-	ok := bulk != nil
-	if ok {
-		end, ok = l.noteBulk()
-	}
-	if !ok {
-		running.Add(-1)
-		return l.applyWhole(batch)
-	}
-	defer running.Add(-1)
-	defer end()
-	began := time.Now()
-	to, n, err := l.fill(bulk, batch)
-	if err == nil {
-		filled := time.Now()
-		err = l.transactWith(l.work, planInput{applier: flush{bulk}, events: batch.Events}, to, nil)
-		l.lastFlush = time.Since(filled)
-	}
-	l.Config.Observer.ObserveBatch(eventstore.BatchObservation{
-		Consumer: l.w.spec.Name, Version: l.w.spec.Version, Events: n, Through: to.Floor(), Duration: time.Since(began), Err: err,
-	})
-	if err == nil {
-		l.SetApplied(to)
-		l.reached = to
-		l.SetRecovered()
-		return nil
-	}
-	if errors.Is(err, lease.ErrLost) || l.Held.Err() != nil {
+	limit, err := l.bulkLimit(batch)
+	if err != nil {
 		return err
 	}
-	l.w.bulkFailed = to
+	f := &filling{began: time.Now(), limit: limit, to: l.reached}
+	if limit > 0 {
+		f.Bulk = l.w.spec.Rebuild.Bulk()
+	}
+	if f.Bulk == nil {
+		return l.applyWhole(batch)
+	}
+	end, ok := l.noteBulk()
+	if !ok {
+		return l.applyWhole(batch)
+	}
+	defer end()
+	f.memory = lease.Shared[bulkBudget](l.Pool, bulkBudgetKey{}).join()
+	defer f.memory.leave()
+	if l.Blocked.Len() > 0 {
+		f.skipped = l.Blocked.Change()
+	}
+	return l.commitBulk(f, batch)
+}
+
+// commitBulk fills f, beginning with a batch, and writes it. After a failure, the feed starts again at the checkpoint.
+func (l *batchLoop) commitBulk(f *filling, batch Batch) error {
+	err := l.fill(f, batch)
+	if err == nil {
+		filled := time.Now()
+		err = l.transactWith(l.work, planInput{applier: flush{f.Bulk}, events: batch.Events}, f.to, f.skipped)
+		l.lastFlush = time.Since(filled)
+		if err != nil {
+			l.w.bulkFailed = bulkFailure{end: f.to, inFlush: true}
+		}
+	}
+	l.Config.Observer.ObserveBatch(eventstore.BatchObservation{
+		Consumer: l.w.spec.Name, Version: l.w.spec.Version, Events: f.events, Through: f.to.Floor(), Duration: time.Since(f.began), Err: err,
+	})
+	switch {
+	case err == nil:
+		l.SetApplied(f.to)
+		l.reached = f.to
+		l.SetRecovered()
+		if !f.cut {
+			return nil
+		}
+	case errors.Is(err, lease.ErrLost) || l.Held.Err() != nil:
+		l.w.bulkFailed = bulkFailure{} // no event is at fault
+		return err
+	default:
+		l.w.SetFolded(report.Folded{})
+	}
 	return l.open()
 }
 
-// fill adds batches until bulk is full or the feed has no more, and then up to the end of an open append. It returns the
-// progress they lead to and their event count.
-func (l *batchLoop) fill(bulk Bulk, batch Batch) (to Progress, n int, err error) {
-	began := time.Now()
+// fill adds batches until f is full or the feed has no more, and then up to the end of an open append.
+func (l *batchLoop) fill(f *filling, batch Batch) error {
 	first := batch.Events[0].Position
-	to = l.reached
-	add := func(batch Batch) (bool, error) {
-		to = batch.progressAfter(to, l.Partitions, len(batch.Events))
-		n += len(batch.Events)
-		return l.addToBulk(bulk, batch.Events)
-	}
-	for ; err == nil; batch, err = l.next(time.Now()) {
-		full, err := add(batch)
+	for {
+		full, err := l.addToBulk(f, batch)
 		if err != nil {
-			return to, n, err
+			return err
 		}
-		if full || !batch.More || l.w.rate() > 0 || time.Since(began) > bulkDuration(l.lastFlush, bulk.Rows()) {
+		if full || f.cut || !batch.More || l.w.rate() > 0 || time.Since(f.began) > bulkDuration(l.lastFlush, f.Rows()) {
 			break
 		}
+		if batch, err = l.next(time.Now()); err != nil {
+			return l.failAfter(f.to.Floor().Ordinal(), err)
+		}
 	}
-	if err != nil || !l.keepsWhole() {
-		return to, n, err
+	if !l.keepsWhole() {
+		return nil
 	}
-	extent, open, err := l.openAt(first, batch.Floor)
+	extent, open, err := l.openAt(first, f.to.Floor())
 	for open && err == nil {
+		if f.cut {
+			return l.failAfter(extent.First-1, errSplitsAppend)
+		}
 		if batch, err = l.next(time.Time{}); err == nil {
 			batch, err = l.withoutOpen(batch)
 		}
-		if err == nil {
-			_, err = add(batch)
+		if err != nil {
+			break
 		}
-		open = batch.Floor.Ordinal() < extent.Last && !betweenAppends(l.w.source, batch.Floor)
+		if _, err := l.addToBulk(f, batch); err != nil {
+			return err
+		}
+		open = f.to.Floor().Ordinal() < extent.Last && !betweenAppends(l.w.source, f.to.Floor())
 	}
-	return to, n, err
+	if err != nil {
+		return l.failAfter(f.to.Floor().Ordinal(), err)
+	}
+	return nil
 }
 
-func (l *batchLoop) addToBulk(bulk Bulk, events []eventstore.RecordedEvent) (bool, error) {
-	if len(events) == 0 {
-		return false, nil
+// addToBulk adds the part of a batch that lies within the limit of f, and reports whether f must be written.
+func (l *batchLoop) addToBulk(f *filling, batch Batch) (full bool, err error) {
+	batch, f.cut = batch.through(f.limit)
+	from := f.to
+	f.to = batch.progressAfter(from, l.Partitions, len(batch.Events))
+	f.events += len(batch.Events)
+	if events := withoutBlocked(batch.Events, f.skipped); len(events) > 0 {
+		var isFull bool // an abandoned call may still set it
+		r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { isFull, r.err = f.Add(ctx, l.Pool.Work, events) })
+		if err := cmp.Or(err, r.err); err != nil {
+			return false, l.failIn(batch, from, f.to, err)
+		}
+		full = f.memory.resize(f.Size()) || isFull
 	}
-	var full bool
-	r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { full, r.err = bulk.Add(ctx, l.Pool.Work, events) })
-	if err := cmp.Or(err, r.err); err != nil {
-		return false, err
-	}
+	through := f.to.Floor().Ordinal()
+	rate := float64(through-l.reached.Floor().Ordinal()) / max(time.Since(f.began), time.Millisecond).Seconds()
+	l.w.SetFolded(report.Folded{Through: through, Rate: rate})
 	return full, nil
+}
+
+// withoutBlocked returns the events whose keys are not blocked, and records the others in c. c may be nil.
+func withoutBlocked(events []eventstore.RecordedEvent, c *parking.Changes) []eventstore.RecordedEvent {
+	isBlocked := func(e eventstore.RecordedEvent) bool { return c.IsBlocked(parking.Key{PartitionKey: e.PartitionKey}) }
+	if c == nil || !slices.ContainsFunc(events, isBlocked) {
+		return events
+	}
+	free := make([]eventstore.RecordedEvent, 0, len(events))
+	for _, e := range events {
+		if isBlocked(e) {
+			c.Skip(parking.Key{PartitionKey: e.PartitionKey}, e.Position)
+		} else {
+			free = append(free, e)
+		}
+	}
+	return free
 }
 
 // flush is the [Applier] and [Plan] that write a [Bulk].

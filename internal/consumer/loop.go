@@ -47,6 +47,7 @@ func (l *batchLoop) run() error {
 		return err
 	}
 	defer l.close()
+	defer l.w.SetFolded(report.Folded{})
 	for l.Held.Err() == nil {
 		until, err := l.retryBlocked()
 		if err != nil {
@@ -111,7 +112,7 @@ func (l *batchLoop) next(until time.Time) (Batch, error) {
 			return e.Partition < l.First || e.Partition > l.Last
 		})
 	}
-	if !batch.Floor.IsZero() && len(batch.Marks) == 0 { // a batch of a log
+	if batch.ofLog() {
 		batch.Events = l.unapplied(batch.Events)
 	} else {
 		batch.Events = l.leftOut.Without(batch.Events)

@@ -81,7 +81,7 @@ type Rebuild struct {
 	// Ceiling returns checkpoints that the worker must not pass. Events whose keys the result lists as blocked are
 	// parked with [parking.ErrDeferred] and not applied, regardless of Config.OnFailure.
 	Ceiling func(context.Context) (registry.Cut, error)
-	// Bulk is called while the worker is far behind, unthrottled and has no blocked keys. It may return nil.
+	// Bulk is called while the worker is far behind and unthrottled, and no key drains. It may return nil.
 	// The source must not use Batch.Held or Batch.Queue.
 	Bulk func() Bulk
 }

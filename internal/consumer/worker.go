@@ -24,7 +24,7 @@ type Worker struct {
 
 	// These outlast a lease term. Only the worker's goroutine uses them.
 	batchLimit batchLimit
-	bulkFailed Progress // the end of the last Bulk that failed; events up to there are applied in ordinary batches
+	bulkFailed bulkFailure
 }
 
 // New returns a worker that applies the events of source. It does nothing until it is run. cfg must be valid.

@@ -35,7 +35,8 @@ type Status struct {
 	Parked int `json:"parked"`
 	// Throttle is the limit of a rebuild in events per second, or 0.
 	Throttle int `json:"throttle"`
-	// Applied is the lowest checkpoint, and Head the end of the log.
+	// Applied is the lowest checkpoint, and Head the end of the log. In the state "rebuilding", Applied includes the events
+	// that the workers of a view have folded in memory, so a crash can lower it.
 	Applied int64 `json:"applied"`
 	Head    int64 `json:"head"`
 	// Rate is the speed of a build in log positions per second, and ETA the time until it reaches the current Head.
@@ -116,6 +117,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 		all[i] = statusOf(b, end)
 		all[i].Allowed = versions.Allowed(named, b)
 	}
+	p.addFolded(ctx, builds, all)
 	return all, nil
 }
 

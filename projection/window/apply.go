@@ -25,6 +25,7 @@ import (
 const (
 	chunkRows = 20_000   // rows folded at once
 	bulkBytes = 16 << 20 // payloads of one bulk transaction
+	itemBytes = 600      // an estimate for an item with its event, without the payload
 )
 
 // applier writes the tables of one build. It caches no state, so retries, crashes and takeovers need no special care.
@@ -230,6 +231,9 @@ func (k *bulk[S]) Add(_ context.Context, _ pgsql.DB, events []eventstore.Recorde
 
 // Rows implements [consumer.Bulk]. Only Flush finds the rows of the items.
 func (*bulk[S]) Rows() int { return 0 }
+
+// Size implements [consumer.Bulk].
+func (k *bulk[S]) Size() int { return 2*k.bytes + itemBytes*len(k.items) }
 
 // Flush implements [consumer.Bulk].
 func (k *bulk[S]) Flush(ctx context.Context, tx pgx.Tx) error {

@@ -93,6 +93,7 @@ func (w *Worker) currentFailure() report.Worker {
 func (w *Worker) report() report.Worker {
 	w.mu.Lock()
 	r, state := w.currentFailure(), w.status.State
+	folded := w.folded
 	w.mu.Unlock()
 	if state == Running && w.spec.Obstacle != nil {
 		since, err := w.spec.Obstacle()
@@ -111,6 +112,7 @@ func (w *Worker) report() report.Worker {
 	}
 	r.Kind, r.Name, r.Version, r.Segment = report.Consumer, w.spec.Name, w.spec.Version, w.spec.Segment
 	r.Owner, r.State = w.owner, string(state)
+	r.Folded = folded
 	return r
 }
 
@@ -200,6 +202,13 @@ func (w *Worker) setApplied(p Progress) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.status.Applied = p.Floor()
+}
+
+// SetFolded sets the progress in memory that the report of the process shows.
+func (w *Worker) SetFolded(f report.Folded) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.folded = f
 }
 
 func (w *Worker) setParked(counts parking.Counts) {

@@ -108,6 +108,7 @@ type Worker struct {
 
 	mu     sync.Mutex
 	status Status
+	folded report.Folded
 	// onlyAcquireFailed is set while the failure consists of attempts to get the lease, so that any answer ends it.
 	onlyAcquireFailed bool
 }

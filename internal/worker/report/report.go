@@ -97,6 +97,8 @@ type Worker struct {
 	State string `json:"state"`
 	// Progress is when the worker last succeeded in this process. It can be half a minute out of date.
 	Progress time.Time `json:"progress,omitzero"`
+	// Folded is set while a Consumer builds a view. It can be a second or two out of date.
+	Folded Folded `json:"folded,omitzero"`
 	// FailingSince is the time of the first failure after the last success, or zero if the worker is not failing.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	// LastError is the latest failure. It is set while the worker is failing, and remains afterwards.

@@ -164,7 +164,7 @@ func sameCondition(a, b Worker) bool {
 	if a.Failing() && b.Failing() { // the state alternates with each retry
 		return a.LastError.Cause == b.LastError.Cause && a.LastError.Object == b.LastError.Object && a.retired() == b.retired()
 	}
-	return a.State == b.State
+	return a.State == b.State && a.Folded == b.Folded
 }
 
 func sameDetails(a, b Worker) bool {

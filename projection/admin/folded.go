@@ -1,0 +1,31 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/internal/worker/versions"
+)
+
+// addFolded advances the statuses of running builds to what their workers have folded in memory. A worker may hold its rows
+// for a minute, but reports each second. If the reports cannot be read, the statuses keep the checkpoints.
+func (p *Projections) addFolded(ctx context.Context, builds []versions.Build, all []Status) {
+	if !slices.ContainsFunc(all, func(s Status) bool { return s.State == versions.Rebuilding && len(s.Owners) > 0 }) {
+		return
+	}
+	processes, _ := report.Read(ctx, p.pool, p.schema)
+	for i, b := range builds {
+		s := &all[i]
+		segments := report.FoldedBy(processes, b.Name, b.Version)
+		if s.State != versions.Rebuilding || len(segments) == 0 || len(segments) < b.Segments {
+			continue
+		}
+		slowest := slices.MinFunc(segments, func(a, b report.Folded) int { return cmp.Compare(a.Through, b.Through) })
+		if through := min(slowest.Through, s.Head-1); through > s.Applied { // only a commit reaches the head
+			s.Applied = through
+			s.estimate(slowest.Rate)
+		}
+	}
+}
