@@ -154,13 +154,18 @@ func (t *Tail) cover(ctx context.Context, r *follower, after int64, f eventstore
 }
 
 // outdatedFor reports whether a follower must not take the end of the buffer for that of the log: it would sleep through
-// a long tick after this page, or commit twice for a waiter. The followers of one tick share a fetch.
+// a long tick after this page, or commit twice for a waiter. The followers of one tick share a fetch,
+// and those that arrive while it runs wait for it.
 func (t *Tail) outdatedFor(r *follower, after int64) bool {
 	b, tick := t.buffer, r.pace.Tick()
-	if tick <= demand.QuickTick || !t.anyAfter(b.through) || after < b.from || b.through-after >= stride {
+	if tick <= demand.QuickTick || after < b.from || b.through-after >= stride {
 		return false
 	}
-	return r.pace.Wanted() || !time.Now().Before(backoff.NextTick(b.fetchedAt, tick))
+	if r.pace.Wanted() {
+		return t.anyAfter(b.through)
+	}
+	fetchedInTick := b.fetching == nil && time.Now().Before(backoff.NextTick(b.fetchedAt, tick))
+	return !fetchedInTick && (t.anyAfter(b.through) || !t.trustsHints())
 }
 
 // readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
