@@ -25,17 +25,27 @@ type queue struct {
 	lastTenant string
 	// newest takes the next batch from the end of the queue, so that new rows pass a series of failing ones.
 	newest bool
+
+	// suspects is the number of rows at the front of the queue that have failed together. If half of them succeed, the
+	// culprit is among the others, which are halved without being tried together.
+	suspects int
+	// misled is set if all suspects have succeeded, as when the target refuses large batches. Until a row fails alone, a
+	// failure then names no suspects.
+	misled bool
+	// passed counts the rows that were sent since one has failed alone. spacing is the running average of those counts,
+	// and so the size of a batch that is about as likely to succeed as to fail.
+	passed, spacing int
 }
 
 type queues []*queue
 
 func newQueues() queues {
 	return queues{
-		{state: changed, size: maxBatch, step: 4 * time.Millisecond},
-		{state: copying, size: maxBatch, step: 100 * time.Millisecond},
-		{state: uncopied, size: maxBatch, step: 4 * time.Millisecond},
-		{state: failed, size: maxBatch, step: 50 * time.Millisecond},
-		{state: rejected, size: maxBatch, step: 250 * time.Millisecond},
+		{state: changed, size: maxBatch, spacing: maxBatch, step: 4 * time.Millisecond},
+		{state: copying, size: maxBatch, spacing: maxBatch, step: 100 * time.Millisecond},
+		{state: uncopied, size: maxBatch, spacing: maxBatch, step: 4 * time.Millisecond},
+		{state: failed, size: maxBatch, spacing: maxBatch, step: 50 * time.Millisecond},
+		{state: rejected, size: maxBatch, spacing: maxBatch, step: 250 * time.Millisecond},
 	}
 }
 
@@ -47,21 +57,41 @@ func (all queues) succeeded(q *queue, c *claim, now time.Time) {
 			other.notBefore = now
 		}
 	}
-	q.lastTenant = c.last.tenant
-	q.newest = q.newest && c.full && c.size() == q.size && q.size < maxBatch // the oldest rows must not starve
-	if c.full {                                                              // possibly by its bytes
-		q.size = min(2*c.size(), maxBatch)
+	q.passed = min(q.passed+c.size(), maxBatch)
+	if c.full && q.suspects > c.size() { // the same tenant keeps its turn, so that the suspects stay in front
+		q.suspects -= c.size()
+		q.size = max(q.suspects/2, 1)
 		return
 	}
-	q.size = maxBatch
-	q.notBefore = now.Add(gatherTime)
+	q.lastTenant = c.last.tenant
+	q.newest = q.newest && c.full && c.size() == q.size && q.size < maxBatch // the oldest rows must not starve
+	switch {
+	case !c.full:
+		q.size = maxBatch
+		q.notBefore = now.Add(gatherTime)
+	case q.suspects > 0:
+		q.size = maxBatch
+		q.misled = true
+	default: // it may be full by its bytes
+		q.size = min(2*c.size(), maxBatch)
+	}
+	q.suspects = 0
 }
 
 func (q *queue) failed(c *claim, began, now time.Time) {
 	if q.state != copying && c.size() > 1 { // a page is not halved, because its rows become marks
 		q.size = c.size() / 2
+		if !q.misled {
+			q.suspects = c.size()
+		}
 		return
 	}
+	if q.state != copying {
+		q.spacing = (q.spacing + q.passed) / 2
+	}
+	q.suspects = 0
+	q.misled = false
+	q.passed = 0
 	q.failures++
 	q.newest = !q.newest && (q.state == changed || q.state == uncopied)
 	q.lastTenant = c.last.tenant
@@ -71,7 +101,7 @@ func (q *queue) failed(c *claim, began, now time.Time) {
 	}
 	q.notBefore = now.Add(pause)
 	if q.failures == 1 { // the row was probably the only cause
-		q.size = maxBatch
+		q.size = max(q.spacing, 1)
 	}
 }
 
