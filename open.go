@@ -170,6 +170,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		log:    func() projection.Source { return r.store.Log() },
 		outbox: func() outbox.Rows { return r.store.Outbox() },
 	})
+	r.store.Abilities().WithoutWorkers = len(r.components) == 0
 	if err != nil || !a.cfg.hasWorkers() {
 		return err
 	}

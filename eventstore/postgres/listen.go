@@ -18,11 +18,30 @@ import (
 // standbyCheckInterval is how often a busy store looks for a standby.
 const standbyCheckInterval = 5 * time.Second
 
+// listenWhileNeeded listens only while something in this process needs notifications, because PostgreSQL wakes every
+// listening session for each of them. Token reads and watchers need none: they send demands, and poll.
+func (s *Store) listenWhileNeeded(ctx context.Context) error {
+	need := &s.tail.Demands.Need
+	if s.pool.Config().ConnConfig.OnNotification != nil { // the application gets its own notifications on this connection too
+		defer need.Hold()()
+	}
+	need.While(ctx, s.listen)
+	return nil
+}
+
+// isPolling reports whether the store lacks notifications that it needs, or sends none.
+func (s *Store) isPolling() bool {
+	return !s.tail.Demands.Listening() && (s.tail.Demands.Need.Lasts() > 0 || !s.running.Load())
+}
+
 // listen wakes this process's readers when another process appends. Notifications sent while it is disconnected are
 // lost, so it also wakes them after each reconnection. Readers poll in the meantime.
-func (s *Store) listen(ctx context.Context) error {
+func (s *Store) listen(ctx context.Context) {
 	delay := pollMin
 	interrupted := false
+	// An outage ends the workers' terms. The store still reconnects, so that it can report the recovery.
+	release := func() {}
+	defer func() { release() }()
 	for ctx.Err() == nil {
 		start := time.Now()
 		err := s.listenOnce(ctx, func() {
@@ -30,24 +49,25 @@ func (s *Store) listen(ctx context.Context) error {
 				s.cfg.Logger.Info("daybook: listening for notifications again")
 			}
 			interrupted = false
+			release()
 		})
 		s.tail.Demands.SetListening(false)
 		if ctx.Err() != nil {
-			return nil
+			return
 		}
 		if time.Since(start) > time.Minute {
 			delay = pollMin
 		}
 		if err != nil && !interrupted {
 			interrupted = true
+			release = s.tail.Demands.Need.Hold()
 			s.cfg.Logger.Warn("daybook: listening for notifications interrupted; polling until it is back", "error", err)
 		}
 		if !backoff.Sleep(ctx, delay) {
-			return nil
+			return
 		}
 		delay = min(2*delay, 30*time.Second)
 	}
-	return nil
 }
 
 // listenOnce listens on one connection. It returns nil when the connection is healthy but should be replaced.
@@ -91,7 +111,9 @@ func (s *Store) receive(ctx context.Context, conn *pgx.Conn, onListening func())
 		switch {
 		case err == nil:
 			if canCheck && time.Since(checkedAt) >= standbyCheckInterval {
-				canCheck = s.checkStandby(ctx, conn)
+				exists, err := s.hasStandby(ctx, conn)
+				canCheck = err == nil
+				s.tail.Demands.SetStandby(exists || !canCheck) // assume one if the server does not say
 				checkedAt = time.Now()
 			}
 		case ctx.Err() != nil:
@@ -119,11 +141,15 @@ func (s *Store) listenSQL() string {
 	return fmt.Sprintf("LISTEN %s; LISTEN %s; LISTEN %s", pgsql.Quote(commits), pgsql.Quote(hints), pgsql.Quote(demands))
 }
 
-// checkStandby tells the workers whether the server has a standby. It assumes one if the server does not say, and then
-// reports false.
-func (s *Store) checkStandby(ctx context.Context, conn *pgx.Conn) (answered bool) {
+// physicalSendersSQL selects the WAL senders that belong to no database, as every logical one does. Any role may see that.
+const physicalSendersSQL = `SELECT FROM pg_stat_get_wal_senders() w, pg_stat_get_activity(w.pid) a WHERE a.datid IS NULL`
+
+// hasStandby reports whether the server has a physical WAL sender. Views cannot be read on a logical replica.
+func (s *Store) hasStandby(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	// LISTEN is repeated, because operators know the session by its last query.
 	tag, err := conn.Exec(ctx, s.listenSQL()+"; SELECT FROM pg_stat_get_wal_senders()")
-	s.tail.Demands.SetStandby(err != nil || tag.RowsAffected() > 0)
-	return err == nil
+	if err == nil && tag.RowsAffected() > 0 { // only now, because some servers deny access to the sessions
+		tag, err = conn.Exec(ctx, s.listenSQL()+"; "+physicalSendersSQL)
+	}
+	return tag.RowsAffected() > 0, err
 }

@@ -72,6 +72,7 @@ func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventst
 // 50 ms and backs off to 1 s while the log is idle. If ctx ends first, Wait returns its error. Daybook's own workers
 // may sleep through events; see [Config.ViewInterval].
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
+	defer l.store.tail.Demands.Need.Hold()()
 	since, due := l.nextPoll(after)
 	return l.store.tail.Wait(ctx, after.Ordinal(), func(quiet time.Duration) error {
 		// A commit sends a notification, but the rollback of a transaction that holds back the head does not.

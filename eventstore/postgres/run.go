@@ -21,16 +21,20 @@ const keysNotRemoved = "daybook: removing expired idempotency keys failed"
 // hold back the safe head. It logs database outages and retries until they end. It reports the process, and how its
 // appends and loads end, to `daybook status`.
 //
-// Run listens on one connection outside the pool, unless [Config.TransactionPooler] is set.
+// Run listens on one connection outside the pool, unless [Config.TransactionPooler] is set. It closes that connection
+// after ten seconds in which no worker has run and no reader has called [Log.Wait], and opens it again for the next one.
 func (s *Store) Run(ctx context.Context) error {
 	reporter, leave := s.reporter(ctx)
 	defer leave()
+	if !s.abilities.WithoutWorkers { // workers are about to start
+		s.tail.Demands.Need.Hold()()
+	}
 	s.running.Store(true)
 	defer s.running.Store(false)
 	defer s.appends.AddTo(reporter)()
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.cfg.TransactionPooler {
-		g.Go(func() error { return s.listen(ctx) })
+		g.Go(func() error { return s.listenWhileNeeded(ctx) })
 	}
 	g.Go(func() error { return s.notifyOthers(ctx) })
 	g.Go(func() error {

@@ -207,7 +207,7 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 		h.Since = time.Now().Add(-blocker.Age)
 		return notReady("head held", blocker.String())
 	}
-	if h.Reason == "" && !s.cfg.TransactionPooler && !s.tail.Demands.Listening() {
+	if h.Reason == "" && !s.cfg.TransactionPooler && s.isPolling() {
 		h.State, h.Reason = "polling", "not listening for notifications (is App.Run or Store.Run running?): events of other processes are seen by polling, "+
 			"and views and checkpoints cost more"
 	}

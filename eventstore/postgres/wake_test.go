@@ -40,6 +40,7 @@ func runStore(t testing.TB, store *postgres.Store) (stop func()) {
 
 func awaitListening(t testing.TB, store *postgres.Store) {
 	t.Helper()
+	t.Cleanup(store.NeedNotifications())
 	await(t, "the store to listen", store.Listening)
 }
 

@@ -45,6 +45,8 @@ type Board struct {
 	Expect func(position int64)
 	// Known returns the highest position that the process has heard of. [Pace.Settle] needs it.
 	Known func() int64
+	// Need is held by each worker that has joined.
+	Need Need
 
 	listening, hasStandby atomic.Bool
 

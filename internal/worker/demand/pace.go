@@ -24,6 +24,7 @@ type Pace struct {
 
 	mu             sync.Mutex
 	left           bool
+	endNeed        func() // set with board
 	stored, wanted int64
 	wantedUntil    time.Time
 	attendedUntil  time.Time
@@ -50,6 +51,7 @@ func (p *Pace) Join(b *Board) {
 		b.paces = map[*Pace]struct{}{}
 	}
 	b.paces[p] = struct{}{}
+	p.endNeed = b.Need.Hold()
 }
 
 // Board returns the board that the worker has joined, or nil.
@@ -64,6 +66,7 @@ func (p *Pace) Leave() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.paces, p)
+		p.endNeed()
 	}
 }
 
