@@ -28,7 +28,11 @@ const (
 	// through the database.
 	separateAPI
 	apiAndStandby // separateAPI with a standby
+	oneAndStandby // oneProcess with a standby that nobody reads
+	idleAPIs      // oneProcess beside idleProcesses processes without workers or commands
 )
+
+const idleProcesses = 24
 
 func (l layout) hasAPI() bool { return l == separateAPI || l == apiAndStandby }
 
@@ -40,8 +44,9 @@ type deployment struct {
 	variant      service.Variant
 	layout       layout
 
+	setup     service.Setup // of the latest process
 	meter     meter
-	processes []process
+	processes []process // all but the idle ones
 	seed      uint64 // of the latest traffic; all deployments count alike
 	closers   []func() error
 }
@@ -77,17 +82,33 @@ func (d *deployment) open(ctx context.Context) error {
 	if err := privacy.AddLocalKey(setup.Keyset); err != nil {
 		return err
 	}
+	d.setup = setup
 	if err := d.startProcess(ctx, setup); err != nil {
 		return err
 	}
-	if d.layout != oneProcess {
-		setup.Process = 1
-		setup.APIOnly = d.layout.hasAPI()
-		if err := d.startProcess(ctx, setup); err != nil {
+	switch {
+	case d.layout == idleAPIs:
+		err = d.addProcesses(ctx, idleProcesses, true)
+		d.processes = d.processes[:1]
+	case d.layout == twoProcesses || d.layout.hasAPI():
+		err = d.addProcesses(ctx, 1, d.layout.hasAPI())
+	}
+	if err != nil {
+		return err
+	}
+	return d.warmUp(ctx)
+}
+
+// addProcesses starts n further processes.
+func (d *deployment) addProcesses(ctx context.Context, n int, apiOnly bool) error {
+	d.setup.APIOnly = apiOnly
+	for range n {
+		d.setup.Process++
+		if err := d.startProcess(ctx, d.setup); err != nil {
 			return err
 		}
 	}
-	return d.warmUp(ctx)
+	return nil
 }
 
 func (d *deployment) startServers(ctx context.Context) (service.Setup, error) {
@@ -103,7 +124,7 @@ func (d *deployment) startServers(ctx context.Context) (service.Setup, error) {
 	}
 	d.closers = append(d.closers, server.Close)
 	setup.Primary = server.URL()
-	if d.layout == apiAndStandby {
+	if d.layout == apiAndStandby || d.layout == oneAndStandby {
 		standby, err := server.Standby(ctx, pgserver.Options{Fsync: true})
 		if err != nil {
 			return setup, err
@@ -184,6 +205,9 @@ func (d *deployment) play(p pace) (all service.Latencies, _ error) {
 	for i, receiver := range receivers {
 		d.seed++
 		traffic := service.Traffic{Commands: (p.commands() + i) / len(receivers), Duration: p.duration, Seed: d.seed, Reader: p.reader}
+		if i > 0 && p.reader == service.Nobody { // the first process has taken the leases
+			traffic.Reader = service.Elsewhere
+		}
 		running.Go(func() (err error) {
 			answers[i], err = d.ask(receiver, service.Order{Action: service.Play, Traffic: traffic})
 			return err

@@ -21,6 +21,7 @@ const (
 	InTransaction               // the same read, in a transaction of the caller
 	Watchers                    // a watcher awaits the row of each posting; all postings belong to one tenant
 	Nobody                      // nothing reads or waits
+	Elsewhere                   // the same, in a process that does not run the view whose lag is measured
 )
 
 // Traffic is a number of commands that arrive at random times, whether or not earlier ones have returned.
@@ -57,7 +58,7 @@ func (t Traffic) plan(r *requests, f features) []arrival {
 	for i := range arrivals {
 		a := &arrivals[i]
 		a.after = times[i]
-		a.read = reads[i]%5 == 0 && t.Reader != Watchers && t.Reader != Nobody
+		a.read = reads[i]%5 == 0 && t.Reader != Watchers && t.Reader != Nobody && t.Reader != Elsewhere
 		if f.workflows {
 			a.request = r.mixWith(kinds[i], account)
 		} else {
