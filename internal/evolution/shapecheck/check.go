@@ -36,6 +36,8 @@ type Checker struct {
 	// Development says that no other release runs or will return. Code that has passed before must then still read the
 	// stored data, apart from the fields of events.
 	Development bool
+
+	together map[string]*wholeLog // set by Check; see [Checker.readTogether]
 }
 
 // Check returns all problems of the scopes, joined in one error. It writes nothing, except that a long scan for sample
@@ -45,6 +47,9 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 	var refusals []error
 	var problems []shape.Problem
 	changed := make([][]*Row, len(scopes))
+	if c.together, err = c.readTogether(ctx, scopes); err != nil {
+		return nil, fmt.Errorf("check the shapes of the new consumers: %w", err)
+	}
 	for i, s := range scopes {
 		if changed[i], problems, err = c.check(ctx, s); err != nil {
 			return nil, fmt.Errorf("check the shapes of %s: %w", s.Name, err)
@@ -178,13 +183,12 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	}
 
 	suspected := s.changesTo(r.Declared...)
-	unread := func(e shape.Entry) bool { return s.Partial && !hasName(r.Declared, e.Name) }
 	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
 	// The recorded shapes are not always enough. The whole log is read on the first check, when a type is no longer
 	// ignored, when a consumer reads data that it did not read before, or when only the stored values show whether a
 	// new field type fits.
 	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
-		slices.ContainsFunc(entries, unread) || s.Partial && (r.imported || len(suspected) > 0) ||
+		s.hasUnread(r) || s.Partial && (r.imported || len(suspected) > 0) ||
 		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
 	if fromStart {
 		r.Position, r.Ignored = 0, nil

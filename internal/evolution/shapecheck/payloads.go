@@ -38,6 +38,9 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 			names = append(names, p.Name)
 		}
 	}
+	if w := c.together[s.Name]; w != nil && after == 0 && len(names) == len(s.Types) {
+		return w.survey, w.end, nil
+	}
 	if s.Kind == shape.Event {
 		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
 		return survey, end, err

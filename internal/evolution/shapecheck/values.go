@@ -101,7 +101,10 @@ func (c Checker) checkValues(ctx context.Context, s Scope, scan valueScan) (v va
 	// and a rollback must stay possible.
 	v.lenient = i >= 0 && (i < len(passed.Builds)-1 || s.Partial || s.Kind == shape.Command || passed.Unfinished && c.Budget != Budget{})
 	sampler, complete := s.Sampler(), true
-	switch {
+	switch w := c.together[s.Name]; {
+	case w != nil && w.sampler != nil:
+		sampler = w.sampler
+		v.sample, err = c.recordSample(ctx, s, w, scan)
 	case s.Kind == shape.Event:
 		v.sample, complete, err = c.sampleEvents(ctx, s, sampler, scan)
 	case !v.lenient:
@@ -154,11 +157,7 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 		if missing {
 			end = after
 		}
-		// Earlier positions stay, because another release may have selected them for a field that this one lacks.
-		sample.Positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(positions, sample.Positions))))
-		for _, d := range scan.fields {
-			sample.Through[d] = max(after, min(safe, end))
-		}
+		sample.extend(positions, scan.fields, max(after, min(safe, end)))
 	}
 	end, complete, err := c.readEvents(ctx, s, s.typeNames(), after, add, func(windows int, end int64) (_ bool, err error) {
 		if scan.savesProgress && windows%saveEvery == 0 {
@@ -174,6 +173,27 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	advance(end)
 	row.Optional = !scan.fromStart // a rescan must be saved, because other processes would not repeat it
 	return row, complete, err
+}
+
+// recordSample is [Checker.sampleEvents] for a scope whose events have been read already.
+func (c Checker) recordSample(ctx context.Context, s Scope, w *wholeLog, scan valueScan) (*Row, error) {
+	sample := &valueSample{Through: map[string]int64{}}
+	row, err := c.Load(ctx, "values "+s.Name, sample)
+	if err != nil {
+		return nil, err
+	}
+	row.Optional = !scan.fromStart
+	sample.extend(w.positions, scan.fields, w.end)
+	return row, nil
+}
+
+// extend adds the results of a scan for fields. Earlier positions stay, because another release may have selected them for
+// a field that this one lacks.
+func (v *valueSample) extend(positions []int64, fields []string, through int64) {
+	v.Positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(positions, v.Positions))))
+	for _, d := range fields {
+		v.Through[d] = through
+	}
 }
 
 // resumeAt returns the position up to which the log was scanned for all the given fields. It ignores a field that was
