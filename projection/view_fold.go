@@ -184,7 +184,10 @@ func (c *compiled) normalize(r *row, pass *wire.Pass) error {
 func (r *row) markNormalized(columns mapping.Columns) error {
 	state := valueAt(r.state)
 	for i := range columns {
-		if v, ok := columns[i].Field(state); ok && columns[i].IsDocument() {
+		if !columns[i].IsDocument() {
+			continue
+		}
+		if v, ok := columns[i].Field(state); ok && !columns[i].IsSmallAndStable(v) {
 			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
 				return columns[i].WrapError(err)
 			}

@@ -37,6 +37,7 @@ type docPlan struct {
 	omitEmpty       bool
 	verbatim        bool // a bool, integer or string that JSON does not alter
 	assignable      bool // assignment makes an independent copy
+	plain           bool // JSON writes it by its kind and its parts alone
 	split           bool
 	parts           []*docPlan // the plans of a struct's fields, or the plan of the element type
 }
@@ -80,6 +81,8 @@ func (all docPlans) of(key docKey) *docPlan {
 		}
 		p.split = slices.ContainsFunc(p.parts, func(f *docPlan) bool { return f.split })
 	}
+	// A pointer to nil reads back as nil, and a named pointer type hides the methods of its target.
+	p.plain = t.Kind() != reflect.Pointer || t.Name() == "" && t.Elem().Kind() != reflect.Pointer && !isCollection(t.Elem())
 	return p
 }
 
@@ -107,6 +110,11 @@ func (w *Codec) IsDocument() bool { return w.document != nil }
 // NormalizeDocument replaces the jsonb value v with the value that the table would return. n remembers v from the
 // previous call, so that unchanged parts are skipped.
 func (w *Codec) NormalizeDocument(n *DocNode, v reflect.Value, pass *Pass) error {
+	if w.IsSmallAndStable(v) {
+		w.document().detach(v)
+		*n = DocNode{}
+		return nil
+	}
 	return docWalk{pass: pass}.normalize(w.document(), n, v)
 }
 

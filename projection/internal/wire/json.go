@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"reflect"
 	"strconv"
@@ -122,7 +123,7 @@ func plainNumber(s string) string {
 
 // roundTripJSON replaces v by the value that a jsonb column would return for it. It fails when data would be lost.
 func (w docWalk) roundTripJSON(p *docPlan, v reflect.Value) error {
-	if p.verbatim && (v.Kind() != reflect.String || CheckText(v.String()) == nil) {
+	if budget := math.MaxInt; p.assignable && p.isStable(v, &budget) {
 		return nil
 	}
 	box := reflect.New(p.box).Elem()
