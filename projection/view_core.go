@@ -85,7 +85,7 @@ func (v *untypedView) define() (*definition, error) {
 		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, losses: c.losses, panics: new(panicLog),
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
-			return c.bound(b, background).newBulk()
+			return indexingBulk{c.bound(b, background).newBulk()}
 		},
 	}, nil
 }

@@ -82,6 +82,9 @@ func (r *row) existed() bool {
 func (c *compiled) Relaxed() bool { return true }
 
 func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+	if err := c.restoreIndexes(ctx); err != nil {
+		return nil, err
+	}
 	p, err := c.plan(events)
 	if err == nil {
 		err = p.checkKeys(ctx, p.steps)

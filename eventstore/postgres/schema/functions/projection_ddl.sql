@@ -6,6 +6,8 @@
 --   swap      exchange the schemas of a handler projection and its shadow
 --   publish   point the SQL views at this version
 --   discard   drop the shadow
+--   unindex   drop the declared indexes of a view's empty table, if it is building; if other is ver, those of the shadow
+--   reindex   create them again; so do indexes and publish
 --
 -- Workers have no DDL rights. Install gives each version a function home."base_vN$ddl"(op, other), which calls this one
 -- with the installer's rights. It passes the names as literals, so workers cannot direct it at other tables.
@@ -29,6 +31,7 @@ DECLARE
   src         regclass;
   dst         regclass;
   v           record;
+  filled      boolean;
 BEGIN
   -- current_user may be the installer here, so this looks at the role of the session.
   IF NOT has_table_privilege(coalesce(nullif(current_setting('role'), 'none')::name, session_user), '{schema}.consumers', 'UPDATE') THEN
@@ -43,6 +46,28 @@ BEGIN
     END IF;
     IF op IN ('declare', 'grants') THEN  -- every new version and shadow passes one of them
       PERFORM {schema}.guard_table(dst, base);
+    END IF;
+    IF op = 'unindex' AND tables IS NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM %s)', dst) INTO filled;
+      -- The pending events of a deferred trigger would prevent CREATE INDEX.
+      CONTINUE WHEN filled OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = dst AND tgdeferrable) OR NOT EXISTS (
+        SELECT FROM {schema}.projection_versions p WHERE p.consumer = base AND p.version = CASE other WHEN ver THEN -ver ELSE ver END AND p.role = 'building');
+      -- A sequence takes the name of each index, and has its definition as a comment. Install then does not create the index
+      -- beside the load. The sequence is dumped and dropped with the table, and workers cannot change it.
+      FOR v IN SELECT c.oid::regclass::text AS name, c.relowner::regrole AS owner, a.attname, substring(pg_get_indexdef(c.oid) FROM ' USING .*') AS definition
+                 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_attribute a ON a.attrelid = dst AND a.attnum = 1
+                WHERE i.indrelid = dst AND i.indisvalid AND NOT (i.indisunique OR i.indisexclusion OR i.indisclustered) AND c.reltablespace = 0
+                  AND obj_description(c.oid, 'pg_class') = 'daybook' LOOP
+        EXECUTE format('DROP INDEX %1$s; CREATE SEQUENCE %1$s; ALTER SEQUENCE %1$s OWNER TO %2$s; ALTER SEQUENCE %1$s OWNED BY %3$s.%4$I; COMMENT ON SEQUENCE %1$s IS %5$L',
+                       v.name, v.owner, dst, v.attname, 'daybook' || v.definition);
+      END LOOP;
+    ELSIF op IN ('reindex', 'indexes', 'publish') AND tables IS NULL THEN
+      FOR v IN SELECT s.oid::regclass::text AS name, s.relname, substring(obj_description(s.oid, 'pg_class') FROM '^daybook( USING .*)') AS definition
+                 FROM pg_depend d JOIN pg_class s ON s.oid = d.objid AND s.relkind = 'S'
+                WHERE (d.classid, d.refclassid, d.refobjid) = ('pg_class'::regclass, 'pg_class'::regclass, dst) LOOP
+        CONTINUE WHEN v.definition IS NULL;
+        EXECUTE format('DROP SEQUENCE %1$s; CREATE INDEX %2$I ON %3$s%4$s; COMMENT ON INDEX %1$s IS %5$L', v.name, v.relname, dst, v.definition, 'daybook');
+      END LOOP;
     END IF;
     CONTINUE WHEN stage IS NULL;
     -- The predecessor is a handler projection, a view, or a table whose name the SQL view takes. The caller chooses other,
