@@ -20,11 +20,12 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/admin"
 )
 
 // Law 3 for a view with many rows and with indexes: its next version has the same rows, indexes and dead letters.
 func TestViewsWithIndexesEqualTheirNextVersion(t *testing.T) {
-	checkExactly(t, max(testscale.N(40), 2), func(r *rapid.T) {
+	checkExactly(t, max(testscale.N(40), 3), func(r *rapid.T) {
 		p := indexedDrawProgram(r)
 		if !t.Run("program", p.run) {
 			r.Fatalf("the law fails for %+v", p)
@@ -40,6 +41,9 @@ type indexedProgram struct {
 	Events, Fanout int
 	// Oversized is the event whose title no index can hold, or 0.
 	Oversized int
+	// Abandoned lets the next version begin as the latest release leaves it: with rows, and without the indexes that a killed
+	// worker has dropped.
+	Abandoned bool
 }
 
 func indexedDrawProgram(t *rapid.T) indexedProgram {
@@ -50,8 +54,11 @@ func indexedDrawProgram(t *rapid.T) indexedProgram {
 		Events:  rapid.IntRange(120, 200).Draw(t, "events"),
 		Fanout:  rapid.SampledFrom([]int{20, 12, 2}).Draw(t, "rows of an event"),
 	}
-	if rapid.Bool().Draw(t, "a row is too large") {
+	switch rapid.SampledFrom([]string{"oversized", "none", "abandoned"}).Draw(t, "trouble") {
+	case "oversized":
 		p.Oversized = rapid.IntRange(1, p.Events).Draw(t, "oversized event")
+	case "abandoned":
+		p.Abandoned = true
 	}
 	return p
 }
@@ -107,7 +114,19 @@ func (p indexedProgram) deploy(t *testing.T, pool *pgxpool.Pool, version int) *d
 			func(e event) []int { return p.keys(e.Payload.N) },
 			func(_ int, row indexedRow, e event) indexedRow { return p.fold(row, e.Payload.N) })},
 	})
+	if p.Abandoned && version == 2 {
+		livetest.Check(t, app.Migrate(t.Context()))
+		livetest.Exec(t, pool, `SELECT readmodels."indexed_v2$ddl"('unindex', 0);
+			INSERT INTO readmodels.indexed_v2 (`+p.keyColumns()+`, title, sum) SELECT `+p.keyColumns()+`, '', 0 FROM readmodels.indexed_v1 LIMIT 1`)
+	}
 	return apptest.Start(t, app)
+}
+
+func (p indexedProgram) keyColumns() string {
+	if p.Tenants {
+		return "tenant, key"
+	}
+	return "key"
 }
 
 func (p indexedProgram) run(t *testing.T) {
@@ -129,6 +148,10 @@ func (p indexedProgram) run(t *testing.T) {
 		t.Errorf("-model +live:\n%.1500s", diff)
 	}
 	p.deploy(t, pool, 2)
+	if p.Abandoned {
+		livetest.Check(t, admin.New(pool, "").Switch(t.Context(), "indexed", 2))
+		livetest.Until(t, pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
+	}
 	if diff := cmp.Diff(live, indexedRead(ctx, t, pool, 2)); diff != "" {
 		t.Errorf("-live +next:\n%.1500s", diff)
 	}
