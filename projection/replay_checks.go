@@ -2,6 +2,7 @@ package projection
 
 import (
 	"reflect"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
@@ -13,11 +14,9 @@ func (c *compiled) startReplay() replaycheck.Run {
 	rows := map[rowKey]any{}
 	return replaycheck.Run{
 		State: func() any { return c.typedRows(rows) },
-		Apply: func(e eventstore.RecordedEvent) error {
-			if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
-				return nil
-			}
-			return c.replay([]eventstore.RecordedEvent{e}, rows, nil)
+		ApplyAll: func(events []eventstore.RecordedEvent) error {
+			unselected := func(e eventstore.RecordedEvent) bool { return !upcast.Selects(c.names, e.Type, e.Metadata.Headers) }
+			return c.replay(slices.DeleteFunc(slices.Clone(events), unselected), rows, nil)
 		},
 	}
 }

@@ -13,6 +13,7 @@
 //   - linearizability: concurrent commands against a sequential model.
 //   - boundaries: consistency boundaries and unique keys.
 //   - valuetest: common Go values in every place that stores them.
+//   - kits: how the work of the test kits grows.
 //   - release: upgrades and rolling deployments, with their programs in its subfolders.
 //   - released: the tests of earlier releases.
 package checks

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -22,10 +21,32 @@ const (
 type Run struct {
 	// Apply folds a stored event.
 	Apply func(eventstore.RecordedEvent) error
+	// ApplyAll replaces Apply for a fold whose every call takes time in proportion to the state.
+	ApplyAll func([]eventstore.RecordedEvent) error
 	// State returns the current state.
 	State func() any
 	// Evolve folds a decoded event. It is nil unless one function receives the events of all types.
 	Evolve func(payload any, e eventstore.RecordedEvent)
+}
+
+// advance folds events[from:to], and reports whether it has. A batch of ApplyAll has a quarter of the events before it, so
+// that a growing state takes linear time, and a slow fold still notices the end of ctx.
+func (r Run) advance(ctx context.Context, events []eventstore.RecordedEvent, from, to int) bool {
+	for from < to && ctx.Err() == nil {
+		var err error
+		end := from + 1
+		if r.ApplyAll == nil {
+			err = r.Apply(events[from])
+		} else {
+			end = min(end+from/4, to)
+			err = r.ApplyAll(events[from:end])
+		}
+		if err != nil {
+			return false
+		}
+		from = end
+	}
+	return from == to
 }
 
 // Fold is code that derives a state from events.
@@ -120,17 +141,19 @@ func (v verification) replay(ctx context.Context) (steps []step) {
 	steps = make([]step, len(v.sampled))
 	defer func() { _ = recover() }()
 	run := v.Start()
-	for i, e := range v.Events {
-		n, sampled := slices.BinarySearch(v.sampled, i)
-		if sampled && run.Evolve != nil {
-			steps[n].before = Capture(run.State())
-		}
-		if ctx.Err() != nil || run.Apply(e) != nil {
+	next := 0
+	for n, i := range v.sampled {
+		if !run.advance(ctx, v.Events, next, i) {
 			break
 		}
-		if sampled {
-			steps[n].after = Capture(run.State())
+		if run.Evolve != nil {
+			steps[n].before = Capture(run.State())
 		}
+		next = i + 1
+		if !run.advance(ctx, v.Events, i, next) {
+			break
+		}
+		steps[n].after = Capture(run.State())
 	}
 	return steps
 }
@@ -172,10 +195,8 @@ func (v verification) probePointer(ctx context.Context, index int, s step) *Faul
 func (v verification) substitute(ctx context.Context, index int, payload any) Image {
 	defer func() { _ = recover() }()
 	run := v.Start()
-	for _, e := range v.Events[:index] {
-		if ctx.Err() != nil || run.Apply(e) != nil {
-			return Image{}
-		}
+	if !run.advance(ctx, v.Events, 0, index) {
+		return Image{}
 	}
 	run.Evolve(payload, v.Events[index])
 	return Capture(run.State())
