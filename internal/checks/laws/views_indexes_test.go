@@ -24,8 +24,9 @@ import (
 )
 
 // Law 3 for a view with many rows and with indexes: its next version has the same rows, indexes and dead letters.
+// The gate needs seven programs to reach each way in which indexes return.
 func TestViewsWithIndexesEqualTheirNextVersion(t *testing.T) {
-	checkExactly(t, max(testscale.N(40), 3), func(r *rapid.T) {
+	checkExactly(t, max(testscale.N(40), 7), func(r *rapid.T) {
 		p := indexedDrawProgram(r)
 		if !t.Run("program", p.run) {
 			r.Fatalf("the law fails for %+v", p)
