@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
@@ -168,8 +169,12 @@ func (v *untypedView) compile() (*compiled, error) {
 	return c, errors.Join(append(errs, err)...)
 }
 
-// replayChunk is the number of events that a replay buffers.
-const replayChunk = 500
+// A replay buffers at least replayChunk events. Each chunk takes time in proportion to the size of its rows, so a later one
+// has a quarter as many events as all before it, up to maxReplayChunk and [pagesize.Bytes].
+const (
+	replayChunk    = 500
+	maxReplayChunk = 16_000
+)
 
 // replay implements [View.Replay]. result is a *map[K]S.
 func (v *untypedView) replay(events iter.Seq2[eventstore.RecordedEvent, error], result any) error {
@@ -179,6 +184,7 @@ func (v *untypedView) replay(events iter.Seq2[eventstore.RecordedEvent, error], 
 	}
 	rows, tenant := map[rowKey]any{}, ""
 	chunk := make([]eventstore.RecordedEvent, 0, replayChunk)
+	folded, bytes := 0, 0
 	for e, err := range events {
 		if err != nil {
 			return fmt.Errorf("projection: replay %q version %d: %w", v.name, v.version, err)
@@ -189,11 +195,14 @@ func (v *untypedView) replay(events iter.Seq2[eventstore.RecordedEvent, error], 
 		if tenant = cmp.Or(tenant, tenancy.Of(&e.EventData)); tenant != tenancy.Of(&e.EventData) && !v.global {
 			return fmt.Errorf("projection: replay %q version %d: the events belong to several tenants: read them with daybook.WithTenant", v.name, v.version)
 		}
-		if chunk = append(chunk, e); len(chunk) == replayChunk {
+		chunk = append(chunk, e)
+		bytes += pagesize.Of(&e)
+		if len(chunk) >= replayChunk && (len(chunk) >= min(folded/4, maxReplayChunk) || bytes >= pagesize.Bytes) {
 			if err := c.replay(chunk, rows, nil); err != nil {
 				return err
 			}
-			chunk = chunk[:0]
+			folded += len(chunk)
+			chunk, bytes = chunk[:0], 0
 		}
 	}
 	err = c.replay(chunk, rows, nil)

@@ -88,8 +88,8 @@ func TestWorkOfAKitGrowsLinearly(t *testing.T) {
 		events   int
 		scenario func(t *testing.T, n int)
 	}{
-		"Fold of a state view": {2000, fold(stateView)},
-		"Fold of a plain view": {2000, fold(plainView)},
+		"Fold of a state view": {6000, fold(stateView)},
+		"Fold of a plain view": {6000, fold(plainView)},
 		"view on the database": {1000, func(t *testing.T, n int) {
 			all, end := history(n)
 			projectiontest.For(t, pgtest.New(t), stateView).Given("shelf-1", all...).Then(map[string]shelf{"1": end})
@@ -123,8 +123,10 @@ func TestWorkOfAKitGrowsLinearly(t *testing.T) {
 				runtime.ReadMemStats(&after)
 				return after.Mallocs - before.Mallocs
 			}
-			if short, long := allocations(kit.events), allocations(4*kit.events); long > 6*short {
-				t.Errorf("%d events take %d allocations, and four times as many take %d", kit.events, short, long)
+			short, long := allocations(kit.events), allocations(4*kit.events)
+			t.Logf("%d events take %d allocations, and four times as many take %d", kit.events, short, long)
+			if long > 5*short {
+				t.Errorf("four times the events take %.1f times the allocations", float64(long)/float64(short))
 			}
 		})
 	}
