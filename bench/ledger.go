@@ -97,7 +97,7 @@ func buildTwice(ctx context.Context, program, commit, temp string) (own, release
 	}
 	// The release's module bench gets today's workloads.
 	module := filepath.Join(source, "bench")
-	for _, dir := range []string{"callers", "child", "deployments", "flatsaga", "kit", "ledger", "memory", "peersagas", "redisrelay", "sagaturns", "service", "statements"} {
+	for _, dir := range []string{"callers", "child", "contest", "deployments", "flatsaga", "kit", "ledger", "memory", "peersagas", "redisrelay", "sagaturns", "service", "statements"} {
 		target := filepath.Join(module, dir)
 		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
 			return "", "", err

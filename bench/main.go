@@ -26,6 +26,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/contest"
 	"github.com/daybook-go/daybook/bench/cost"
 	"github.com/daybook-go/daybook/bench/deployments"
 	"github.com/daybook-go/daybook/bench/ledger"
@@ -81,6 +82,10 @@ var groups = []group{
 	{"ledger/hot", ledgerFigures("ledger", ledger.Hot.Measure)},
 	{"ledger/processes", ledgerFigures("ledger", ledger.Processes.Measure)},
 	{"ledger/spread", ledgerFigures("ledger", ledger.Spread.Measure)},
+	{"contest/apps", contestFigures("", contest.Builds.Apps)},
+	{"contest/slowest", contestFigures(" s", contest.Builds.Slowest)},
+	{"contest/independent", contestFigures("", contest.Builds.Independent)},
+	{"contest/alone", contestFigures("", contest.Builds.Alone)},
 	{"choices/inline", ledgerFigures("choices", inlineView.Measure)},
 	{"choices/unrelated", ledgerFigures("choices", unrelatedView.Measure)},
 	{"choices/map", ledgerFigures("choices", unexportedMap.Measure)},

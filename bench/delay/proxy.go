@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// oneWay is what the proxy adds in each direction.
-const oneWay = 500 * time.Microsecond
+// usualRoundTrip is what the proxy adds, half in each direction.
+const usualRoundTrip = time.Millisecond
 
 // Proxy returns a pool that reaches the database of pool through a TCP proxy that delays all data. stop closes
 // both. Close all other connections to the proxy first.
@@ -38,6 +38,11 @@ func Proxy(ctx context.Context, pool *pgxpool.Pool) (_ *pgxpool.Pool, stop func(
 // Listen returns the address of a proxy that delays all data to and from a server. stop waits until the clients have
 // closed their connections.
 func Listen(network, address string) (_ *net.TCPAddr, stop func(), _ error) {
+	return ListenAt(usualRoundTrip, network, address)
+}
+
+// ListenAt is like [Listen] for a proxy that adds the given time to each round trip.
+func ListenAt(roundTrip time.Duration, network, address string) (_ *net.TCPAddr, stop func(), _ error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, nil, err
@@ -54,8 +59,8 @@ func Listen(network, address string) (_ *net.TCPAddr, stop func(), _ error) {
 				client.Close()
 				continue
 			}
-			all.Go(func() { copyDelayed(server, client) })
-			all.Go(func() { copyDelayed(client, server) })
+			all.Go(func() { copyDelayed(server, client, roundTrip/2) })
+			all.Go(func() { copyDelayed(client, server, roundTrip/2) })
 		}
 	})
 	return listener.Addr().(*net.TCPAddr), func() {
@@ -66,7 +71,7 @@ func Listen(network, address string) (_ *net.TCPAddr, stop func(), _ error) {
 
 // copyDelayed copies data with oneWay until either side closes. It keeps reading while earlier data waits, so the
 // delay does not limit the bandwidth.
-func copyDelayed(to, from net.Conn) {
+func copyDelayed(to, from net.Conn, oneWay time.Duration) {
 	defer to.Close()
 	timer, err := newSleeper()
 	if err != nil {
