@@ -258,6 +258,7 @@ func (c *command) decide(ctx context.Context) error {
 	w.uses = c.uses
 	w.locked = c.locked
 	w.observer = c.config.observer
+	w.expected = c.work.loadedStreams()
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

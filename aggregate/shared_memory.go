@@ -37,9 +37,17 @@ func (m *member) source() stateSource {
 	return stateSource{m.id, m.base.stateInfo, m.base.origin}
 }
 
-// recall returns the stream's state if w can have it without a read. In order of preference, that is the state after
-// the last uncommitted append, the one that the previous decision has read, or a cached one.
+// recall is [repository.findInMemory] for a state that w will use. It counts as a load.
 func (r *repository) recall(w *Work, stream eventstore.StreamID) (state loaded, ok bool) {
+	if state, ok = r.findInMemory(w, stream); ok {
+		state, _ = r.observeLoad(w.ctx, stream, true, func(context.Context) (loaded, error) { return state, nil })
+	}
+	return state, ok
+}
+
+// findInMemory returns the stream's state if w can have it without a read. In order of preference, that is the state after
+// the last uncommitted append, the one that the previous decision has read, or a cached one.
+func (r *repository) findInMemory(w *Work, stream eventstore.StreamID) (state loaded, ok bool) {
 	from := w.memory
 	if from == nil || !r.useQueues || r.copier == nil || len(w.conditions) > 0 {
 		return state, false
@@ -82,7 +90,6 @@ func (r *repository) recall(w *Work, stream eventstore.StreamID) (state loaded, 
 	}
 	state.generation = generation
 	state.cached = true
-	state, _ = r.observeLoad(w.ctx, stream, true, func(context.Context) (loaded, error) { return state, nil })
 	return state, true
 }
 

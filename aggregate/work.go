@@ -25,6 +25,7 @@ type Work struct {
 	members   map[eventstore.StreamID]*member
 	order     []*member              // members in order of first use
 	preloaded map[preloadKey]*loaded // nil while the stream waits for its batch
+	expected  []expectedRead         // see [repository.readAhead]
 	// resumePoints has an entry for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]resumePoint
 	previous     *member             // a member whose staged events precede this unit of work, or nil
@@ -160,17 +161,10 @@ func (r *repository) preloadByID(w *Work, ids []string) error {
 }
 
 func (r *repository) preload(w *Work, streams []eventstore.StreamID) error {
-	erasures, err := r.countErasures(w.ctx, streams[0]) // a unit of work has one tenant
+	ctx, err := r.announce(w, streams)
 	if err != nil {
 		return err
 	}
-	allErasures := r.erasures.last.Load()
-	generation, reads := r.generations.current.Load(), make([]prefetch.Read, len(streams))
-	for i, stream := range streams {
-		reads[i] = r.predictRead(w, stream, erasures)
-	}
-	// A result must not outlive an erasure, or bring back a snapshot that was dropped meanwhile.
-	ctx := prefetch.Announce(w.ctx, reads, func() bool { return r.generations.isCurrent(generation) && r.erasures.last.Load() == allErasures })
 	for _, stream := range streams {
 		state, err := r.loadMember(ctx, w, stream)
 		if err != nil {
@@ -179,6 +173,21 @@ func (r *repository) preload(w *Work, streams []eventstore.StreamID) error {
 		w.preloaded[preloadKey{r, stream}] = new(state)
 	}
 	return nil
+}
+
+// announce returns a context in which the loads of the streams share a round trip.
+func (r *repository) announce(w *Work, streams []eventstore.StreamID) (context.Context, error) {
+	erasures, err := r.countErasures(w.ctx, streams[0]) // a unit of work has one tenant
+	if err != nil {
+		return nil, err
+	}
+	allErasures := r.erasures.last.Load()
+	generation, reads := r.generations.current.Load(), make([]prefetch.Read, len(streams))
+	for i, stream := range streams {
+		reads[i] = r.predictRead(w, stream, erasures)
+	}
+	// A result must not outlive an erasure, or bring back a snapshot that was dropped meanwhile.
+	return prefetch.Announce(w.ctx, reads, func() bool { return r.generations.isCurrent(generation) && r.erasures.last.Load() == allErasures }), nil
 }
 
 // predictRead predicts the first read of loadMember. A wrong prediction only costs a round trip.

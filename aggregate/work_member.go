@@ -63,6 +63,7 @@ func (r *repository) loadMember(ctx context.Context, w *Work, stream eventstore.
 	if state, ok := r.recall(w, stream); ok {
 		return state, nil
 	}
+	ctx = r.readAhead(ctx, w, stream)
 	if point, ok := r.earlierPoint(w, stream); ok {
 		return r.loadFrom(ctx, stream, point)
 	}
