@@ -171,7 +171,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	}
 	defer func() {
 		c.unlink(err)
-		c.leaveTurns()
+		c.leaveTurn()
 		if c.key == nil || c.lookedUp {
 			return
 		}

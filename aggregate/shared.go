@@ -34,12 +34,12 @@ type sharing struct {
 	chains     *chain.Table // nil if the command cannot share an append
 	memory     *memory      // for the next decision, or nil
 	linked     *linkedAppend
-	turns      []func() // each leaves a turn; see [chain.Table.JoinTurn]
-	rejections int      // appends that a group has rejected because a stream had changed
-	stopped    bool     // the command continues on its own for another reason
-	kept       bool     // the latest decision is appended on its own, if reads confirm its states
-	crowded    bool     // the command has met another one on its streams
-	contested  bool     // another process keeps writing one of its streams
+	turn       func() // leaves the command's turn, or is nil; see [chain.Table.JoinTurn]
+	rejections int    // appends that a group has rejected because a stream had changed
+	stopped    bool   // the command continues on its own for another reason
+	kept       bool   // the latest decision is appended on its own, if reads confirm its states
+	crowded    bool   // the command has met another one on its streams
+	contested  bool   // another process keeps writing one of its streams
 }
 
 func chainsOf(ctx context.Context, store *ability.Set) *chain.Table {
@@ -190,44 +190,49 @@ func (c *command) handleRejection(changed []eventstore.StreamID) error {
 	return errDecideAgain
 }
 
-// noteOtherWriter makes this process take turns with others on a stream, if several of its own commands use it.
+// noteOtherWriter makes this process take turns with others on a stream, if several of its own commands use it. The same
+// then goes for the command's other streams. A conflict for each would first give them separate turns.
 func (c *command) noteOtherWriter(stream eventstore.StreamID) {
-	i := slices.IndexFunc(c.linked.tips, func(tip *chain.Tip) bool { return tip.Stream == stream })
-	if i >= 0 && (c.linked.tips[i].Followed() || c.work.members[stream].source().after != nil) {
-		c.chains.Contest(stream)
-		c.contested = true
+	var shared []eventstore.StreamID
+	for _, tip := range c.linked.tips {
+		if tip.Followed() || c.work.members[tip.Stream].source().after != nil {
+			shared = append(shared, tip.Stream)
+		}
 	}
+	if !slices.Contains(shared, stream) {
+		return
+	}
+	for _, other := range shared {
+		c.chains.Contest(other)
+	}
+	c.contested = true
 }
 
-// awaitTurn enters the command's queues, and then joins the turns on those streams that other processes write too. It
+// awaitTurn enters the command's queues, and then joins the turn on those streams that other processes write too. It
 // returns the queues in which it had to wait.
 func (c *command) awaitTurn(ctx context.Context) (waited []queueKey, err error) {
 	if !slices.Equal(c.queues, c.heldQueues) {
-		c.leaveTurns()
+		c.leaveTurn()
 		waited, err = c.enterQueues(ctx)
 	}
-	if err != nil || c.chains == nil || len(c.turns) > 0 {
+	if err != nil || c.chains == nil || c.turn != nil || len(c.heldQueues) == 0 {
 		return waited, err
 	}
 	c.crowded = c.crowded || len(waited) > 0
-	for _, key := range c.heldQueues {
-		if leave := c.chains.JoinTurn(ctx, key.stream); leave != nil {
-			c.turns = append(c.turns, leave)
-			c.contested = true
-		}
-	}
+	c.turn = c.chains.JoinTurn(ctx, c.streams...)
+	c.contested = c.contested || c.turn != nil
 	return waited, nil
 }
 
-func (c *command) leaveTurns() {
-	for _, leave := range c.turns {
-		leave()
+func (c *command) leaveTurn() {
+	if c.turn != nil {
+		c.turn()
 	}
-	c.turns = nil
+	c.turn = nil
 }
 
 func (c *command) leaveStreams() {
-	c.leaveTurns()
+	c.leaveTurn()
 	c.leaveQueues()
 }
 

@@ -79,7 +79,7 @@ func (r *repository) findInMemory(w *Work, stream eventstore.StreamID) (state lo
 	case earlier != nil && earlier.reusable() && isCurrent(earlier) && cached.version <= earlier.base.version && (from.confirming || !contested):
 		state, err = earlier.baseAgain()
 	case isCached && cached.erasures == erasures && !from.confirming &&
-		(guess || !contested && cached.checkable && r.misses.rare()):
+		(guess || cached.checkable && (!contested && r.misses.rare() || contested && from.chains.Current(stream))):
 		state, err = cached.restore()
 		state.origin = origin{recalled: true, guessed: guess}
 	default:

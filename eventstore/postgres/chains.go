@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,8 +19,8 @@ import (
 const (
 	// turnWait limits the wait for another process's turn. It is shorter than a command may hold its stream's queue.
 	turnWait = 500 * time.Millisecond
-	// turnIdleLimit ends the turn of a frozen or disconnected process.
-	turnIdleLimit = 2 * time.Second
+	// turnIdleLimit ends the turn of a frozen or disconnected process. One that runs ends its turn in half that time.
+	turnIdleLimit = time.Second
 )
 
 // Chains returns the means for commands on one stream to share a transaction. It returns nil if appends cannot share
@@ -32,12 +34,14 @@ func (s *Store) Chains(store any) *chain.Table {
 	return s.chains
 }
 
-// newChains returns nil if appends cannot share transactions. Turns use at most a quarter of the connections.
+// newChains returns nil if appends cannot share transactions. Turns use a quarter of the connections. A small store has
+// one turn, unless that would take its only connection.
 func (s *Store) newChains() *chain.Table {
 	if s.group == nil {
 		return nil
 	}
-	return &chain.Table{Store: chainStore{s, make(chan struct{}, s.cfg.MaxConns/4)}, Quiet: groupThreshold}
+	turns := max(s.cfg.MaxConns/4, min(s.cfg.MaxConns-1, 1))
+	return &chain.Table{Store: chainStore{s, make(chan struct{}, turns)}, Quiet: groupThreshold}
 }
 
 type chainStore struct {
@@ -49,8 +53,9 @@ func (c chainStore) Linked(link *chain.Link) eventstore.LockedStreams {
 	return linkedAppender{c.store, link}
 }
 
-// LockTurn holds an advisory lock in a transaction that does nothing else, and so delays no reader.
-func (c chainStore) LockTurn(ctx context.Context, stream eventstore.StreamID) (unlock func()) {
+// LockTurn holds an advisory lock for each stream, in a transaction that does nothing else, and so delays no reader. The
+// server grants each lock in the order of the requests.
+func (c chainStore) LockTurn(ctx context.Context, streams ...eventstore.StreamID) (unlock func()) {
 	if c.store.pool.held(ctx) != nil { // the turn's holder may be waiting for this caller's locks
 		return nil
 	}
@@ -59,10 +64,14 @@ func (c chainStore) LockTurn(ctx context.Context, stream eventstore.StreamID) (u
 	default:
 		return nil
 	}
+	locks := make([]string, len(streams))
+	for i, stream := range streams {
+		locks[i] = strconv.FormatInt(c.store.keyLock("turn", eventstore.Claim{Key: stream.String()}), 10)
+	}
 	waiting, cancel := context.WithTimeout(ctx, 2*turnWait)
 	defer cancel()
 	tx, err := c.store.pool.BeginTx(waiting, pgx.TxOptions{BeginQuery: fmt.Sprintf(lockTurnSQL,
-		turnWait.Milliseconds(), turnIdleLimit.Milliseconds(), c.store.keyLock("turn", eventstore.Claim{Key: stream.String()}))})
+		turnWait.Milliseconds(), turnIdleLimit.Milliseconds(), strings.Join(locks, ","))})
 	if err != nil {
 		<-c.turns
 		return nil
@@ -73,9 +82,11 @@ func (c chainStore) LockTurn(ctx context.Context, stream eventstore.StreamID) (u
 	}
 }
 
+// lockTurnSQL limits the time of its statement, because lock_timeout would start again for each lock.
 const lockTurnSQL = `
-BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d;
-SELECT pg_advisory_xact_lock(%d)`
+BEGIN ISOLATION LEVEL READ COMMITTED;
+SET LOCAL lock_timeout = 0; SET LOCAL statement_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d;
+SELECT count(pg_advisory_xact_lock(id)) FROM unnest('{%s}'::bigint[]) AS id`
 
 // linkedAppender sends one append that follows a link.
 type linkedAppender struct {

@@ -1,6 +1,8 @@
 package postgres_test
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -42,4 +44,48 @@ func TestTurnsAreBoundedInConnectionsAndTime(t *testing.T) {
 	}
 	unlock()
 	livetest.Eventually(t, "the first store has a turn again", func() bool { return getsTurn(frozen, fees) })
+}
+
+func TestSmallStoreHasATurn(t *testing.T) {
+	t.Parallel()
+	table := livetest.Store(t, pgtest.New(t), postgres.Config{MaxConns: 2}).Abilities().ChainTable()
+	livetest.Eventually(t, "the store has the turn", func() bool {
+		unlock := table.LockTurn(t.Context(), eventstore.StreamID{Category: "account", ID: "cash"})
+		if unlock != nil {
+			unlock()
+		}
+		return unlock != nil
+	})
+}
+
+func TestTurnOnSeveralStreamsTakesAllOrNone(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.New(t)
+	table := livetest.Store(t, pool, postgres.Config{}).Abilities().ChainTable()
+	cash := eventstore.StreamID{Category: "account", ID: "cash"}
+	fees := eventstore.StreamID{Category: "account", ID: "fees"}
+	const locks = `FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
+
+	// This is how release 748c820b names the turn of a stream.
+	name := sha256.Sum256([]byte("daybook\x00turn\x00daybook\x00\x00" + fees.String() + "\x00"))
+	holder, err := pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer holder.Rollback(t.Context())
+	livetest.Exec(t, holder, "SELECT pg_advisory_xact_lock($1)", int64(binary.BigEndian.Uint64(name[:])))
+	if unlock := table.LockTurn(t.Context(), cash, fees); unlock != nil {
+		unlock()
+		t.Fatal("got a turn although another process has one of its streams")
+	}
+	livetest.Until(t, pool, "the failed turn has left no lock", "SELECT count(*) = 1 "+locks)
+
+	livetest.Check(t, holder.Rollback(t.Context()))
+	livetest.Eventually(t, "one session has both locks", func() bool {
+		unlock := table.LockTurn(t.Context(), cash, fees)
+		if unlock == nil {
+			return false
+		}
+		defer unlock()
+		return livetest.QueryValue[bool](t, pool, "SELECT count(*) = 2 AND count(DISTINCT pid) = 1 "+locks)
+	})
 }

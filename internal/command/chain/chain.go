@@ -19,9 +19,9 @@ import (
 type Store interface {
 	// Linked returns an appender for one append, which then follows the link.
 	Linked(*Link) eventstore.LockedStreams
-	// LockTurn waits until no other process has the stream's turn, and takes it. It returns nil if that takes too long
-	// or fails. A turn keeps nobody from appending.
-	LockTurn(context.Context, eventstore.StreamID) (unlock func())
+	// LockTurn waits until no other process has the turn of any of the streams, and takes them in the given order. It
+	// returns nil if that takes too long or fails. A turn keeps nobody from appending.
+	LockTurn(context.Context, ...eventstore.StreamID) (unlock func())
 }
 
 // Link tells the store what one append builds on.

@@ -106,7 +106,7 @@ type turnLocks struct {
 	taken, held atomic.Int64
 }
 
-func (l *turnLocks) LockTurn(context.Context, eventstore.StreamID) func() {
+func (l *turnLocks) LockTurn(context.Context, ...eventstore.StreamID) func() {
 	if l.refuse {
 		return nil
 	}
@@ -134,6 +134,8 @@ func TestCommandsShareATurnUntilItCloses(t *testing.T) {
 		second := table.JoinTurn(t.Context(), cash)
 		want("two commands at once", 1, 1)
 
+		table.JoinTurn(t.Context(), cash)() // starts the turn's length
+		time.Sleep(turnLength)              // advances the fake clock of synctest
 		tip := extend(&table, cash, Base{})
 		tip.Fate.Settle(true)
 		table.Remove([]*Tip{tip}) // closes the turn

@@ -103,7 +103,7 @@ func (b Base) continues(last *Tip) bool {
 // Remove removes the tips of a settled append. If that was committed, it also removes the older tips of its streams,
 // which must not become the last again.
 func (t *Table) Remove(tips []*Tip) {
-	t.turns.close(tips)
+	t.turns.noteAppend(tips)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, tip := range tips {

@@ -2,7 +2,6 @@ package chain
 
 import (
 	"context"
-	"maps"
 	"sync"
 	"time"
 
@@ -10,13 +9,19 @@ import (
 )
 
 const (
-	// contestLength is how long a stream counts as contested after the last sign of another writer.
-	contestLength = time.Second
-	// maxContests limits the streams for which a process takes turns.
-	maxContests = 256
+	// turnLength is how long a turn admits commands after its first append. It is several times the cost of a change of turns.
+	turnLength = 50 * time.Millisecond
+	// turnPause is how long a busy turn waits for another command after its last one has left.
+	turnPause = time.Millisecond
+	// busyTurn is the number of commands at once from which a turn counts as busy.
+	busyTurn = 4
+	// roundLength limits the wait for a turn and its length together, so that turns get shorter among many processes.
+	roundLength = 250 * time.Millisecond
+	// maxHold ends a turn in which a command is slow or hangs.
+	maxHold = 500 * time.Millisecond
 )
 
-// turns makes processes take turns on a stream that several of them write constantly. Otherwise each commit of one
+// turns makes processes take turns on streams that several of them write constantly. Otherwise each commit of one
 // process would void the decisions that wait in all others. Turns only avoid that waste; correctness does not depend on
 // them.
 type turns struct {
@@ -24,125 +29,187 @@ type turns struct {
 	contests map[eventstore.StreamID]*contest
 }
 
-type contest struct {
-	until time.Time
-	turn  *turn // the latest turn, or nil
-}
-
-// turn admits commands until the first of their appends has ended. The others then have their turn while this process's
-// callers prepare their next commands.
+// turn is one process's time on contested streams that are used together. It admits commands until one of their appends
+// ends after closesAt, and ends when its commands have left. The mutex of [turns] guards its fields.
 type turn struct {
+	contests []*contest
 	commands int
-	begun    bool // the wait for the lock is over
+	busy     bool
+	asked    time.Time // when the wait for the locks began
+	locked   bool
+	closesAt time.Time // zero until the first append has ended
 	closed   bool
-	unlock   func()
+	begun    chan struct{} // closed when the wait for the locks is over
+	empty    chan struct{} // receives a value when the last command leaves
 	ended    chan struct{}
 }
 
-// Contest records that another process has written a stream for which commands wait in this one.
-func (t *Table) Contest(stream eventstore.StreamID) {
-	now := time.Now()
-	t.turns.mu.Lock()
-	defer t.turns.mu.Unlock()
-	if c := t.turns.contests[stream]; c != nil {
-		c.until = now.Add(contestLength)
-		return
+// JoinTurn adds a command to this process's turn on those of its streams that are contested, and waits for the next turn
+// if none is open. Call leave when the command's append has ended. It is nil if the command goes on without a turn.
+func (t *Table) JoinTurn(ctx context.Context, streams ...eventstore.StreamID) (leave func()) {
+	own, earlier := t.join(ctx, streams)
+	if earlier != nil {
+		waiting, cancel := context.WithTimeout(ctx, contestLength)
+		defer cancel()
+		for earlier != nil {
+			select {
+			case <-earlier.ended:
+				own, earlier = t.join(ctx, streams)
+			case <-waiting.Done():
+				return nil
+			}
+		}
 	}
-	if t.turns.contests == nil {
-		t.turns.contests = map[eventstore.StreamID]*contest{}
-	}
-	maps.DeleteFunc(t.turns.contests, func(_ eventstore.StreamID, c *contest) bool { return now.After(c.until) })
-	if len(t.turns.contests) < maxContests {
-		t.turns.contests[stream] = &contest{until: now.Add(contestLength)}
-	}
-}
-
-// Contested reports whether commands take turns on the stream.
-func (t *Table) Contested(stream eventstore.StreamID) bool {
-	t.turns.mu.Lock()
-	defer t.turns.mu.Unlock()
-	return t.turns.contest(stream) != nil
-}
-
-func (t *turns) contest(stream eventstore.StreamID) *contest {
-	if c := t.contests[stream]; c != nil && time.Now().Before(c.until) {
-		return c
-	}
-	return nil
-}
-
-// JoinTurn adds a command to this process's turn on a contested stream, and waits for the next turn if none is open.
-// Call leave when the command's append has ended. It is nil if the command goes on without a turn.
-func (t *Table) JoinTurn(ctx context.Context, stream eventstore.StreamID) (leave func()) {
-	own, previous, joined := t.turns.join(stream)
 	if own == nil {
 		return nil
 	}
-	leave = func() { t.turns.leave(own) }
-	if joined {
-		return leave
+	select {
+	case <-own.begun:
+	case <-ctx.Done():
 	}
-	if previous != nil {
-		select {
-		case <-previous.ended:
-		case <-ctx.Done():
-		case <-time.After(contestLength): // a slow decision is still in that turn
-		}
-	}
-	unlock := t.LockTurn(ctx, stream)
+	return func() { t.turns.leave(own) }
+}
+
+// join adds a command to the open turn on its contested streams, or else to a new one. If another turn is in the way of
+// that, join closes it and returns it as earlier. Both results are nil if no stream is contested.
+func (t *Table) join(ctx context.Context, streams []eventstore.StreamID) (own, earlier *turn) {
 	t.turns.mu.Lock()
 	defer t.turns.mu.Unlock()
-	own.unlock = unlock
-	own.begun = true
-	if unlock == nil && ctx.Err() == nil { // the next commands must not wait in vain too
-		delete(t.turns.contests, stream)
+	used := t.turns.use(streams)
+	if len(used) == 0 {
+		return nil, nil
 	}
-	return leave
+	if own = onlyTurn(used); own == nil || own.closed {
+		group := t.turns.withPartners(used)
+		for _, c := range group {
+			if c.turn != nil {
+				earlier = c.turn
+				earlier.closed = true
+			}
+		}
+		if earlier != nil {
+			return nil, earlier
+		}
+		own = &turn{contests: group, asked: time.Now(), begun: make(chan struct{}), empty: make(chan struct{}, 1), ended: make(chan struct{})}
+		for _, c := range group {
+			c.turn = own
+		}
+		go t.take(context.WithoutCancel(ctx), own) // the turn serves other callers too
+	}
+	own.commands++
+	own.busy = own.busy || own.commands >= busyTurn
+	return own, nil
 }
 
-// join returns the open turn, or else a new one that the caller must lock. own is nil if the stream is not contested,
-// or if another command is waiting for the lock.
-func (t *turns) join(stream eventstore.StreamID) (own, previous *turn, joined bool) {
+// onlyTurn returns the turn of the contests, or nil if they have none or several. It may lack some of them. That only risks
+// a conflict, and the next turn will have them.
+func onlyTurn(contests []*contest) (only *turn) {
+	for _, c := range contests {
+		if only == nil {
+			only = c.turn
+		} else if c.turn != nil && c.turn != only {
+			return nil
+		}
+	}
+	return only
+}
+
+// take locks the streams of a new turn, and unlocks them when the turn is over.
+func (t *Table) take(ctx context.Context, own *turn) {
+	defer t.turns.end(own)
+	unlock := t.LockTurn(ctx, lockOrder(own.contests)...)
+	t.turns.begin(own, unlock != nil)
+	if unlock == nil {
+		return
+	}
+	defer unlock()
+	limit := time.After(maxHold)
+	var paused <-chan time.Time
+	for over := false; !over; {
+		select {
+		case <-own.empty:
+			paused = time.After(t.turns.pause(own))
+		case <-paused:
+			over = t.turns.closeIfEmpty(own)
+		case <-limit:
+			over = true
+		}
+	}
+}
+
+// begin lets the commands of a turn go on. Without the locks, its contests end, so that the next commands do not wait in
+// vain too.
+func (t *turns) begin(own *turn, locked bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.contest(stream)
-	if c == nil {
-		return nil, nil, false
+	own.locked = locked
+	if !locked {
+		for _, c := range own.contests {
+			c.until = time.Time{}
+		}
 	}
-	previous = c.turn
-	switch {
-	case previous == nil || previous.commands == 0:
-	case !previous.begun:
-		return nil, nil, false
-	case !previous.closed:
-		previous.commands++
-		return previous, nil, true
-	}
-	c.turn = &turn{commands: 1, ended: make(chan struct{})}
-	return c.turn, previous, false
+	close(own.begun)
 }
 
-// close keeps further commands out of the turns in which tips were added.
-func (t *turns) close(tips []*Tip) {
+// noteAppend updates the turns on the streams of a settled append.
+func (t *turns) noteAppend(tips []*Tip) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, tip := range tips {
-		if c := t.contests[tip.Stream]; c != nil && c.turn != nil && c.turn.begun {
-			c.turn.closed = true
+		if c := t.contests[tip.Stream]; c != nil && c.turn != nil && c.turn.locked {
+			c.current = tip.Fate.Committed()
+			c.turn.closeIfDue(time.Now())
 		}
 	}
+}
+
+// closeIfDue is called at the end of each append. The first starts the turn's length, so that the reads before it do not
+// use that up on a distant database.
+func (t *turn) closeIfDue(now time.Time) {
+	if t.closesAt.IsZero() {
+		t.closesAt = now.Add(min(turnLength, roundLength-now.Sub(t.asked)))
+	}
+	t.closed = t.closed || !now.Before(t.closesAt)
 }
 
 func (t *turns) leave(own *turn) {
 	t.mu.Lock()
-	own.commands--
-	last := own.commands == 0
-	t.mu.Unlock()
-	if !last {
-		return
+	defer t.mu.Unlock()
+	if own.locked { // its commands may append without tips
+		own.closeIfDue(time.Now())
 	}
-	if own.unlock != nil {
-		own.unlock()
+	if own.commands--; own.commands == 0 {
+		select {
+		case own.empty <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// pause returns how long an empty turn waits for another command. The callers of one commit leave together, and those of a
+// busy turn tend to return at once.
+func (t *turns) pause(own *turn) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if own.busy && !own.closed {
+		return turnPause
+	}
+	return 0
+}
+
+func (t *turns) closeIfEmpty(own *turn) (empty bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own.closed = own.closed || own.commands == 0
+	return own.commands == 0
+}
+
+func (t *turns) end(own *turn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range own.contests {
+		c.turn = nil
+		c.current = false
 	}
 	close(own.ended)
 }
