@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/checks/release/postingtest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -63,6 +64,7 @@ var builds = map[string]func() (string, error){
 
 func TestMain(m *testing.M) {
 	trickletest.RunChild()
+	postingtest.RunChild()
 	dir, err := os.MkdirTemp("", "daybook-releases-")
 	if err != nil {
 		panic(err)
