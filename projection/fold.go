@@ -59,6 +59,9 @@ type untypedFold struct {
 // newFold returns the core of [On]. nilEvent is a nil *E, and keyFunc is the application's key function.
 func newFold(nilEvent, keyFunc any, key func(*decoded, any), apply func(*decoded, any, any)) *untypedFold {
 	kind := viewcheck.KindOf(keyFunc, reflect.TypeFor[untypedFold]().PkgPath())
+	if kind == viewcheck.StreamID { // saves building an Event
+		key = storeStreamID
+	}
 	return &untypedFold{event: reflect.TypeOf(nilEvent).Elem(), kind: kind, key: key, apply: apply}
 }
 
@@ -112,13 +115,19 @@ func ByStreamName[E any](e Event[E]) string { return e.Stream.String() }
 // none. It is not inlined, so that each event type has one copy of it.
 //
 //go:noinline
-func typed[E any](d *decoded) Event[E] {
-	payload, _ := d.payload.(E)
+func typed[E any](d *decoded) (e Event[E]) {
 	r := d.event
-	return Event[E]{
-		Payload: payload, ID: r.ID, Stream: r.Stream, Version: r.Version, Position: r.Position,
-		RecordedAt: r.RecordedAt, Metadata: r.Metadata,
+	e.Payload, _ = d.payload.(E)
+	e.ID = r.ID
+	e.Stream = eventstore.StreamID{Category: r.Stream.Category, ID: d.streamID()}
+	e.Version = r.Version
+	e.Position = r.Position
+	e.RecordedAt = r.RecordedAt
+	e.Metadata = r.Metadata
+	if d.shared && r.Metadata.Headers != nil {
+		e.Metadata.Headers = maps.Clone(r.Metadata.Headers)
 	}
+	return e
 }
 
 type decoder struct {
@@ -127,6 +136,7 @@ type decoder struct {
 	names   []string // stored type names that can decode to a handled type, sorted
 	// storedIDs leaves the tenant in the stream IDs.
 	storedIDs bool
+	bulk      *bulkDecoder // nil unless the decoder belongs to one [bulkFold]
 }
 
 func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (decoder, error) {
@@ -149,7 +159,13 @@ type decoded struct {
 	index   int                       // the index of the stored event in its batch
 	event   *eventstore.RecordedEvent // a copy, if it has the ID of a part or a short stream ID
 	payload any
+	// Only a [bulkDecoder] sets these, to save copies of the event.
+	tenantBytes int32 // at the start of the stream ID, which folds do not see
+	shared      bool  // other views have the same headers
 }
+
+// streamID returns the ID of the event's stream as folds see it.
+func (d *decoded) streamID() string { return d.event.Stream.ID[d.tenantBytes:] }
 
 // decode appends the parts of events[i] to dst. A panic in an unmarshaller or upcaster becomes an error.
 func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int) (_ []decoded, err error) {
@@ -158,17 +174,26 @@ func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int
 	if _, ok := slices.BinarySearch(d.names, e.Type); !ok {
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 	}
+	if d.bulk != nil {
+		return d.decodeInBulk(dst, e, i)
+	}
 	parts, err := d.catalog.DecodeAll(*e)
 	if short := e.ShortStream(); short != e.Stream && !d.storedIDs {
 		e = new(*e)
 		e.Stream = short
 	}
+	return appendParts(dst, decoded{index: i, event: e}, parts), err
+}
+
+// appendParts appends d once for each of the parts of its event.
+func appendParts(dst []decoded, d decoded, parts []eventstore.Part) []decoded {
 	for _, part := range parts {
-		if part.ID != e.ID {
-			e = new(*e)
-			e.ID = part.ID
+		if part.ID != d.event.ID {
+			d.event = new(*d.event)
+			d.event.ID = part.ID
 		}
-		dst = append(dst, decoded{i, e, part.Payload})
+		d.payload = part.Payload
+		dst = append(dst, d)
 	}
-	return dst, err
+	return dst
 }

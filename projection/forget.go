@@ -131,7 +131,9 @@ func (p *handlerPlan) runDistinct(ctx context.Context, tap *handlertx.Tap) error
 			return err
 		}
 		from = i + 1
-		if err := tap.Distinguish(ctx, part.event.ID.String(), func() error { return run(decoded{part.index, part.event, tap.Payload(part.payload)}) }); err != nil {
+		if err := tap.Distinguish(ctx, part.event.ID.String(), func() error {
+			return run(decoded{index: part.index, event: part.event, payload: tap.Payload(part.payload)})
+		}); err != nil {
 			return err
 		}
 	}

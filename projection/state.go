@@ -74,7 +74,7 @@ func newAggregateFolds(t aggregateType, hasNil, isState bool, apply func(*decode
 	return folds
 }
 
-func storeStreamID(d *decoded, into any) { *into.(*string) = d.event.Stream.ID }
+func storeStreamID(d *decoded, into any) { *into.(*string) = d.streamID() }
 
 // followsAggregate reports whether a fold comes from [StateOf] or [OnAll].
 func (v *untypedView) followsAggregate() bool {

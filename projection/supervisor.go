@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/logscan"
 	"github.com/daybook-go/daybook/internal/worker/mirror"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -32,6 +33,7 @@ type supervisor struct {
 	tasks     service.Tasks
 	switchers map[string]*versions.Switcher
 	senders   []*mirror.Sender
+	scan      logscan.Scan
 	changed   chan struct{}
 	running   sync.WaitGroup
 
@@ -238,6 +240,12 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	return g
 }
 
+// sharesSource reports whether b reads the same log as the other builds. A source of the user's own may answer each reader
+// differently, and [Runner.CatchUp] gives each shadow an end of its own.
+func (s *supervisor) sharesSource(b versions.Build) bool {
+	return !s.custom && carriesLog(s.source) && (s.bound == nil || !b.IsShadow())
+}
+
 // spec returns the specification of the workers for b.
 func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.Build) consumer.Spec {
 	latest := func() versions.Build {
@@ -268,10 +276,19 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		spec.SeparatesTenants = func() bool { return true }
 		spec.Rebuild.Incomplete = func() bool { return !latest().Complete }
 	}
+	inBulk := func() bool { return b.Role != versions.Active || s.cfg.BatchSize == 0 && !latest().Complete } // the rows have no readers yet
 	if d.bulk != nil {
 		spec.Rebuild.Bulk = func() consumer.Bulk {
-			if spec.Rebuild.Inactive || s.cfg.BatchSize == 0 && !latest().Complete { // the rows have no readers yet
+			if inBulk() {
 				return d.bulk(b, s.conns.Background)
+			}
+			return nil
+		}
+	}
+	if b.IsView() && s.sharesSource(b) {
+		spec.Rebuild.Scan = func() *logscan.Scan {
+			if inBulk() && !latest().Complete { // a complete version may have readers, or a switch may wait for it
+				return &s.scan
 			}
 			return nil
 		}

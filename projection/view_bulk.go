@@ -40,11 +40,14 @@ type bulkFold struct {
 	// Each call of fold visits its rows whole. Events therefore wait until their number repays that for the large rows of the
 	// last call. Both are estimated bytes.
 	waiting, large int
-	average        int // bytes of a folded row, which a waiting one may reach too
+	average        int  // bytes of a folded row, which a waiting one may reach too
+	fixedSize      bool // a row needs to be measured only once
 }
 
 func (c *compiled) newBulk() *bulkFold {
-	return &bulkFold{buffer: viewPlan{c: c}}
+	own := *c
+	own.bulk = c.newBulkDecoder()
+	return &bulkFold{buffer: viewPlan{c: &own}, fixedSize: hasFixedSize(c.stateSlice.Elem())}
 }
 
 // Add folds events into the buffered rows and reports whether the buffer is full.
@@ -107,7 +110,10 @@ func (b *bulkFold) endPage() {
 		}
 		r.lastEvent = 0
 		r.folded = true
-		size := rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
+		size := b.sizes[at]
+		if size == 0 || !b.fixedSize {
+			size = rowOverhead + p.keys[at].heapSize() + wire.HeapSize(p.stateAt(at))
+		}
 		b.size += size - b.sizes[at]
 		b.sizes[at] = size
 		if size > largeRow {

@@ -38,8 +38,9 @@ func (b *keyBuffer) rowKey() rowKey { return rowKey{b.tenant.String(), b.own.Int
 type keyIndex struct {
 	sizeHint int
 	// texts has the strings without a tenant. Their lookup needs no copy of the key in an interface.
-	texts  map[string]int
-	others map[rowKey]int
+	texts       map[string]int
+	tenantTexts map[[2]string]int // the same for those with a tenant
+	others      map[rowKey]int
 }
 
 // number returns the number of key. A new key gets next.
@@ -47,7 +48,25 @@ func (x *keyIndex) number(key *keyBuffer, next int) int {
 	if key.own.Kind() == reflect.String && key.tenant.Len() == 0 {
 		return numberIn(&x.texts, x.sizeHint, key.own.String(), next)
 	}
+	if key.own.Kind() == reflect.String {
+		return numberIn(&x.tenantTexts, x.sizeHint, [2]string{key.tenant.String(), key.own.String()}, next)
+	}
 	return numberIn(&x.others, x.sizeHint, key.rowKey(), next)
+}
+
+// known returns the number of a plain string that the index has. Such a key needs no normalizing, which checks a string and
+// never changes it.
+func (x *keyIndex) known(key *keyBuffer) (n int, ok bool) {
+	text, plain := key.pointer.(*string)
+	if !plain {
+		return 0, false
+	}
+	if tenant := key.tenant.String(); tenant != "" {
+		n, ok = x.tenantTexts[[2]string{tenant, *text}]
+	} else {
+		n, ok = x.texts[*text]
+	}
+	return n, ok
 }
 
 func numberIn[K comparable](numbers *map[K]int, sizeHint int, key K, next int) int {

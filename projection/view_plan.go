@@ -195,10 +195,13 @@ func (p *viewPlan) addSteps(s step, keys reflect.Value, scratch *keyBuffer) erro
 
 // addStep normalizes key, and adds s for its row.
 func (p *viewPlan) addStep(s step, key *keyBuffer) error {
-	if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
-		return err
+	var known bool
+	if s.key, known = p.index.known(key); !known {
+		if err := p.c.table.Keys.Normalize(key.mapped); err != nil {
+			return err
+		}
+		s.key = p.index.number(key, len(p.keys))
 	}
-	s.key = p.index.number(key, len(p.keys))
 	if s.key == len(p.keys) {
 		p.keys = append(p.keys, key.rowKey())
 	}

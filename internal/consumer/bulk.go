@@ -167,9 +167,9 @@ func (l *batchLoop) addToBulk(f *filling, batch Batch) (full bool, err error) {
 	from := f.to
 	f.to = batch.progressAfter(from, l.Partitions, len(batch.Events))
 	f.events += len(batch.Events)
-	if events := withoutBlocked(batch.Events, f.skipped); len(events) > 0 {
+	if batch.Events = withoutBlocked(batch.Events, f.skipped); len(batch.Events) > 0 {
 		var isFull bool // an abandoned call may still set it
-		r, err := l.attempt(l.work, events, func(ctx context.Context, r *attemptResult) { isFull, r.err = f.Add(ctx, l.Pool.Work, events) })
+		r, err := l.attempt(l.work, batch.Events, func(ctx context.Context, r *attemptResult) { isFull, r.err = batch.addTo(ctx, l.Pool.Work, f.Bulk) })
 		if err := cmp.Or(err, r.err); err != nil {
 			return false, l.failIn(batch, from, f.to, err)
 		}

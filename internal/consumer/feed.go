@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/demand"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/logscan"
 )
 
 // Progress holds the checkpoints of a segment.
@@ -61,6 +62,7 @@ type Batch struct {
 
 	backlog *backlogSlice // set if the events come from a backlog, and not from a feed
 	outline *outline      // set if its transactions must end between appends
+	shared  *logscan.Page // set if other consumers may have the same events; see [Batch.unshared]
 }
 
 // HeldMessage is a message that a [Feed] cannot deliver yet.
@@ -150,11 +152,15 @@ type LogFeed struct {
 	stop    context.CancelFunc
 	ahead   chan pageResult // the page that is being prefetched, or nil
 	readers sync.WaitGroup
+	ride    ride
 }
 
 type pageResult struct {
-	page eventstore.Page
-	err  error
+	page    eventstore.Page
+	err     error
+	dense   bool // the read was full
+	scanned bool // it was that of a scan, which never tells the feed that the log ends
+	shared  *logscan.Page
 }
 
 // maxReadInterval is the longest time between two reads at the end of the log.
@@ -178,6 +184,7 @@ func withByteLimit(f eventstore.Filter) eventstore.Filter {
 func (f *LogFeed) Close() {
 	f.stop()
 	f.readers.Wait()
+	f.ride.leave()
 }
 
 // Next implements [Feed].
@@ -204,14 +211,14 @@ func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 	if r.err != nil {
 		return Batch{}, r.err
 	}
-	f.atEnd = !pagesize.Full(r.page.Events, f.limit)
+	f.atEnd = !r.dense && !r.scanned
 	f.read, f.readAt = r.page.Through, time.Now()
 	if !f.atEnd {
 		ahead, from := make(chan pageResult, 1), f.read
 		f.ahead = ahead
-		f.readers.Go(func() { ahead <- f.readPage(f.ctx, from) })
+		f.readers.Go(func() { ahead <- f.readAhead(from, r.dense) })
 	}
-	return Batch{Events: f.unapplied(r.page.Events), Floor: f.read, More: !f.atEnd}, nil
+	return Batch{Events: f.unapplied(r.page.Events), Floor: f.read, More: !f.atEnd, shared: r.shared}, nil
 }
 
 func (f *LogFeed) readPage(ctx context.Context, after eventstore.Position) pageResult {
@@ -219,7 +226,7 @@ func (f *LogFeed) readPage(ctx context.Context, after eventstore.Position) pageR
 	if err == nil && page.Through.Before(after) {
 		page.Through = after
 	}
-	return pageResult{page, err}
+	return pageResult{page: page, err: err, dense: pagesize.Full(page.Events, f.limit)}
 }
 
 func (f *LogFeed) unapplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {

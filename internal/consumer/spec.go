@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/logscan"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -84,6 +85,9 @@ type Rebuild struct {
 	// Bulk is called while the worker is far behind and unthrottled, and no key drains. It may return nil.
 	// The source must not use Batch.Held or Batch.Queue.
 	Bulk func() Bulk
+	// Scan returns the scan from which the worker may take its next page while it is far behind, or nil. The source must be
+	// the whole log, and the filter must have sorted types and nothing else. It is called on another goroutine.
+	Scan func() *logscan.Scan
 }
 
 // replaying reports that no reader waits for the build, so that a burst delays nobody.

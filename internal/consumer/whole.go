@@ -75,8 +75,10 @@ func (l *batchLoop) extentAt(o *outline, first, end int64) (_ eventlog.Extent, s
 	return e, splits, nil
 }
 
-// withoutOpen ends a batch before the extent that continues after it. [batchLoop.next] returns the rest again.
+// withoutOpen ends a batch before the extent that continues after it. [batchLoop.next] returns the rest again. Both
+// parts are the worker's own.
 func (l *batchLoop) withoutOpen(batch Batch) (Batch, error) {
+	batch = batch.unshared()
 	if len(batch.Events) == 0 || len(batch.Marks) > 0 || !l.keepsWhole() {
 		return batch, nil
 	}

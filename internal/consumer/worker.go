@@ -198,6 +198,8 @@ func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Fe
 		feed, err := stream.Follow(ctx, follower)
 		return ctx, feed, err
 	}
-	ctx = logtail.FollowAt(ctx, t.Pace)
-	return ctx, FollowLog(ctx, t.w.source, t.follower(from)), nil
+	following := logtail.FollowAt(ctx, t.Pace)
+	feed := FollowLog(following, t.w.source, t.follower(from))
+	t.allowScan(ctx, feed)
+	return following, feed, nil
 }

@@ -9,6 +9,7 @@
 //   - lease: acquiring, renewing, balancing and releasing segments.
 //   - logtail: one read of the newest events and outbox messages for all consumers of a process, and who wakes for a
 //     commit.
+//   - logscan: one read of old events for all views that a process builds.
 //   - demand: when workers store their progress, and how waiters ask for it.
 //   - progress: the state, lag and pending work of consumers.
 //   - report: the report in which each process stores the progress and failures of its workers; the ID of the running

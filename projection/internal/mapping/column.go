@@ -175,6 +175,9 @@ func (c *Column) NormalizeIn(v reflect.Value, doc *wire.DocNode) error {
 
 // NormalizeWith is [Column.NormalizeIn] as a part of pass.
 func (c *Column) NormalizeWith(v reflect.Value, doc *wire.DocNode, pass *wire.Pass) error {
+	if c.Normalize == nil && !c.pointer && c.words == nil && !c.IsDocument() { // such as an integer
+		return nil
+	}
 	if err := c.normalizeField(v, doc, pass); err != nil || c.words == nil {
 		return err
 	}
