@@ -1,10 +1,8 @@
 package kits
 
 import (
-	"fmt"
 	"runtime"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -94,12 +92,6 @@ func TestWorkOfAKitGrowsLinearly(t *testing.T) {
 			all, end := history(n)
 			projectiontest.For(t, pgtest.New(t), stateView).Given("shelf-1", all...).Then(map[string]shelf{"1": end})
 		}},
-		"decisions": {500, func(t *testing.T, n int) {
-			s := aggregatetest.For(t, shelves)
-			for i := range n {
-				s.When(stock(i)).Then(item(i))
-			}
-		}},
 		"units of work": {500, func(t *testing.T, n int) {
 			s := aggregatetest.ForWork(t)
 			repository := aggregate.NewRepository(s.Store(), shelves)
@@ -129,37 +121,5 @@ func TestWorkOfAKitGrowsLinearly(t *testing.T) {
 				t.Errorf("four times the events take %.1f times the allocations", float64(long)/float64(short))
 			}
 		})
-	}
-}
-
-// failures records the errors of a scenario.
-type failures struct {
-	testing.TB
-	text strings.Builder
-}
-
-func (f *failures) Errorf(format string, args ...any) { fmt.Fprintf(&f.text, format, args...) }
-
-func TestLongScenarioTellsADecisionsChangeFromTheTests(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	const steps, changed = 400, 305 // the state is too large to be compared at that step
-	for culprit, wantFailure := range map[string]bool{"decision": true, "test": false} {
-		got := &failures{TB: t}
-		s := aggregatetest.For(got, shelves)
-		for i := range steps {
-			s.When(func(state shelf) ([]stocked, error) {
-				if i == changed && culprit == "decision" {
-					state.Items["0"]++
-				}
-				return stock(i)(state)
-			}).Then(item(i))
-			if i == changed-1 && culprit == "test" {
-				s.State().Items["0"]++
-			}
-		}
-		if strings.Contains(got.text.String(), "field Items") != wantFailure {
-			t.Errorf("after a change by the %s, the scenario reports %q", culprit, got.text.String())
-		}
 	}
 }

@@ -27,7 +27,6 @@ var opaquePackages = []string{"sync", "context", "log", "log/slog", "os", "refle
 // The zero Image equals every other.
 type Image struct {
 	complete bool
-	parts    int // that Capture has visited
 	leaves   []leaf
 	// custom holds the parts whose type has a method Equal, by path. They are shallow copies.
 	custom map[string]reflect.Value
@@ -48,13 +47,10 @@ func Capture(value any) Image {
 	w := walker{open: map[reference]bool{}, custom: map[string]reflect.Value{}}
 	w.walk(place{}, reflect.ValueOf(value), 0)
 	if w.tooLarge {
-		return Image{parts: w.parts}
+		return Image{}
 	}
-	return Image{complete: true, parts: w.parts, leaves: w.leaves, custom: w.custom}
+	return Image{complete: true, leaves: w.leaves, custom: w.custom}
 }
-
-// Parts returns the number of values that [Capture] has visited, which measures its cost.
-func (i Image) Parts() int { return i.parts }
 
 // Equal reports whether no difference between the images is known.
 func (i Image) Equal(other Image) bool { return len(compare(i, other)) == 0 }
