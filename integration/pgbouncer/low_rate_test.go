@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/checks/release/postingtest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/testkit/trickletest"
@@ -17,6 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	trickletest.RunChild()
+	postingtest.RunChild()
 	m.Run()
 }
 
