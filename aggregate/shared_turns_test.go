@@ -12,6 +12,7 @@ import (
 func TestTurnSavesReadsButDecidesNothing(t *testing.T) {
 	t.Parallel()
 	s := newBusyShop(t)
+	//lint:ignore SA1019 Abilities is deprecated only for applications.
 	table, hot := s.store.Abilities().ChainTable(), shelfType.Stream("hot")
 	handle := func(r *aggregate.Repository[shelf, event], decide func(shelf) ([]event, error)) aggregate.Result[shelf] {
 		return must[aggregate.Result[shelf]](t)(r.Handle(t.Context(), "hot", decide))

@@ -47,7 +47,7 @@ type deployment struct {
 	setup     service.Setup // of the latest process
 	meter     meter
 	processes []process // all but the idle ones
-	seed      uint64 // of the latest traffic; all deployments count alike
+	seed      uint64    // of the latest traffic; all deployments count alike
 	closers   []func() error
 }
 

@@ -100,7 +100,7 @@ func (s *site) deploy(ctx context.Context, job order) (usage, error) {
 			return u, errors.Join(err, fmt.Errorf("version %d of %d views is active, want %d", o.Version, active, want))
 		}
 	}
-	return u, s.verify(ctx, o, fmt.Sprint("readmodels.%s_v", o.Version))
+	return u, s.verify(ctx, o, fmt.Sprintf("readmodels.%%s_v%d", o.Version))
 }
 
 // replayByHand runs the baseline, and checks its rows.

@@ -88,7 +88,7 @@ func TestTwoProcessesTakeTransfersWhileAllViewsAreRebuilt(t *testing.T) {
 	for n := range max(exampletest.N(2000), 200) {
 		y.transfer(t, servers[n%2], fmt.Sprint("earlier-", n), random)
 	}
-	s.mustRun(t, "balances") // it waits for all views
+	s.mustRun(t, "balances")             // it waits for all views
 	for _, view := range reports.All() { // only a rebuild can restore these rows
 		ref := view.ConsumerRef()
 		exampletest.Exec(t, pool, fmt.Sprintf("DELETE FROM readmodels.%s_v%d", ref.Name, ref.Version))
