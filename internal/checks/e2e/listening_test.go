@@ -19,10 +19,14 @@ import (
 )
 
 // listenCounter counts the LISTEN statements of a pool and its copies.
-type listenCounter struct{ atomic.Int64 }
+type listenCounter struct {
+	atomic.Int64
+	session atomic.Uint32 // the server process of the last one
+}
 
-func (c *listenCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+func (c *listenCounter) TraceQueryStart(ctx context.Context, conn *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
 	if strings.HasPrefix(q.SQL, "LISTEN") {
+		c.session.Store(conn.PgConn().PID())
 		c.Add(1)
 	}
 	return ctx
@@ -83,9 +87,8 @@ func TestSpareWorkerListensOnlyAfterItsTakeover(t *testing.T) {
 	var listens listenCounter
 	cfg.ConnConfig.Tracer = &listens
 	spare := apptest.Start(t, apptest.New(t, livetest.Connect(t, cfg), register))
-	const listeners = "SELECT count(*) = $1 FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'"
 	livetest.Eventually(t, "the spare listens at its start", func() bool { return listens.Load() > 0 })
-	livetest.Until(t, pool, "only the first App listens", listeners, 1)
+	livetest.Until(t, pool, "the spare stops listening", "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = $1", listens.session.Load())
 
 	before := listens.Load()
 	first.Close()
