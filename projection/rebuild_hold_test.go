@@ -117,8 +117,11 @@ func TestProgressIncludesEventsThatAreHeldInMemory(t *testing.T) {
 		all, err := admin.New(w.pool, "").Show(t.Context(), view.Name)
 		livetest.Check(t, err)
 		status = all[1]
-		return status.Applied == 300 && status.Rate > 0 && status.ETA > 0
+		return status.Folded == 300 && status.Rate > 0 && status.ETA > 0
 	}, func() string { return fmt.Sprintf("%+v", status) })
+	if checkpoint := livetest.QueryValue[int64](t, w.pool, "SELECT coalesce(min(applied), 0) FROM daybook.checkpoints WHERE version = 2"); status.Applied > checkpoint {
+		t.Errorf("Applied is %d, which is beyond the checkpoint %d", status.Applied, checkpoint)
+	}
 	open()
 	w.untilSwitched(view)
 	if diff := cmp.Diff(want, rowsOf(w, view)); diff != "" {

@@ -43,7 +43,7 @@ func (b *progressBar) Update(s admin.Status) {
 	if rate, eta := rateAndETA(s); s.Rate > 0 {
 		detail = fmt.Sprintf(", %s, ETA %s", rate, eta)
 	}
-	b.show(int(100*min(s.Applied, s.Head)/max(s.Head, 1)), s.State, detail)
+	b.show(int(100*min(max(s.Applied, s.Folded), s.Head)/max(s.Head, 1)), s.State, detail)
 }
 
 // show draws the bar. A change of detail alone prints no line unless the output is a terminal.

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/versions"
 )
 
-// addFolded advances the statuses of running builds to what their workers have folded in memory. A worker may hold its rows
+// addFolded adds to the statuses of running builds what their workers have folded in memory. A worker may hold its rows
 // for a minute, but reports each second. If the reports cannot be read, the statuses keep the checkpoints.
 func (p *Projections) addFolded(ctx context.Context, builds []versions.Build, all []Status) {
 	if !slices.ContainsFunc(all, func(s Status) bool { return s.State == versions.Rebuilding && len(s.Owners) > 0 }) {
@@ -24,7 +24,7 @@ func (p *Projections) addFolded(ctx context.Context, builds []versions.Build, al
 		}
 		slowest := slices.MinFunc(segments, func(a, b report.Folded) int { return cmp.Compare(a.Through, b.Through) })
 		if through := min(slowest.Through, s.Head-1); through > s.Applied { // only a commit reaches the head
-			s.Applied = through
+			s.Folded = through
 			s.estimate(slowest.Rate)
 		}
 	}

@@ -35,10 +35,12 @@ type Status struct {
 	Parked int `json:"parked"`
 	// Throttle is the limit of a rebuild in events per second, or 0.
 	Throttle int `json:"throttle"`
-	// Applied is the lowest checkpoint, and Head the end of the log. In the state "rebuilding", Applied includes the events
-	// that the workers of a view have folded in memory, so a crash can lower it.
+	// Applied is the lowest checkpoint, and Head the end of the log.
 	Applied int64 `json:"applied"`
 	Head    int64 `json:"head"`
+	// Folded is the position up to which a rebuilding view has folded events in memory, or 0 if it is not ahead of Applied.
+	// A crash loses that progress.
+	Folded int64 `json:"folded,omitempty"`
 	// Rate is the speed of a build in log positions per second, and ETA the time until it reaches the current Head.
 	// Both are 0 if unknown.
 	Rate float64       `json:"rate"`
@@ -167,7 +169,7 @@ func awaitsSwitch(b versions.Build) bool {
 func (s *Status) estimate(rate float64) {
 	const maxSeconds = 1e9 // fits a Duration
 	if s.Rate = rate; rate > 0 {
-		s.ETA = time.Duration(min(float64(s.Head-s.Applied)/rate, maxSeconds) * float64(time.Second))
+		s.ETA = time.Duration(min(float64(s.Head-max(s.Applied, s.Folded))/rate, maxSeconds) * float64(time.Second))
 	}
 }
 
