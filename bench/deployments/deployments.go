@@ -84,7 +84,9 @@ func (s *site) run(ctx context.Context, o order) (usage, error) {
 func (s *site) deploy(ctx context.Context, job order) (usage, error) {
 	s.last.Version++
 	o := s.last
-	o.Commands, o.UntilHead, o.Poison = job.Commands, job.UntilHead, job.Poison
+	o.Commands = job.Commands
+	o.UntilHead = job.UntilHead
+	o.Poison = job.Poison
 	if s.program == s.Own {
 		o.Profile = s.Profile
 	}
