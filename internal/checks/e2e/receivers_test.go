@@ -81,25 +81,57 @@ func (e *endpoints) open(tenants bool, opts ...bus.TypeOption) {
 	}, append(opts, bus.WithoutKey())...)
 }
 
-// enqueue queues 5 commands for the healthy endpoint between two runs of n, which go to some dead ones in turn. If named
-// is set, each target begins with its endpoint.
-func (e *endpoints) enqueue(n, dead int, named bool) {
+// queuedHook is a command and its target.
+type queuedHook struct {
+	target  string
+	command deliverHook
+}
+
+// hookBacklog returns 5 commands for the healthy endpoint between two runs of n, which go to some dead ones in turn. If
+// named is set, each target begins with its endpoint.
+func hookBacklog(n, dead int, named bool) (hooks []queuedHook) {
+	for i := range 2*n + 5 {
+		c := deliverHook{fmt.Sprint("dead", i%dead)}
+		if i >= n && i < n+5 {
+			c.Endpoint = "healthy"
+		}
+		target := fmt.Sprint("hook/", i)
+		if named {
+			target = c.Endpoint + "/" + target
+		}
+		hooks = append(hooks, queuedHook{target, c})
+	}
+	return hooks
+}
+
+func (e *endpoints) enqueue(hooks []queuedHook) {
 	livetest.Check(e.t, pgx.BeginFunc(e.ctx, e.pool, func(tx pgx.Tx) error {
-		for i := range 2*n + 5 {
-			c := deliverHook{fmt.Sprint("dead", i%dead)}
-			if i >= n && i < n+5 {
-				c.Endpoint = "healthy"
-			}
-			target := fmt.Sprint("hook/", i)
-			if named {
-				target = c.Endpoint + "/" + target
-			}
-			if _, err := e.app.WithTx(tx).Enqueue(e.ctx, target, c); err != nil {
+		for _, hook := range hooks {
+			if _, err := e.app.WithTx(tx).Enqueue(e.ctx, hook.target, hook.command); err != nil {
 				return err
 			}
 		}
 		return nil
 	}))
+}
+
+// enqueueBehindBreaker queues the healthy endpoint's commands only after the earlier ones have opened the breaker.
+// Commands of different targets have no order, so they could otherwise run while the earlier ones move to the table.
+func (e *endpoints) enqueueBehindBreaker(hooks []queuedHook) {
+	healthy := slices.IndexFunc(hooks, func(hook queuedHook) bool { return hook.command.Endpoint == "healthy" })
+	e.enqueue(hooks[:healthy])
+	e.settle()
+	if got := e.commonestWait(); got != "breaker" {
+		e.t.Fatalf("most commands wait for %q, want the breaker", got)
+	}
+	e.enqueue(hooks[healthy:])
+}
+
+// commonestWait returns what most commands wait for.
+func (e *endpoints) commonestWait() commandadmin.Cause {
+	types, err := commandadmin.Admin{DB: e.pool, Schema: "daybook"}.Types(e.t.Context(), "")
+	livetest.Check(e.t, err)
+	return types[0].Waits[0].For
 }
 
 func (e *endpoints) settle() { livetest.Check(e.t, apptest.WaitIdle(e.t, e.app)) }
@@ -148,7 +180,11 @@ func TestDeadReceiverHoldsNoOther(t *testing.T) {
 			if c.tenants {
 				e.ctx = apptest.AddTenant(t, e.app, "acme")
 			}
-			e.enqueue(200, 1, c.inferred)
+			if c.inferred {
+				e.enqueueBehindBreaker(hookBacklog(200, 1, true))
+			} else {
+				e.enqueue(hookBacklog(200, 1, false))
+			}
 			e.wantHealthyWithin(c.seconds)
 			before := e.failed.Load()
 			for range 3 {
@@ -157,9 +193,7 @@ func TestDeadReceiverHoldsNoOther(t *testing.T) {
 			if probes := e.failed.Load() - before; before > 200 || probes != 3 {
 				t.Errorf("the dead endpoint got %d calls, and %d more in 3 s; want at most 200, and 3", before, probes)
 			}
-			types, err := commandadmin.Admin{DB: e.pool, Schema: "daybook"}.Types(t.Context(), "")
-			livetest.Check(t, err)
-			if got := types[0].Waits[0].For; got != "receiver" {
+			if got := e.commonestWait(); got != "receiver" {
 				t.Errorf("most commands wait for %q, want their receiver", got)
 			}
 			close(e.recovered)
@@ -189,7 +223,7 @@ func TestHangingReceiverHoldsNoOther(t *testing.T) {
 			if c.tenants {
 				e.ctx = apptest.AddTenant(t, e.app, "acme")
 			}
-			e.enqueue(50, 1, false)
+			e.enqueue(hookBacklog(50, 1, false))
 			e.awaitAnswers(5)
 			close(e.recovered)
 			e.awaitAnswers(105)
@@ -203,7 +237,7 @@ func TestManyDeadReceiversHoldNoOther(t *testing.T) {
 	e := newEndpoints(t)
 	e.open(false, byEndpoint)
 	apptest.Start(t, e.app)
-	e.enqueue(100, 20, false) // they open the breaker of the type
+	e.enqueue(hookBacklog(100, 20, false)) // they open the breaker of the type
 	e.wantHealthyWithin(8)
 }
 
@@ -213,7 +247,7 @@ func TestProviderBehindAllReceiversIsSpared(t *testing.T) {
 	e := newEndpoints(t)
 	e.open(false, byEndpoint)
 	apptest.Start(t, e.app)
-	e.enqueue(100, 1000, false)
+	e.enqueueBehindBreaker(hookBacklog(100, 1000, false))
 	e.settle()
 	before := e.failed.Load()
 	for range 4 {
@@ -234,7 +268,7 @@ func TestDeclaringTheReceiverFreesAStoredBacklog(t *testing.T) {
 		return startUntilReplaced(t, e.app)
 	}
 	stop := deploy()
-	e.enqueue(1050, 1, false)
+	e.enqueue(hookBacklog(1050, 1, false))
 	e.settle()
 	stop()
 	stop = deploy(byEndpoint)
