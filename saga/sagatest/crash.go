@@ -81,7 +81,8 @@ type State = flow.State
 // only Crashes.Check judges the other effects of that run.
 //
 // A child that is left out, for whatever reason, must have been undone. If a parent stops a running child, the effects
-// depend on how far that child had come. They must then have been undone, but need not be the same.
+// depend on how far that child had come. They must then have been undone, but need not be the same. That also holds
+// if a saga compensates before the command of a parallel step has started, because that command is then not executed.
 //
 // By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. Of a step with
 // Each, only the first and the last item get faults of their own, and cancellations surround at most five commands of

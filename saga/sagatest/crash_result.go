@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/sagadrops"
+	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -27,6 +28,7 @@ type result struct {
 	progress      flow.Progress
 	findings      []finding.Finding
 	isProcess     bool
+	overtaken     bool  // a command was not executed, because its step was over before it started
 	cancelled     bool  // Crashes.Cancel has appended its event
 	cancelRefused int64 // how often CancelRefused was executed, or without one, a request was noted as too late
 }
@@ -41,9 +43,7 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 	// How far a child has come when it is stopped is a matter of chance.
 	raced := hasStoppedChild(got.progress) || hasStoppedChild(want.progress)
 	if got.state == flow.Compensated && (got.cancelled || d.expiresDeadline() || raced && want.state == flow.Compensated) {
-		if len(got.notUndone) > 0 {
-			t.Errorf("the saga is compensated, but these steps were not undone: %s", strings.Join(got.notUndone, ", "))
-		}
+		got.checkUndone(t)
 		if got.cancelRefused > want.cancelRefused {
 			t.Error("the saga is compensated, but has also executed CancelRefused")
 		}
@@ -66,8 +66,21 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 		}
 		return
 	}
-	if diff := gocmp.Diff(want.effects, got.effects); diff != "" && !raced {
+	switch diff := gocmp.Diff(want.effects, got.effects); {
+	case diff == "" || raced:
+	case got.state == flow.Compensated && (got.overtaken || want.overtaken): // which parallel step runs first is chance too
+		t.Logf("the saga compensated before a parallel command had started, so the effects may differ: "+
+			"set Crashes.Check to test them (-want +got):\n%s", diff)
+		got.checkUndone(t)
+	default:
 		t.Errorf("effects differ from the run without faults (-want +got):\n%s", diff)
+	}
+}
+
+func (got result) checkUndone(t testing.TB) {
+	t.Helper()
+	if len(got.notUndone) > 0 {
+		t.Errorf("the saga is compensated, but these steps were not undone: %s", strings.Join(got.notUndone, ", "))
 	}
 }
 
@@ -94,6 +107,7 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 			return slices.Contains(got.timedOut, step) || hasUndo(step) && inLeftOutChild(got.progress, step)
 		})
 	}
+	got.overtaken = r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'do' AND code = $1", commands.CodeSagaOver) > 0
 	got.cancelled = r.cancelled.Load()
 	got.cancelRefused = r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE step = $1 AND state = 'done'", flow.CancelRefusedStep)
 	if !declares(r.parts, "", "CancelRefused") {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -151,18 +152,40 @@ func TestCrashEverywhereCompensated(t *testing.T) {
 	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: checkBookings})
 }
 
+// planFullCar starts a journey whose car is refused, and waits for its end.
+func planFullCar(ctx context.Context, w sagatest.World) error {
+	err := plan("car")(ctx, w)
+	for ended := false; err == nil && !ended; {
+		err = w.Pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM daybook.sagas WHERE ended_at IS NOT NULL)").Scan(&ended)
+	}
+	return err
+}
+
 // The refusal of the car cancels the room's deadline. Here that happens before the run looks for the deadline.
 func TestLateStepWhoseDeadlineIsCancelled(t *testing.T) {
 	t.Parallel()
-	planAndAwaitEnd := func(ctx context.Context, w sagatest.World) error {
-		err := plan("car")(ctx, w)
-		for ended := false; err == nil && !ended; {
-			err = w.Pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM daybook.sagas WHERE ended_at IS NOT NULL)").Scan(&ended)
-		}
-		return err
-	}
-	got := sagatest.RunWithholding(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planAndAwaitEnd, Check: checkBookings}, "room")
+	got := sagatest.RunWithholding(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Check: checkBookings}, "room")
 	if got != "compensated" {
 		t.Errorf("got a %s journey, want it compensated", got)
+	}
+}
+
+// The refusal of the car can reach the saga before the room's command starts. The room is then never booked.
+func TestParallelStepThatARefusalOvertakesHasNoEffect(t *testing.T) {
+	t.Parallel()
+	sagatest.CompareOvertaken(t, t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Check: checkBookings}, "room")
+}
+
+// Both runs lose the row of an undo, as if the saga had never sent it. Their effects differ.
+func TestOvertakenRunMustUndoItsOtherSteps(t *testing.T) {
+	t.Parallel()
+	loseUndo := func(ctx context.Context, w sagatest.World) ([]string, error) {
+		_, err := w.Pool.Exec(ctx, "DELETE FROM daybook.saga_commands WHERE step = 'seat' AND direction = 'undo'")
+		return []string{w.Pool.Config().ConnConfig.Database}, err
+	}
+	run := &failureLog{TB: t}
+	sagatest.CompareOvertaken(t, run, journeys, sagatest.Crashes{Bus: journeyBus, Start: planFullCar, Effects: loseUndo}, "room")
+	if want := "were not undone: seat"; !strings.Contains(run.text, want) {
+		t.Errorf("got the failures %q, want %q", run.text, want)
 	}
 }

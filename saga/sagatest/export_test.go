@@ -14,6 +14,15 @@ func RunWithholding(t *testing.T, def saga.Definition, s Crashes, step string) S
 	return newCrashRun(t, def, s, disturbance{lateStep: step, withhold: true}).run().state
 }
 
+// CompareOvertaken runs s twice, and reports the failures of comparing each run with the other to run. In the second, the
+// step's command is delivered only after the instance has ended. s.Start must wait for that end, so no deadline expires.
+func CompareOvertaken(t *testing.T, run testing.TB, def saga.Definition, s Crashes, step string) {
+	usual := newCrashRun(t, def, s, disturbance{}).run()
+	overtaken := newCrashRun(t, def, s, disturbance{lateStep: step, withhold: true}).run()
+	overtaken.checkAgainst(run, usual, disturbance{})
+	usual.checkAgainst(run, overtaken, disturbance{})
+}
+
 // RunFault runs s under the one fault of [CrashEverywhere] that has the given name, and reports its failures to run. The
 // run without faults must pass.
 func RunFault(t *testing.T, run testing.TB, def saga.Definition, s Crashes, name string) {
