@@ -68,13 +68,18 @@ func (got result) checkAgainst(t testing.TB, want result, d disturbance) {
 	}
 	switch diff := gocmp.Diff(want.effects, got.effects); {
 	case diff == "" || raced:
-	case got.state == flow.Compensated && (got.overtaken || want.overtaken): // which parallel step runs first is chance too
+	case got.state == flow.Compensated && (want.overtaken || got.overtaken && !got.repeatsEffectOf(want)):
 		t.Logf("the saga compensated before a parallel command had started, so the effects may differ: "+
 			"set Crashes.Check to test them (-want +got):\n%s", diff)
 		got.checkUndone(t)
 	default:
 		t.Errorf("effects differ from the run without faults (-want +got):\n%s", diff)
 	}
+}
+
+// repeatsEffectOf reports whether got has an effect of want more often. A command that was not executed cannot explain that.
+func (got result) repeatsEffectOf(want result) bool {
+	return slices.ContainsFunc(subtract(got.effects, want.effects), func(extra string) bool { return slices.Contains(want.effects, extra) })
 }
 
 func (got result) checkUndone(t testing.TB) {

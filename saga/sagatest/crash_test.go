@@ -189,3 +189,14 @@ func TestOvertakenRunMustUndoItsOtherSteps(t *testing.T) {
 		t.Errorf("got the failures %q, want %q", run.text, want)
 	}
 }
+
+func TestOvertakenCommandExcusesNoRepeatedEffect(t *testing.T) {
+	t.Parallel()
+	usual := []string{"card charged", "room booked"}
+	sagatest.CompareOvertakenEffects(t, usual, []string{"card charged", "no room was booked"})
+	run := &failureLog{TB: t}
+	sagatest.CompareOvertakenEffects(run, usual, []string{"card charged", "card charged"})
+	if want := "effects differ"; !strings.Contains(run.text, want) {
+		t.Errorf("got the failures %q, want %q", run.text, want)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -21,6 +22,12 @@ func CompareOvertaken(t *testing.T, run testing.TB, def saga.Definition, s Crash
 	overtaken := newCrashRun(t, def, s, disturbance{lateStep: step, withhold: true}).run()
 	overtaken.checkAgainst(run, usual, disturbance{})
 	usual.checkAgainst(run, overtaken, disturbance{})
+}
+
+// CompareOvertakenEffects compares the effects of two compensated runs. Only the second has an overtaken command.
+func CompareOvertakenEffects(run testing.TB, usual, overtaken []string) {
+	got := result{state: flow.Compensated, effects: overtaken, overtaken: true}
+	got.checkAgainst(run, result{state: flow.Compensated, effects: usual}, disturbance{})
 }
 
 // RunFault runs s under the one fault of [CrashEverywhere] that has the given name, and reports its failures to run. The
