@@ -86,7 +86,7 @@ type plan[S any] struct {
 	stored []Row[S]
 
 	unfinished bool // see fireAhead
-	isPart     bool // the batch has been split
+	mustFinish bool // the plan cannot commit early, because it is one tenant's part or follows another part
 	moved      bool // the items are moved; see [spec.isMoved]
 }
 
@@ -143,6 +143,9 @@ func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 		if err := own.applyItems(ctx, tx, b); err != nil {
 			return err
 		}
+		if p.unfinished = own.unfinished; p.unfinished {
+			break
+		}
 	}
 	last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
 	return nil
@@ -154,7 +157,7 @@ func (p *plan[S]) applyItems(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 		if err := p.loadChunk(ctx, tx, b); err != nil {
 			return err
 		}
-		if first && p.callsOnFire && !p.isPart { // only a whole plan can commit early
+		if first && p.callsOnFire && !p.mustFinish {
 			if err := p.fireAhead(ctx, tx, b); err != nil {
 				return err
 			}
@@ -266,12 +269,20 @@ func (p *plan[S]) fireAhead(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	fired := 0
 	for began := time.Now(); fired < len(page) && time.Since(began) < fireTime; fired++ {
 		page[fired].markFired()
+		if !p.hasEffects(page[fired]) {
+			continue
+		}
 		if err := p.callOnFire(ctx, tx, page[fired]); err != nil {
 			return err
 		}
 	}
 	p.unfinished = fired < len(page) || fired == duePage
 	return p.rows.write(b, p.rowSQL, p.tenant, page[:fired], nil)
+}
+
+// hasEffects reports whether OnFire gets a window that the items make due; see [spec.isMoved].
+func (p *plan[S]) hasEffects(row Row[S]) bool {
+	return !p.moved || p.clock.Origins.isLive(row.Key, row.Start)
 }
 
 // Unfinished implements [consumer.Partial].
@@ -328,7 +339,7 @@ func (a *applier[S]) openRows(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from
 // callOnFireForDue sends b and calls OnFire for the open windows that end in (from, to].
 func (p *plan[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) error {
 	for row, err := range p.openRows(ctx, tx, b, from, to) {
-		if err == nil && (!p.moved || p.clock.Origins.isLive(row.Key, row.Start)) {
+		if err == nil && p.hasEffects(row) {
 			row.markFired()
 			err = p.callOnFire(ctx, tx, row)
 		}

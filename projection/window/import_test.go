@@ -2,8 +2,11 @@ package window_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,11 +80,45 @@ func manyClicks(prefix string, n int, second int64) (clicks []click) {
 	return clicks
 }
 
+func TestImportedEventFiresManyWindowsInSeveralTransactions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var calls atomic.Int64
+	failing := window.New(publishing("clicks", func(context.Context) error {
+		if calls.Add(1) > 1002 {
+			return errors.New("no recipient")
+		}
+		return nil
+	}))
+	w := newFixture(t, failing)
+	w.ctx = t.Context()
+	want := w.openWindows(1005)
+	w.importClicks(click{Key: "0000:old", Second: 2}, click{Key: "old", Second: 2}) // in the first page, and in the last
+	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, failing)
+	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
+
+	w.importClicks(click{Key: "closing", Second: 16}, click{Key: "closing", Second: 16})
+	token := w.append("b", click{Key: "next", Second: 16})
+	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
+		t.Fatal("the projection has not stopped")
+	}
+	if sent := len(strings.Fields(w.messages("clicks"))); sent == 0 || sent > 1002 {
+		t.Fatalf("%d messages are committed, want those of the transactions before the failure", sent)
+	}
+
+	w.start(projection.Config{}, window.New(publishing("clicks", nil)))
+	livetest.Until(t, w.pool, "the events are applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = 'next'")
+	expect(t, "messages", w.messages("clicks"), want)
+	expect(t, "final rows", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), 1007)
+	expect(t, "closing events", livetest.QueryValue[int](t, w.pool, "SELECT value FROM readmodels.clicks WHERE key = 'closing'"), 2)
+}
+
 func TestImportTellsManyWindowsApart(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := window.New(publishing("clicks", nil))
 	w := newFixture(t, view)
+	w.ctx = t.Context() // the fixture's deadline is too short for this many windows on a slow machine
 	runner := w.runner(projection.Config{BatchSize: 2000}, view)
 	closeAt := func(second int64) {
 		w.importClicks(click{Key: "old", Second: second}, click{Key: "old", Second: second})
