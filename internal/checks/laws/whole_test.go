@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"pgregory.net/rapid"
@@ -84,15 +85,30 @@ func (w *wholeWorld) play(steps []wholeStep) {
 			}
 			callers.Wait()
 		case wholeRebuilt:
-			ctx, cancel := context.WithTimeout(w.t.Context(), livetest.Timeout)
-			defer cancel()
 			projections := admin.New(w.pool, "")
-			livetest.Check(w.t, projections.Rebuild(ctx, wholeName(0)))
+			livetest.Check(w.t, projections.Rebuild(w.t.Context(), wholeName(0)))
 			w.play([]wholeStep{{wholeAtOnce, step.Appends}})
 			w.settle()
-			livetest.Check(w.t, projections.Wait(ctx, wholeName(0), func(admin.Status) { w.read(0) }))
+			w.readUntilRebuilt(projections)
 		}
 	}
+}
+
+// readUntilRebuilt reads the first projection until its rebuild ends. It fails if the rebuild stands still, but allows it
+// any length of time.
+func (w *wholeWorld) readUntilRebuilt(projections *admin.Projections) {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	defer cancel()
+	stalled := time.AfterFunc(livetest.Timeout, cancel)
+	defer stalled.Stop()
+	var applied int64
+	livetest.Check(w.t, projections.Wait(ctx, wholeName(0), func(status admin.Status) {
+		if status.Applied > applied {
+			applied = status.Applied
+			stalled.Reset(livetest.Timeout)
+		}
+		w.read(0)
+	}))
 }
 
 // Law 1: a view shows a commit whole or not at all.
