@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -80,37 +81,107 @@ func manyClicks(prefix string, n int, second int64) (clicks []click) {
 	return clicks
 }
 
-func TestImportedEventFiresManyWindowsInSeveralTransactions(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
+// fireSomeByImport closes 1,005 live windows with an imported event, and lets OnFire fail after 1,002 of them. It
+// returns all their messages. The events that it leaves unapplied are at the given second.
+func fireSomeByImport(t *testing.T, declare func(after func(context.Context) error) window.Config[int], second int64) (w *fixture, want string) {
 	var calls atomic.Int64
-	failing := window.New(publishing("clicks", func(context.Context) error {
+	failing := window.New(declare(func(context.Context) error {
 		if calls.Add(1) > 1002 {
 			return errors.New("no recipient")
 		}
 		return nil
 	}))
-	w := newFixture(t, failing)
+	w = newFixture(t, failing)
 	w.ctx = t.Context()
-	want := w.openWindows(1005)
+	want = w.openWindows(1005)
 	w.importClicks(click{Key: "0000:old", Second: 2}, click{Key: "old", Second: 2}) // in the first page, and in the last
 	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, failing)
 	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
 
-	w.importClicks(click{Key: "closing", Second: 16}, click{Key: "closing", Second: 16})
-	token := w.append("b", click{Key: "next", Second: 16})
+	w.importClicks(click{Key: "closing", Second: second}, click{Key: "closing", Second: second})
+	token := w.append("b", click{Key: "next", Second: second})
 	if _, ok := errors.AsType[*projection.StoppedError](runner.CatchUp(w.ctx, token)); !ok {
 		t.Fatal("the projection has not stopped")
 	}
 	if sent := len(strings.Fields(w.messages("clicks"))); sent == 0 || sent > 1002 {
 		t.Fatalf("%d messages are committed, want those of the transactions before the failure", sent)
 	}
+	return w, want
+}
 
-	w.start(projection.Config{}, window.New(publishing("clicks", nil)))
+func publishingClicks(after func(context.Context) error) window.Config[int] {
+	return publishing("clicks", after)
+}
+
+func TestImportedEventFiresManyWindowsInSeveralTransactions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w, want := fireSomeByImport(t, publishingClicks, 16)
+	w.start(projection.Config{}, window.New(publishingClicks(nil)))
 	livetest.Until(t, w.pool, "the events are applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = 'next'")
 	expect(t, "messages", w.messages("clicks"), want)
 	expect(t, "final rows", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), 1007)
 	expect(t, "closing events", livetest.QueryValue[int](t, w.pool, "SELECT value FROM readmodels.clicks WHERE key = 'closing'"), 2)
+}
+
+func TestImportedEventFiresManySessionsInSeveralTransactions(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	sessions := func(after func(context.Context) error) window.Config[int] {
+		cfg := publishingClicks(after)
+		cfg.Windows = window.Sessions(10 * time.Second)
+		return cfg
+	}
+	w, want := fireSomeByImport(t, sessions, 18)
+	w.start(projection.Config{}, window.New(sessions(nil)))
+	livetest.Until(t, w.pool, "the events are applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = 'next'")
+	expect(t, "messages", w.messages("clicks"), strings.ReplaceAll(want, ":0=", ":1=")) // a session starts at its first event
+	expect(t, "final rows", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks WHERE window_status = 'final'"), 1007)
+}
+
+func TestSwitchDuringAFiringByAnImportRepeatsNoCallback(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w, want := fireSomeByImport(t, publishingClicks, 16)
+	cfg := publishingClicks(nil)
+	cfg.Version = 2
+	v2 := window.New(cfg)
+	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
+	w.start(projection.Config{}, v2)
+	livetest.Until(t, w.pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2")
+	livetest.Until(t, w.pool, "the events are applied", "SELECT value = 2 FROM readmodels.clicks WHERE key = 'next'")
+	expect(t, "messages", w.messages("clicks"), want)
+}
+
+// Only the first part of a batch can commit early, so the consumer must split a batch whose later part is too large.
+func TestImportedEventBehindAnAppendedOneFiresManyWindows(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	cfg := publishingClicks(nil)
+	enqueue := cfg.OnFire
+	cfg.OnFire = func(ctx context.Context, tx pgx.Tx, r window.Row[int]) error {
+		var calls int // in this transaction
+		const count = "SELECT set_config('test.calls', (coalesce(nullif(current_setting('test.calls', true), ''), '0')::int + 1)::text, true)::int"
+		if err := tx.QueryRow(ctx, count).Scan(&calls); err != nil {
+			return err
+		}
+		if calls > 1002 {
+			return context.DeadlineExceeded
+		}
+		return enqueue(ctx, tx, r)
+	}
+	view := window.New(cfg)
+	w := newFixture(t, view)
+	w.ctx = t.Context()
+	want := w.openWindows(1005)
+	runner := w.runner(projection.Config{Timeout: livetest.Timeout}, view)
+	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 12})))
+
+	w.append("b", click{Key: "next", Second: 12})
+	w.importClicks(click{Key: "closing", Second: 16}, click{Key: "closing", Second: 16})
+	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Key: "next", Second: 16})))
+	expect(t, "messages", w.messages("clicks"), want)
+	expect(t, "appended events", livetest.QueryValue[int](t, w.pool, "SELECT value FROM readmodels.clicks WHERE key = 'next'"), 3)
 }
 
 func TestImportTellsManyWindowsApart(t *testing.T) {
