@@ -11,9 +11,10 @@ import (
 // Proxy forwards TCP connections on 127.0.0.1. While it is frozen, it accepts connections and forwards nothing, not even
 // the end of a connection.
 type Proxy struct {
-	t                  *testing.T
-	ended              chan struct{}
-	running, listening sync.WaitGroup
+	t          *testing.T
+	ended      chan struct{}
+	open       sync.WaitGroup // the owners of listeners and connections; SetDown waits for them, so they must not lock mu
+	forwarding sync.WaitGroup
 
 	mu        sync.Mutex
 	addresses map[string]string // by target
@@ -33,7 +34,8 @@ func NewProxy(t *testing.T) *Proxy {
 		p.goDown()
 		close(p.ended)
 		p.mu.Unlock()
-		p.running.Wait()
+		p.open.Wait()
+		p.forwarding.Wait()
 	})
 	return p
 }
@@ -62,20 +64,21 @@ func (p *Proxy) listen(address, target string) {
 	}
 	p.addresses[target] = l.Addr().String()
 	up := p.up
-	p.listening.Go(func() { <-up.Done(); _ = l.Close() })
-	p.running.Go(func() {
+	p.open.Go(func() { <-up.Done(); _ = l.Close() })
+	p.open.Go(func() {
 		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
-			p.running.Go(func() { p.serve(up, client, target) })
+			p.open.Go(func() { p.serve(up, client, target) })
 		}
 	})
 }
 
-// SetDown closes all connections and refuses new ones, or accepts connections again.
+// SetDown closes all connections and refuses new ones, or accepts connections again. The connections are closed when it
+// returns.
 func (p *Proxy) SetDown(down bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.goDown()
-	p.listening.Wait()
+	p.open.Wait()
 	if !down {
 		p.up, p.goDown = context.WithCancel(context.Background())
 		for target, address := range p.addresses {
@@ -131,14 +134,14 @@ func (p *Proxy) Stalled() int {
 
 func (p *Proxy) serve(up context.Context, client net.Conn, target string) {
 	defer client.Close()
-	server, err := net.Dial("tcp", target)
+	server, err := new(net.Dialer).DialContext(up, "tcp", target)
 	if err != nil {
 		return
 	}
 	defer server.Close()
 	done := make(chan struct{}, 2)
-	p.running.Go(func() { p.forward(server, client); done <- struct{}{} })
-	p.running.Go(func() { p.forward(client, server); done <- struct{}{} })
+	p.forwarding.Go(func() { p.forward(server, client); done <- struct{}{} })
+	p.forwarding.Go(func() { p.forward(client, server); done <- struct{}{} })
 	select {
 	case <-done:
 	case <-up.Done():
