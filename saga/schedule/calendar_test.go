@@ -287,6 +287,29 @@ func TestSpecialDayExpressions(t *testing.T) {
 	}
 }
 
+func TestWeekdayStepWithoutARangeEndsOnSaturday(t *testing.T) {
+	t.Parallel()
+	sunday := time.Date(2027, 1, 3, 0, 0, 0, 0, time.UTC)
+	for weekdays, want := range map[string]string{
+		"1/2":     "Mon Wed Fri",
+		"MON/2":   "Mon Wed Fri",
+		"5/1":     "Fri Sat",
+		"6/1":     "Sat",
+		"4/3,2/5": "Tue Thu",
+		"0/3":     "Sun Wed Sat",
+		"*/2":     "Sun Tue Thu Sat",
+		"1-7/2":   "Sun Mon Wed Fri",
+	} {
+		var got []string
+		for _, slot := range slotsOf(t, calendarOf(t, "0 6 * * "+weekdays, "UTC"), sunday, sunday.AddDate(0, 0, 7)) {
+			got = append(got, slot.Format("Mon"))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s fires on %v, want %s", weekdays, got, want)
+		}
+	}
+}
+
 func TestParseCronRejectsInvalidExpressions(t *testing.T) {
 	t.Parallel()
 	for _, expr := range []string{

@@ -102,6 +102,9 @@ func (f cronField) parseItem(item string) (string, error) {
 		if stepped && first > f.lastDistinct() {
 			return "", fmt.Errorf("begins with 7: write 0 for Sunday")
 		}
+		if stepped && f.lastDistinct() < f.max { // gronx would step on to weekday 7, and so add Sunday
+			return strconv.Itoa(first) + "-" + strconv.Itoa(f.lastDistinct()) + step, nil
+		}
 		return strconv.Itoa(first) + step, nil
 	}
 	last, err := f.parseValue(to)
