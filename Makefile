@@ -4,7 +4,7 @@
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath
 
 # The go command fetches this version itself. The nightly workflow sets it to the latest release.
-NEWEST_GO ?= go1.27.3
+NEWEST_GO ?= go1.27.5
 
 # Tests start thousands of short PostgreSQL sessions, which take fewer page faults if malloc keeps its freed memory.
 KEEP_MEMORY := glibc.malloc.trim_threshold=67108864:glibc.malloc.mmap_threshold=33554432

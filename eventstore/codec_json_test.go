@@ -83,7 +83,7 @@ func (f *twoForms) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// Go 1.26 and Go 1.27 mark replaced text differently, so `make newest-go` takes another path through this test.
+// GOEXPERIMENT=nojsonv2 marks replaced text differently, and so takes another path through this test.
 func TestJSONRefusesTextThatMarshalJSONAlters(t *testing.T) {
 	type event struct{ Own []ownJSON }
 	for name, value := range map[string]any{

@@ -35,7 +35,7 @@ func New(ctx context.Context, dir, daybook string) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	const module = "module example.com/program\ngo 1.26.0\nrequire github.com/daybook-go/daybook v0.0.0\nreplace github.com/daybook-go/daybook => %q\n"
+	const module = "module example.com/program\ngo 1.27.0\nrequire github.com/daybook-go/daybook v0.0.0\nreplace github.com/daybook-go/daybook => %q\n"
 	err = errors.Join(
 		os.WriteFile(filepath.Join(dir, "go.mod"), fmt.Appendf(nil, module, daybook), 0o644),
 		os.WriteFile(filepath.Join(dir, "go.sum"), sums, 0o644))

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/checks/release"
 )
 
-const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
+const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
 // checkAPI rejects changes that break programs written against one of the releases.
 func (d *dev) checkAPI(ctx context.Context, releases []string) error {

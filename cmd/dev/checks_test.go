@@ -39,7 +39,7 @@ func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
 	t.Parallel()
 	module := func(public, internal string) string {
 		return writeTree(t, fstest.MapFS{
-			"go.mod":                {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"go.mod":                {Data: []byte("module example.com/m\ngo 1.27\n")},
 			"p/p.go":                {Data: []byte(`package p; import "example.com/m/internal/flow"; type Alias = flow.Reply;` + public)},
 			"internal/flow/flow.go": {Data: []byte("package flow;" + internal)},
 		})
@@ -61,7 +61,7 @@ func TestPackagesWithoutTestsAreNotCompiled(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	d := &dev{out: &out, root: writeTree(t, fstest.MapFS{
-		"go.mod":      {Data: []byte("module m\ngo 1.26\n")},
+		"go.mod":      {Data: []byte("module m\ngo 1.27\n")},
 		"a/a_test.go": {Data: []byte("package a")},
 		"b/b.go":      {Data: []byte("package b")},
 		"c/c_test.go": {Data: []byte("package c_test")},
@@ -78,7 +78,7 @@ func TestTypesBehindAliasesAreCompared(t *testing.T) {
 	const types = "type K int; const C K = 1; type T struct{ A K; B int }; func (*T) M(...K) {}; type I interface{ M() };"
 	module := func(p, admin, result string) string {
 		return writeTree(t, fstest.MapFS{
-			"go.mod":           {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"go.mod":           {Data: []byte("module example.com/m\ngo 1.27\n")},
 			"p/p.go":           {Data: []byte("package p;" + p + "func F(...T) (_ " + result + ") { return }")},
 			"p/admin/admin.go": {Data: []byte("package admin;" + admin)},
 			"q/q.go":           {Data: []byte(`package q; import "example.com/m/p"; var V map[p.K]*p.T`)},
@@ -104,7 +104,7 @@ func TestInternalTypesMayMove(t *testing.T) {
 	t.Parallel()
 	module := func(group, finding, count string) string {
 		return writeTree(t, fstest.MapFS{
-			"go.mod": {Data: []byte("module example.com/m\ngo 1.26\n")},
+			"go.mod": {Data: []byte("module example.com/m\ngo 1.27\n")},
 			"p/p.go": {Data: []byte(`package p; import "example.com/m/internal/` + group + `/finding"; type F = finding.Finding;` +
 				"func List() []F { return nil }; func Wire(" + count + ", func(*finding.Key)) {}")},
 			"internal/" + group + "/finding/f.go": {Data: []byte("package finding; type Key struct{}; type Finding struct{" + finding + "}")},

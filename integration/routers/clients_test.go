@@ -11,7 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
@@ -31,7 +33,7 @@ type headers struct{ user, key, token, prefer string }
 func (h headers) withKey(key string) headers     { h.key = key; return h }
 func (h headers) withToken(token string) headers { h.token = token; return h }
 
-func (h headers) writeTo(header http.Header) {
+func (h headers) writeTo(header interface{ Set(name, value string) }) {
 	if h.user != "" {
 		header.Set("Authorization", "Bearer "+h.user)
 	}
@@ -126,14 +128,15 @@ func (c restClient) exchange(ctx context.Context, h headers, method, path, body 
 type connectClient struct{ orders orderpb.OrderServiceClient }
 
 func newConnectClient(_ *testing.T, url string) client {
-	return connectClient{orderpb.NewOrderServiceClient(http.DefaultClient, url)}
+	return connectClient{orderpb.NewOrderServiceClient(connect.NewClient(connecthttp.NewTransport(http.DefaultClient, url)))}
 }
 
 func newGRPCClient(t *testing.T, url string) client {
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(transport.CloseIdleConnections)
-	return connectClient{orderpb.NewOrderServiceClient(&http.Client{Transport: transport}, url, connect.WithGRPC())}
+	grpc := connecthttp.NewTransport(&http.Client{Transport: transport}, url, connecthttp.WithGRPC())
+	return connectClient{orderpb.NewOrderServiceClient(connect.NewClient(grpc))}
 }
 
 func (c connectClient) place(t *testing.T, h headers, cents int32) answer {
@@ -167,19 +170,18 @@ func callConnect(t *testing.T, h headers, call func(context.Context) (answer, er
 	h.writeTo(info.RequestHeader())
 	a, err := call(ctx)
 	a.status, a.header = http.StatusOK, http.Header{}
-	maps.Copy(a.header, info.ResponseHeader())
+	maps.Insert(a.header, info.ResponseHeader().All())
 	if err == nil {
 		return a
 	}
 	failure, ok := errors.AsType[*connect.Error](err)
-	if !ok || !connect.IsWireError(err) {
+	if !ok || !failure.IsRemote() {
 		t.Errorf("the error is not in the client's protocol: %v", err)
 		return answer{}
 	}
 	a.status, a.text = statusOfCode[failure.Code()], failure.Message()
-	maps.Copy(a.header, failure.Meta())
 	for _, detail := range failure.Details() {
-		value, err := detail.Value()
+		value, err := connectproto.UnmarshalErrorDetail(detail)
 		if err != nil {
 			t.Error(err)
 		}

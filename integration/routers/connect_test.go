@@ -3,10 +3,12 @@ package routers
 import (
 	"cmp"
 	"context"
-	"errors"
+	"maps"
 	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 
 	"github.com/daybook-go/daybook"
@@ -24,7 +26,7 @@ type orderServer struct {
 func (s orderServer) PlaceOrder(ctx context.Context, in *orderpb.PlaceOrderRequest) (*orderpb.PlaceOrderResponse, error) {
 	reply, err := s.app.Send(ctx, "", Place{Cents: in.Cents})
 	if err != nil {
-		return nil, connectError(s.api.Problem(ctx, err))
+		return nil, connectError(ctx, s.api.Problem(ctx, err))
 	}
 	return &orderpb.PlaceOrderResponse{Id: reply.Result.(Receipt).ID}, nil
 }
@@ -32,7 +34,7 @@ func (s orderServer) PlaceOrder(ctx context.Context, in *orderpb.PlaceOrderReque
 func (s orderServer) GetOrder(ctx context.Context, in *orderpb.GetOrderRequest) (*orderpb.GetOrderResponse, error) {
 	order, err := Orders.Get(ctx, s.app.Pool(), in.Id)
 	if err != nil {
-		return nil, connectError(s.api.Problem(ctx, err))
+		return nil, connectError(ctx, s.api.Problem(ctx, err))
 	}
 	return &orderpb.GetOrderResponse{Cents: order.Cents, Paid: order.Paid}, nil
 }
@@ -41,22 +43,25 @@ func (s orderServer) GetOrder(ctx context.Context, in *orderpb.GetOrderRequest) 
 
 func (s orderServer) PayOrder(ctx context.Context, in *orderpb.PayOrderRequest) (*orderpb.PayOrderResponse, error) {
 	if _, err := s.app.Send(ctx, in.Id, Pay{}); err != nil {
-		return nil, connectError(s.api.Problem(ctx, err))
+		return nil, connectError(ctx, s.api.Problem(ctx, err))
 	}
 	return &orderpb.PayOrderResponse{}, nil
 }
 
 func connectService(app *daybook.App, api *commandhttp.API) http.Handler {
 	// region routes
-	errorWriter := connect.NewErrorWriter()
+	errorWriter := connecthttp.NewErrorWriter()
 	middleware := api.Middleware(commandhttp.Routes{
 		WriteProblem: func(w http.ResponseWriter, r *http.Request, p *commandhttp.Problem) {
-			_ = errorWriter.Write(w, r, connectError(p))
+			maps.Copy(w.Header(), p.Header)
+			_ = errorWriter.Write(w, r, connectError(r.Context(), p))
 		},
 	})
-	path, handler := orderpb.NewOrderServiceHandler(orderServer{app, api}, connect.WithReadMaxBytes(1<<20))
-	router := http.NewServeMux()
-	router.Handle(path, middleware(handler))
+	server := connect.NewServer()
+	orderpb.RegisterOrderServiceHandler(server, orderServer{app, api})
+	procedures := http.NewServeMux()
+	connecthttp.Mount(procedures, server, connecthttp.WithReadMaxBytes(1<<20))
+	router := middleware(procedures)
 	// endregion
 	return router
 }
@@ -68,15 +73,15 @@ var codes = map[int]connect.Code{
 	404: connect.CodeNotFound, 429: connect.CodeResourceExhausted, 500: connect.CodeInternal, 503: connect.CodeUnavailable,
 }
 
-func connectError(p *commandhttp.Problem) error {
+func connectError(ctx context.Context, p *commandhttp.Problem) error {
 	code := cmp.Or(codes[p.Status], connect.CodeFailedPrecondition)
-	failure := connect.NewError(code, errors.New(cmp.Or(p.Detail, p.Title)))
-	if seconds := p.Header.Get("Retry-After"); seconds != "" {
-		failure.Meta().Set("Retry-After", seconds)
+	failure := connect.NewError(code, cmp.Or(p.Detail, p.Title))
+	if call, ok := connect.CallInfoForServerContext(ctx); ok && p.Header.Get("Retry-After") != "" {
+		call.ResponseHeader().Set("Retry-After", p.Header.Get("Retry-After"))
 	}
 	info := &errdetails.ErrorInfo{Reason: p.Kind, Metadata: map[string]string{"rule": p.Rule}}
-	if detail, err := connect.NewErrorDetail(info); err == nil {
-		failure.AddDetail(detail)
+	if detail, err := connectproto.NewErrorDetail(info); err == nil {
+		failure = failure.WithDetail(detail)
 	}
 	return failure
 }

@@ -162,7 +162,9 @@ func invalidCommand(t *testing.T, c trial) {
 
 func noCredentials(t *testing.T, c trial) {
 	wantProblem(t, c.place(t, headers{key: "place"}, 500), 401, "caller")
-	wantProblem(t, c.get(t, headers{}, "unknown"), 401, "caller")
+	if a := wantProblem(t, c.get(t, headers{}, "unknown"), 401, "caller"); a.header.Get("WWW-Authenticate") != "Bearer" {
+		t.Errorf("got %+v, want the headers of the middleware's rejection", a)
+	}
 }
 
 func separateTenants(t *testing.T, c trial) {

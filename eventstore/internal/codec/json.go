@@ -60,8 +60,8 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. Go 1.26 replaces
-	// it with the escape \ufffd, and writes a real U+FFFD unescaped. Go 1.27 writes both unescaped.
+	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. encoding/json
+	// replaces it with U+FFFD. With GOEXPERIMENT=nojsonv2 it escapes that, but not a real U+FFFD; by default it escapes neither.
 	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
 		return nil, invalidMarshaledText()
 	}

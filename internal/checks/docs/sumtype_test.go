@@ -32,17 +32,17 @@ func TestNoEventIsForgotten(t *testing.T) {
 	// The shop gets this module's requirements. `go tool` would ignore GOFLAGS, and compile every package again.
 	script := `cp "$REPOSITORY/go.mod" "$REPOSITORY/go.sum" . &&
 		go mod edit -module example.com/shop -require github.com/daybook-go/daybook@v0.0.0 -replace "github.com/daybook-go/daybook=$REPOSITORY" &&
-		` + install[0] + ` && go build -o "$LINTER" ` + install[1] + ` && "$LINTER" ./...`
+		` + install[0] + ` && go build -o "$LINTER" ` + install[1] + ` && "$LINTER" -test=false ./...`
 	if out, err := run(shop, script); err != nil {
 		t.Fatalf("the tutorial: %v\n%s", err, out)
 	}
-	if out, err := run(root(t), `"$LINTER" ./examples/...`); err != nil {
+	if out, err := run(root(t), `"$LINTER" -test=false ./examples/...`); err != nil {
 		t.Errorf("the examples: %v\n%s", err, out)
 	}
 
 	const forgotten = "package main\n\ntype Forgotten struct{}\n\nfunc (Forgotten) orderEvent() {}\n"
 	livetest.Check(t, os.WriteFile(filepath.Join(shop, "forgotten.go"), []byte(forgotten), 0o600))
-	if out, err := run(shop, `"$LINTER" ./...`); err == nil || !strings.Contains(out, "missing cases for Forgotten") {
+	if out, err := run(shop, `"$LINTER" -test=false ./...`); err == nil || !strings.Contains(out, "missing cases for Forgotten") {
 		t.Errorf("the linter does not report a forgotten event: %v\n%s", err, out)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/govalues/decimal"
 	"github.com/jackc/pgx/v5/pgtype"
-	"github.com/oklog/ulid"
+	"github.com/oklog/ulid/v2"
 	shopspring "github.com/shopspring/decimal"
 )
 

@@ -5,39 +5,54 @@
 package orderpb
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// OrderServiceName is the fully-qualified name of the OrderService service.
 	OrderServiceName = "orders.v1.OrderService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// OrderServicePlaceOrderProcedure is the fully-qualified name of the OrderService's PlaceOrder RPC.
+	// OrderServicePlaceOrderProcedure is the procedure name of the OrderService's PlaceOrder RPC.
 	OrderServicePlaceOrderProcedure = "/orders.v1.OrderService/PlaceOrder"
-	// OrderServicePayOrderProcedure is the fully-qualified name of the OrderService's PayOrder RPC.
+	// OrderServicePayOrderProcedure is the procedure name of the OrderService's PayOrder RPC.
 	OrderServicePayOrderProcedure = "/orders.v1.OrderService/PayOrder"
-	// OrderServiceGetOrderProcedure is the fully-qualified name of the OrderService's GetOrder RPC.
+	// OrderServiceGetOrderProcedure is the procedure name of the OrderService's GetOrder RPC.
 	OrderServiceGetOrderProcedure = "/orders.v1.OrderService/GetOrder"
+)
+
+var (
+	orderServicePlaceOrderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     File_orders_proto.Services().ByName("OrderService").Methods().ByName("PlaceOrder"),
+			Procedure:  OrderServicePlaceOrderProcedure,
+		}
+	})
+	orderServicePayOrderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     File_orders_proto.Services().ByName("OrderService").Methods().ByName("PayOrder"),
+			Procedure:  OrderServicePayOrderProcedure,
+		}
+	})
+	orderServiceGetOrderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     File_orders_proto.Services().ByName("OrderService").Methods().ByName("GetOrder"),
+			Procedure:  OrderServiceGetOrderProcedure,
+		}
+	})
 )
 
 // OrderServiceClient is a client for the orders.v1.OrderService service.
@@ -47,70 +62,10 @@ type OrderServiceClient interface {
 	GetOrder(context.Context, *GetOrderRequest) (*GetOrderResponse, error)
 }
 
-// NewOrderServiceClient constructs a client for the orders.v1.OrderService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewOrderServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) OrderServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	orderServiceMethods := File_orders_proto.Services().ByName("OrderService").Methods()
-	return &orderServiceClient{
-		placeOrder: connect.NewClient[PlaceOrderRequest, PlaceOrderResponse](
-			httpClient,
-			baseURL+OrderServicePlaceOrderProcedure,
-			connect.WithSchema(orderServiceMethods.ByName("PlaceOrder")),
-			connect.WithClientOptions(opts...),
-		),
-		payOrder: connect.NewClient[PayOrderRequest, PayOrderResponse](
-			httpClient,
-			baseURL+OrderServicePayOrderProcedure,
-			connect.WithSchema(orderServiceMethods.ByName("PayOrder")),
-			connect.WithClientOptions(opts...),
-		),
-		getOrder: connect.NewClient[GetOrderRequest, GetOrderResponse](
-			httpClient,
-			baseURL+OrderServiceGetOrderProcedure,
-			connect.WithSchema(orderServiceMethods.ByName("GetOrder")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// orderServiceClient implements OrderServiceClient.
-type orderServiceClient struct {
-	placeOrder *connect.Client[PlaceOrderRequest, PlaceOrderResponse]
-	payOrder   *connect.Client[PayOrderRequest, PayOrderResponse]
-	getOrder   *connect.Client[GetOrderRequest, GetOrderResponse]
-}
-
-// PlaceOrder calls orders.v1.OrderService.PlaceOrder.
-func (c *orderServiceClient) PlaceOrder(ctx context.Context, req *PlaceOrderRequest) (*PlaceOrderResponse, error) {
-	response, err := c.placeOrder.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// PayOrder calls orders.v1.OrderService.PayOrder.
-func (c *orderServiceClient) PayOrder(ctx context.Context, req *PayOrderRequest) (*PayOrderResponse, error) {
-	response, err := c.payOrder.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetOrder calls orders.v1.OrderService.GetOrder.
-func (c *orderServiceClient) GetOrder(ctx context.Context, req *GetOrderRequest) (*GetOrderResponse, error) {
-	response, err := c.getOrder.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewOrderServiceClient constructs a client for the orders.v1.OrderService service. Multiple
+// service clients may share a single connect.Client.
+func NewOrderServiceClient(client *connect.Client) OrderServiceClient {
+	return &orderServiceClient{client: client}
 }
 
 // OrderServiceHandler is an implementation of the orders.v1.OrderService service.
@@ -120,56 +75,93 @@ type OrderServiceHandler interface {
 	GetOrder(context.Context, *GetOrderRequest) (*GetOrderResponse, error)
 }
 
-// NewOrderServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewOrderServiceHandler(svc OrderServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	orderServiceMethods := File_orders_proto.Services().ByName("OrderService").Methods()
-	orderServicePlaceOrderHandler := connect.NewUnaryHandlerSimple(
-		OrderServicePlaceOrderProcedure,
-		svc.PlaceOrder,
-		connect.WithSchema(orderServiceMethods.ByName("PlaceOrder")),
-		connect.WithHandlerOptions(opts...),
+// RegisterOrderServiceHandler registers svc as the orders.v1.OrderService implementation on server.
+func RegisterOrderServiceHandler(server *connect.Server, svc OrderServiceHandler) {
+	adapter := orderServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: orderServicePlaceOrderSpec(), Handler: adapter.placeOrder},
+		connect.Method{Spec: orderServicePayOrderSpec(), Handler: adapter.payOrder},
+		connect.Method{Spec: orderServiceGetOrderSpec(), Handler: adapter.getOrder},
 	)
-	orderServicePayOrderHandler := connect.NewUnaryHandlerSimple(
-		OrderServicePayOrderProcedure,
-		svc.PayOrder,
-		connect.WithSchema(orderServiceMethods.ByName("PayOrder")),
-		connect.WithHandlerOptions(opts...),
-	)
-	orderServiceGetOrderHandler := connect.NewUnaryHandlerSimple(
-		OrderServiceGetOrderProcedure,
-		svc.GetOrder,
-		connect.WithSchema(orderServiceMethods.ByName("GetOrder")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/orders.v1.OrderService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case OrderServicePlaceOrderProcedure:
-			orderServicePlaceOrderHandler.ServeHTTP(w, r)
-		case OrderServicePayOrderProcedure:
-			orderServicePayOrderHandler.ServeHTTP(w, r)
-		case OrderServiceGetOrderProcedure:
-			orderServiceGetOrderHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedOrderServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedOrderServiceHandler struct{}
 
 func (UnimplementedOrderServiceHandler) PlaceOrder(context.Context, *PlaceOrderRequest) (*PlaceOrderResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("orders.v1.OrderService.PlaceOrder is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "orders.v1.OrderService.PlaceOrder is not implemented")
 }
 
 func (UnimplementedOrderServiceHandler) PayOrder(context.Context, *PayOrderRequest) (*PayOrderResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("orders.v1.OrderService.PayOrder is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "orders.v1.OrderService.PayOrder is not implemented")
 }
 
 func (UnimplementedOrderServiceHandler) GetOrder(context.Context, *GetOrderRequest) (*GetOrderResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("orders.v1.OrderService.GetOrder is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "orders.v1.OrderService.GetOrder is not implemented")
+}
+
+type orderServiceClient struct {
+	client *connect.Client
+}
+
+func (c *orderServiceClient) PlaceOrder(ctx context.Context, req *PlaceOrderRequest) (*PlaceOrderResponse, error) {
+	var res PlaceOrderResponse
+	if err := c.client.CallUnary(ctx, orderServicePlaceOrderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *orderServiceClient) PayOrder(ctx context.Context, req *PayOrderRequest) (*PayOrderResponse, error) {
+	var res PayOrderResponse
+	if err := c.client.CallUnary(ctx, orderServicePayOrderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *orderServiceClient) GetOrder(ctx context.Context, req *GetOrderRequest) (*GetOrderResponse, error) {
+	var res GetOrderResponse
+	if err := c.client.CallUnary(ctx, orderServiceGetOrderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type orderServiceHandler struct{ svc OrderServiceHandler }
+
+func (h orderServiceHandler) placeOrder(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req PlaceOrderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PlaceOrder(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h orderServiceHandler) payOrder(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req PayOrderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PayOrder(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h orderServiceHandler) getOrder(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req GetOrderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetOrder(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }
