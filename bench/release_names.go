@@ -10,6 +10,8 @@ func releaseName(commit string) string {
 		return "0.5"
 	case "748c820b":
 		return "0.6"
+	case "0171b5ee":
+		return "0.7"
 	}
 	return commit
 }

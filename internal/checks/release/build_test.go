@@ -58,6 +58,7 @@ var builds = map[string]func() (string, error){
 	release.Third:  buildOnce(release.Third, bank, shop, fleet, courier, ledger, cli),
 	release.Fourth: buildOnce(release.Fourth, bank, shop, fleet, courier, market, ledger, cli),
 	release.Fifth:  buildOnce(release.Fifth, bank, shop, fleet, courier, market, grocer, ledger, cli),
+	release.Sixth:  buildOnce(release.Sixth, bank, shop, fleet, courier, market, grocer, caterer, ledger, cli),
 	release.Commit: buildOnce(release.Commit, bank, shop, fleet, courier, market, grocer, caterer, ledger, cli),
 	workingTree:    buildOnce(workingTree, bank, shop, fleet, courier, market, grocer, caterer, ledger, cli),
 }

@@ -11,7 +11,7 @@ import (
 	"os/exec"
 )
 
-// These commits are the releases whose programs and stored data must keep working.
+// These commits are the releases whose stored data must open.
 const (
 	// First is the first release. It uses schema version 8.
 	First = "5f22733"
@@ -23,9 +23,10 @@ const (
 	Fourth = "b93cd91c"
 	// Fifth is the fifth release. It uses schema version 62.
 	Fifth = "ee8c4b46"
-	// Commit is the latest release. It uses schema version 64. Only its binaries must run beside those of the working
-	// tree.
-	Commit = "748c820b"
+	// Sixth is the sixth release. It uses schema version 64.
+	Sixth = "748c820b"
+	// Commit is the latest release. It uses schema version 70.
+	Commit = "0171b5ee"
 )
 
 // Unoptimized is a flag of the go command that halves the time needed to compile a release. The upgrade tests and the API

@@ -10,7 +10,7 @@ import (
 
 // runningReleases are the releases whose binaries run on the current schema. Only the latest has to. When a migration
 // shuts out another, move it to the older releases of [upgradesFrom] and of [TestOlderReleasesRefuseToStart].
-var runningReleases = []string{release.Commit, release.Fifth, release.Fourth}
+var runningReleases = []string{release.Commit, release.Sixth, release.Fifth, release.Fourth}
 
 func isOlder(commit string) bool { return commit != release.Commit && commit != workingTree }
 

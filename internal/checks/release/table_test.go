@@ -24,7 +24,7 @@ func TestTableListsTheTestedReleases(t *testing.T) {
 			t.Errorf("release %s has schema version %d, and %s says %d", row.Version, got, release.TablePage, row.Schema)
 		}
 	}
-	want := []string{workingTree, release.Commit, release.Fifth, release.Fourth, release.Third, release.Second, release.First}
+	want := []string{workingTree, release.Commit, release.Sixth, release.Fifth, release.Fourth, release.Third, release.Second, release.First}
 	if !slices.Equal(commits, want) {
 		t.Errorf("%s lists the commits %q, want %q", release.TablePage, commits, want)
 	}

@@ -39,7 +39,7 @@ func TestUpgrade(t *testing.T) {
 		testscale.Long(t)
 		t.Parallel()
 		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree},
-			release.Third, release.Fourth, release.Fifth, release.Commit, workingTree)
+			release.Third, release.Fourth, release.Fifth, release.Sixth, release.Commit, workingTree)
 	})
 }
 
@@ -104,8 +104,8 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	source := t.TempDir()
 	livetest.Check(t, release.Extract(t.Context(), root, release.Commit, source))
 	files, err := filepath.Glob(filepath.Join(source, dir, "*.sql"))
-	if err != nil || len(files) != 64 {
-		t.Fatalf("the release has the migrations %v, %v, want 64", files, err)
+	if err != nil || len(files) != 70 {
+		t.Fatalf("the release has the migrations %v, %v, want 70", files, err)
 	}
 	for _, file := range files {
 		want, err := os.ReadFile(file)
