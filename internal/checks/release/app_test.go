@@ -1,7 +1,6 @@
 package release_test
 
 import (
-	"bytes"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -29,87 +28,65 @@ active: 2
 segments: 4
 `
 
-// One build of the shop program leaves unfinished work: a half-built version of a segmented view, a requested rebuild,
+// The shop program of a release leaves unfinished work: a half-built version of a segmented view, a requested rebuild,
 // events that need an upcaster, a forgotten subject, an open window and running sagas. The working tree then migrates
-// the database, and the same or another build finishes the work.
+// the database, and finishes the work. The first release had no App.
 func TestUpgradeOfAnApp(t *testing.T) {
 	t.Parallel()
-	for _, c := range upgradesFrom(release.Second, release.Third) { // the first release had no App
-		t.Run(c.name, func(t *testing.T) {
-			longIfOlder(t, c.begins, c.finishes)
-			t.Parallel()
-			pool := pgtest.Empty(t)
-			url, keyset := pgtest.URL(pool), filepath.Join(t.TempDir(), "keyset.json")
-			livetest.Check(t, privacy.AddLocalKey(keyset))
-			run := func(commit, step string) string {
-				t.Helper()
-				cmd := command(t, url, program(t, commit, shop), step)
-				cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
-				return output(t, cmd)
+	forReleasesSince(t, release.Second, func(t *testing.T, released string) {
+		s := newShop(t, released)
+		output(t, s.command(released, "begin"))
+		output(t, s.command(workingTree, "migrate"))
+		if got := output(t, s.command(workingTree, "finish")); got != wantShopOutput {
+			t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
+		}
+		for _, table := range []string{"readmodels.copies_v1", "revenue_v1.revenue", "revenue_v1._clock"} {
+			if _, err := s.pool.Exec(t.Context(), "TRUNCATE "+table); !pgsql.Is(err, "DB013") {
+				t.Errorf("TRUNCATE %s: got %v, want a refusal", table, err)
 			}
-			run(c.begins, "seed")
-			run(c.begins, "begin")
-			run(workingTree, "migrate")
-			if got := run(c.finishes, "finish"); got != wantShopOutput {
-				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
-			}
-			for _, table := range []string{"readmodels.copies_v1", "revenue_v1.revenue", "revenue_v1._clock"} {
-				if _, err := pool.Exec(t.Context(), "TRUNCATE "+table); !pgsql.Is(err, "DB013") {
-					t.Errorf("TRUNCATE %s: got %v, want a refusal", table, err)
-				}
-			}
-		})
-	}
+		}
+	})
 }
 
-// Either build may drive an erasure that the workers of the other have to finish.
-func TestErasureBesideTheRelease(t *testing.T) {
+// A release is killed while its erasure waits for workers. Those of the working tree finish it without a new request.
+func TestUpgradeInAnErasure(t *testing.T) {
 	t.Parallel()
-	forRunningReleases(t, testErasureBesideTheRelease)
+	forReleasesSince(t, release.Fourth, func(t *testing.T, released string) {
+		s := newShop(t, released)
+		output(t, s.command(released, "migrate"))
+		output(t, s.command(released, "run"))
+		forget := s.launch("forget", s.command(released, "forget"))
+		s.until("the erasure waits for a view", "SELECT EXISTS (SELECT FROM daybook.projection_checks WHERE consumer = 'copies')")
+		forget.kill()
+		expireCrashed(t, s.pool)
+		s.require("the erasure is pending", "SELECT completed_at IS NULL FROM daybook.erasures")
+
+		output(t, s.command(workingTree, "migrate"))
+		workers := s.launch("workers", s.command(workingTree, "work"))
+		s.until("the erasure is complete", "SELECT completed_at IS NOT NULL FROM daybook.erasures")
+		s.require("the view has lost the address", "SELECT email = '[erased]' FROM readmodels.copies WHERE key = '1'")
+		if got, want := output(t, s.command(workingTree, "forget")), "true [erased] {[erased],bob@example.com}\n"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		workers.stop()
+	})
 }
 
-func testErasureBesideTheRelease(t *testing.T, released string) {
-	for _, c := range []struct {
-		name, caller, workers string
-		workersLast           bool
-	}{
-		{"the release forgets", released, workingTree, false},
-		{"the release works", workingTree, released, false},
-		{"the release finds a request for a scope", workingTree, released, true},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			pool := pgtest.Empty(t)
-			keyset := filepath.Join(t.TempDir(), "keyset.json")
-			livetest.Check(t, privacy.AddLocalKey(keyset))
-			step := func(commit, name string) *exec.Cmd {
-				cmd := command(t, pgtest.URL(pool), program(t, commit, shop), name)
-				cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+keyset)
-				return cmd
-			}
-			for _, name := range []string{"seed", "migrate", "run"} {
-				output(t, step(released, name))
-			}
-			output(t, step(workingTree, "migrate"))
-			livetest.Until(t, pool, "no process reports itself", "SELECT count(*) = 0 FROM daybook.processes WHERE expires_at > clock_timestamp()")
+// shopStore is a store of the program shop, which a release has seeded.
+type shopStore struct {
+	depot
+	keyset string
+}
 
-			var out bytes.Buffer
-			forget := step(c.caller, "forget")
-			forget.Stdout = &out
-			forget.Stderr = t.Output()
-			if c.workersLast {
-				livetest.Check(t, forget.Start())
-				livetest.Until(t, pool, "a scope is requested", "SELECT count(*) > 0 FROM daybook.projection_checks WHERE consumer = 'copies' AND scope <> ''")
-			}
-			_, stop := serve(t, step(c.workers, "work"))
-			defer stop()
-			if !c.workersLast {
-				livetest.Check(t, forget.Start())
-			}
-			livetest.Check(t, forget.Wait())
-			if got, want := out.String(), "true [erased] {[erased],bob@example.com}\n"; got != want {
-				t.Errorf("got %q, want %q", got, want)
-			}
-		})
-	}
+func newShop(t *testing.T, released string) shopStore {
+	s := shopStore{depot{t, pgtest.Empty(t)}, filepath.Join(t.TempDir(), "keyset.json")}
+	livetest.Check(t, privacy.AddLocalKey(s.keyset))
+	output(t, s.command(released, "seed"))
+	return s
+}
+
+func (s shopStore) command(commit, subcommand string) *exec.Cmd {
+	cmd := command(s.T, pgtest.URL(s.pool), program(s.T, commit, shop), subcommand)
+	cmd.Env = append(cmd.Env, privacy.KeysetEnv+"="+s.keyset)
+	return cmd
 }

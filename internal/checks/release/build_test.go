@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -104,12 +105,25 @@ func extractWithPrograms(commit, dir string) error {
 	if err := release.Extract(context.Background(), root, commit, dir); err != nil {
 		return err
 	}
-	replace := func(folder string) error {
-		target := filepath.Join(dir, folder)
-		return errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, folder))))
+	const programs = "internal/checks/release"
+	target := filepath.Join(dir, programs)
+	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, programs)))); err != nil {
+		return err
 	}
-	return errors.Join(replace("internal/checks/release"), replace("internal/testkit/trickletest"))
+	return errors.Join(useStepSend(filepath.Join(dir, bank, "domain.go")), useStepSend(filepath.Join(dir, shop, "domain.go")))
 }
+
+// useStepSend rewrites the steps of a file to the field Send, because the first two releases have no field Do. The working
+// tree must then finish with Do what a release has begun with Send.
+func useStepSend(file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, stepDo.ReplaceAll(text, []byte("Send: saga.Send(")), 0o600)
+}
+
+var stepDo = regexp.MustCompile(`\bDo: +saga\.Send\(`)
 
 // program returns the executable of a package, built against the library at commit.
 func program(t *testing.T, commit, pkg string) string {
@@ -172,31 +186,4 @@ func serve(t *testing.T, cmd *exec.Cmd) (post func(cents, want int), stop func()
 			t.Errorf("%s: %v", cmd, err)
 		}
 	})
-}
-
-// postDuring posts the amount 1 before, during and after the run of cmd. sum is the sum so far. It returns the new sum
-// and the output of cmd.
-func postDuring(t *testing.T, cmd *exec.Cmd, post func(cents, want int), sum int) (int, string) {
-	t.Helper()
-	sum++
-	post(1, sum)
-	var out bytes.Buffer
-	cmd.Stdout = &out
-	cmd.Stderr = &out
-	livetest.Check(t, cmd.Start())
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	for running := true; running; {
-		select {
-		case err := <-ended:
-			if err != nil {
-				t.Fatalf("%s: %v\n%s", cmd, err, &out)
-			}
-			running = false
-		default:
-		}
-		sum++
-		post(1, sum)
-	}
-	return sum, out.String()
 }

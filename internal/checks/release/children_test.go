@@ -42,51 +42,43 @@ undoing.soup.cook: 1
 undoing.soup.plate: 1
 `
 
-// busyCateringTargets are the calls of children that wait for a retry during the deployment.
+// busyCateringTargets are the calls of children that wait for a retry during the upgrade.
 var busyCateringTargets = []string{"cancelled.soup.clear", "cooking.pie.cook", "cooking.soup.plate", "undoing.pie.discard"}
 
-// One build leaves children that are running, being undone or left out, waits with a DeadlineAt, and rows that a mirror
-// could not send. It keeps running while the working tree migrates, and beside the other build, which then finishes the
-// work.
-func TestRollingDeploymentWithChildrenDeadlinesAndAMirror(t *testing.T) {
+// A release leaves children that are running, being undone or left out, waits with a DeadlineAt, and rows that a mirror
+// could not send.
+func TestUpgradeWithChildrenDeadlinesAndAMirror(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(release.Commit) {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			program(t, c.finishes, caterer) // a later build could outlast the first process
-			k := kitchen{depot{t, pgtest.Empty(t)}}
-			output(t, k.command(c.begins, "migrate"))
-			first := k.start(c.begins, "first")
-			k.leaveParties(first)
+	forReleasesSince(t, release.Sixth, func(t *testing.T, released string) {
+		k := kitchen{depot{t, pgtest.Empty(t)}}
+		output(t, k.command(released, "migrate"))
+		first := k.start(released, "first")
+		k.leaveParties(first)
+		first.stop()
 
-			output(t, k.command(workingTree, "migrate"))
-			second := k.start(c.finishes, "second")
-			k.awaitReport(second)
-			token := second.ask("confirm", "undoing")
-			for _, p := range []*process{first, second} {
-				k.awaitParties(p, map[string]string{
-					"cancelled": "compensating []",
-					"cooking":   "running []",
-					"distant":   "awaits confirmation []",
-					"expiring":  "awaits confirmation []",
-				})
-			}
-			first.stop()
-			k.wantBoard("cancelled planned, cooking planned")
-			k.finishChildren(second)
-			second.ask("await-board", token)
-			k.until("no row is unsent", "SELECT NOT EXISTS (SELECT FROM daybook.mirror_marks WHERE state <> 'mirror')")
-			k.wantBoard("cooking confirmed, distant planned, expiring planned, undoing confirmed")
-			second.stop()
-
-			later := k.start(c.finishes, "later", "-ahead", "2h")
-			k.awaitParties(later, map[string]string{"expiring": "compensated []"})
-			later.ask("await-board", later.ask("confirm", "distant"))
-			k.wantBoard("cooking confirmed, distant confirmed, expiring planned, undoing confirmed")
-			k.awaitParties(later, map[string]string{"distant": "completed []"})
-			k.checkCalls(wantCateringCalls)
+		output(t, k.command(workingTree, "migrate"))
+		second := k.start(workingTree, "second")
+		token := second.ask("confirm", "undoing")
+		k.awaitParties(second, map[string]string{
+			"cancelled": "compensating []",
+			"cooking":   "running []",
+			"distant":   "awaits confirmation []",
+			"expiring":  "awaits confirmation []",
 		})
-	}
+		k.wantBoard("cancelled planned, cooking planned")
+		k.finishChildren(second)
+		second.ask("await-board", token)
+		k.until("no row is unsent", "SELECT NOT EXISTS (SELECT FROM daybook.mirror_marks WHERE state <> 'mirror')")
+		k.wantBoard("cooking confirmed, distant planned, expiring planned, undoing confirmed")
+		second.stop()
+
+		later := k.start(workingTree, "later", "-ahead", "2h")
+		k.awaitParties(later, map[string]string{"expiring": "compensated []"})
+		later.ask("await-board", later.ask("confirm", "distant"))
+		k.wantBoard("cooking confirmed, distant confirmed, expiring planned, undoing confirmed")
+		k.awaitParties(later, map[string]string{"distant": "completed []"})
+		k.checkCalls(wantCateringCalls)
+	})
 }
 
 // kitchen is a store of the program caterer.

@@ -23,9 +23,9 @@ type depot struct {
 }
 
 func newDepot(t *testing.T, commit string) depot {
-	program(t, workingTree, courier) // a later build would outlast the calls that hang
 	d := depot{t, pgtest.Empty(t)}
 	d.migrate(commit)
+	output(t, command(t, pgtest.URL(d.pool), program(t, commit, courier), "tenants"))
 	return d
 }
 
@@ -113,11 +113,6 @@ func (d depot) awaitCalls(prefix, outcome string, targets ...string) {
 func (d depot) awaitLeader(p *process) {
 	d.Helper()
 	d.until("the process leads", "SELECT EXISTS (SELECT FROM daybook.segments WHERE consumer = 'commands' AND split_part(owner, '/', 2) = $1)", fmt.Sprint(p.pid))
-}
-
-func (d depot) awaitReport(p *process) {
-	d.Helper()
-	d.until("the process reports its dispatcher", `SELECT EXISTS (SELECT FROM daybook.processes WHERE pid = $1 AND workers @> '[{"name": "commands"}]')`, p.pid)
 }
 
 func (d depot) cancel(id string) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
@@ -63,7 +64,7 @@ SELECT string_agg(line, E'\n' ORDER BY line COLLATE "C") FROM (
 	movedSQL   = "SELECT result = 'moved' AND shard = 'west' FROM daybook.placements WHERE tenant = 'globex'"
 )
 
-// busyTargets are the calls of each tenant that wait for a retry during the deployment.
+// busyTargets are the calls of each tenant that wait for a retry during the upgrade.
 var busyTargets = []string{"retry", "packing.pack.milk", "undoing.unpack.milk", "charging.charge"}
 
 func ofBothTenants(targets ...string) (all []string) {
@@ -75,34 +76,30 @@ func ofBothTenants(targets ...string) (all []string) {
 	return all
 }
 
-// One build leaves baskets and flows in every state, waiting and paused commands, a tenant's backlog and a move whose copy
-// has begun. It keeps running while the working tree migrates, and beside the other build, which then finishes the work.
-func TestRollingDeploymentWithWorkInFlight(t *testing.T) {
+// A release leaves baskets and flows in every state, waiting and paused commands, a tenant's backlog and a move whose copy
+// has begun.
+func TestUpgradeWithWorkInFlight(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(runningReleases...) {
-		t.Run(c.name, func(t *testing.T) {
-			longIfOlder(t, c.begins, c.finishes)
-			t.Parallel()
-			program(t, c.finishes, market) // a later build would outlast the patience of the move
-			m := marketplace{depot{t, pgtest.Empty(t)}, pgtest.Empty(t)}
-			output(t, m.command(c.begins, "migrate"))
-			first := m.launch("first", m.command(c.begins, "-name", "first"))
-			m.leaveSagas(first)
-			m.leaveCommands(c.begins, first)
-			m.leaveBacklogAndMove(c.begins, first)
+	forReleasesSince(t, release.Fourth, func(t *testing.T, released string) {
+		program(t, workingTree, market) // a later build would outlast the patience of the move
+		m := marketplace{depot{t, pgtest.Empty(t)}, pgtest.Empty(t)}
+		output(t, m.command(released, "migrate"))
+		first := m.launch("first", m.command(released, "-name", "first"))
+		m.leaveSagas(first)
+		m.leaveCommands(released, first)
+		m.leaveBacklogAndMove(released, first)
+		first.stop()
 
-			output(t, m.command(workingTree, "migrate"))
-			second := m.launch("second", m.command(c.finishes, "-name", "second"))
-			m.workBeside(first, second)
-			first.stop()
-			m.finishWork(c.finishes)
-			second.stop()
+		output(t, m.command(workingTree, "migrate"))
+		second := m.launch("second", m.command(workingTree, "-name", "second"))
+		m.addWork(second)
+		m.finishWork()
+		second.stop()
 
-			later := m.launch("later", m.command(c.finishes, "-name", "later", "-ahead", "2h"))
-			sendToBoth(later, "approved", "waiting", 1, 1)
-			m.checkResults()
-		})
-	}
+		later := m.launch("later", m.command(workingTree, "-name", "later", "-ahead", "2h"))
+		sendToBoth(later, "approved", "waiting", 1, 1)
+		m.checkResults()
+	})
 }
 
 // marketplace holds the shards of the program market. The depot is the shard east, which has the provider's tables.
@@ -166,32 +163,29 @@ func (m marketplace) leaveBacklogAndMove(commit string, p *process) {
 	m.until("the move waits for the target", "SELECT phase = 'catching up' FROM daybook.placements WHERE tenant = 'globex'")
 }
 
-// workBeside gives both processes new work, and lets sagas go on while both run.
-func (m marketplace) workBeside(first, second *process) {
-	m.awaitReport(second)
-	for i, p := range []*process{second, first} {
-		sendToBoth(p, "mail", "retry", 3+i, 3+i)
-		sendToBoth(p, "letter", "paused", 3+i, 3+i)
-		sendToBoth(p, "sold", "sale", 7+i, 7+i)
-	}
-	sendToBoth(first, "withdrawn", "withdrawn", 1, 1)
-	sendToBoth(second, "unsubscribed", "leaving", 1, 1)
+// addWork puts new work behind that of the release, and lets some of its sagas go on.
+func (m marketplace) addWork(p *process) {
+	sendToBoth(p, "mail", "retry", 3, 4)
+	sendToBoth(p, "letter", "paused", 3, 4)
+	sendToBoth(p, "sold", "sale", 7, 8)
+	sendToBoth(p, "withdrawn", "withdrawn", 1, 1)
+	sendToBoth(p, "unsubscribed", "leaving", 1, 1)
 	m.until("two baskets and two flows have ended", "SELECT count(ended_at) = 4 FROM daybook.sagas")
 	m.require("acme still has its backlog", backlogSQL)
 	m.require("the move is unfinished", "SELECT target IS NOT NULL FROM daybook.placements WHERE tenant = 'globex'")
 }
 
 // finishWork removes the obstacles, and waits until only timers are left. The work of globex moves before it can end.
-func (m marketplace) finishWork(commit string) {
+func (m marketplace) finishWork() {
 	m.setMood("ok", "globex/sales.west")
 	m.until("globex has moved", movedSQL)
 	m.awaitCalls("second", "busy", ofBothTenants(busyTargets...)...)
 	livetest.Exec(m, m.pool, "DELETE FROM moods")
-	m.operate(commit, "deadletter redrive --consumer sales --shard east --yes")
+	m.operate(workingTree, "deadletter redrive --consumer sales --shard east --yes")
 	m.awaitCalls("second", "ok", ofBothTenants(busyTargets...)...)
 	m.require("no paused command has succeeded", pausedSQL)
 	for _, shard := range []string{"east", "west"} {
-		m.operate(commit, "command resume letter --shard "+shard)
+		m.operate(workingTree, "command resume letter --shard "+shard)
 	}
 	for _, shard := range []*pgxpool.Pool{m.pool, m.west} {
 		livetest.Until(m.T, shard, "a basket and two flows wait with a timer",

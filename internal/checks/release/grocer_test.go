@@ -18,11 +18,10 @@ type grocery struct {
 	keyset string
 }
 
-func newGrocery(t *testing.T, c upgrade) grocery {
-	program(t, c.finishes, grocer) // a later build could outlast the first process
+func newGrocery(t *testing.T, released string) grocery {
 	g := grocery{depot{t, pgtest.Empty(t)}, filepath.Join(t.TempDir(), "keyset.json")}
 	livetest.Check(t, privacy.AddLocalKey(g.keyset))
-	g.migrate(c.begins)
+	g.migrate(released)
 	return g
 }
 

@@ -21,30 +21,30 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The ledger example of a release imports half of a journal, and that of the working tree imports the rest.
-// The migration between them starts during a pg_dump. It may have to wait for the dump, but the release does not.
-// The latest release may have the current schema already; b93cd91c always has migrations to apply.
-func TestLedgerImportAcrossAMigrationDuringADump(t *testing.T) {
-	t.Parallel()
-	forRunningReleases(t, testLedgerImportAcrossAMigrationDuringADump)
-}
-
-func testLedgerImportAcrossAMigrationDuringADump(t *testing.T, released string) {
-	l := newLedgerStore(t)
-	l.importFirst(released, len(l.entries)/4)
-	finishDump := startDump(t, l.pool)
-	migrated := startMigration(t, l.pool)
-	l.importFirst(released, len(l.entries)/2)
-	finishDump()
-	livetest.Check(t, <-migrated)
-	l.finish()
-}
-
-func TestLedgerImportOfAnOlderReleaseIsFinished(t *testing.T) {
+// The ledger example of a release imports half of a journal, and that of the working tree then imports all of it.
+func TestUpgradeOfTheLedger(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
+	forReleasesSince(t, release.Third, func(t *testing.T, released string) {
+		l := newLedgerStore(t)
+		l.importFirst(released, len(l.entries)/2)
+		l.finish()
+	})
+	t.Run("new store", func(t *testing.T) {
+		t.Parallel()
+		newLedgerStore(t).finish()
+	})
+}
+
+// The migration starts during a pg_dump. It may have to wait for the dump, and neither of them fails.
+func TestUpgradeDuringADump(t *testing.T) {
+	t.Parallel()
 	l := newLedgerStore(t)
-	l.importFirst(release.Third, len(l.entries)/2)
+	l.importFirst(release.Commit, len(l.entries)/2)
+	finishDump := startDump(t, l.pool)
+	migrated := startMigration(t, l.pool)
+	finishDump()
+	livetest.Check(t, <-migrated)
 	l.finish()
 }
 

@@ -13,17 +13,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// stopOlderProcesses is part of the warning of a migration from a release that is not among runningReleases.
-const stopOlderProcesses = "must not run beside this release"
-
 func TestOlderReleasesRefuseToStart(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	url := pgtest.URL(pgtest.New(t))
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
-	all := []string{release.First, release.Second, release.Third}
-	withApp := []string{release.Second, release.Third}
+	all, withApp := releases, releases[1:]
 	for _, c := range []struct {
 		name, pkg, subcommand string
 		commits               []string
@@ -48,53 +44,21 @@ func TestOlderReleasesRefuseToStart(t *testing.T) {
 	}
 }
 
-// The upgrade guide says to stop such a process before the new release starts, and the migration says so too. One that
-// was overlooked must not lose what it acknowledges.
-func TestOlderProcessLosesNothingInTheMigration(t *testing.T) {
+// The script applies all its migrations in one transaction.
+func TestUpgradeByThePrintedScript(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, commit := range []string{release.First, release.Second, release.Third} {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			url := pgtest.URL(pgtest.Empty(t))
-			old, current := program(t, commit, bank), program(t, workingTree, bank)
-			output(t, command(t, url, old, "migrate"))
-			postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
-			defer stopOld()
-			sum, log := postDuring(t, command(t, url, current, "migrate"), postOld, 0)
-			if !strings.Contains(log, stopOlderProcesses) {
-				t.Errorf("the migration did not warn of the older processes:\n%s", log)
-			}
-			postNew, stopNew := serve(t, command(t, url, current, "serve", "1"))
-			defer stopNew()
-			postNew(1, sum+1)
-			postOld(1, sum+2)
-			stopOld()
-			postNew(1, sum+3)
-		})
-	}
-}
-
-// The script takes the locks of all its migrations in one transaction.
-func TestPrintedScriptAppliesUnderTheLoadOfAnOlderRelease(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	pool := pgtest.Empty(t)
-	url := pgtest.URL(pool)
-	old := program(t, release.Second, bank)
-	output(t, command(t, url, old, "migrate"))
-	postOld, stopOld := serve(t, command(t, url, old, "serve", "1"))
-	defer stopOld()
-	script, err := postgres.MigrationScript(postgres.MigrateConfig{From: 15})
-	livetest.Check(t, err)
-	psql := clientProgram(t, "psql", pool, "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", "-f", "-")
-	psql.Stdin = strings.NewReader(script)
-	sum, log := postDuring(t, psql, postOld, 0)
-	if !strings.Contains(log, stopOlderProcesses) {
-		t.Errorf("the script did not warn of the older processes:\n%s", log)
-	}
-	stopOld()
-	postNew, stopNew := serve(t, command(t, url, program(t, workingTree, bank), "serve", "1"))
-	defer stopNew()
-	postNew(1, sum+1)
+	forReleasesSince(t, release.First, func(t *testing.T, released string) {
+		b := newBank(t, released)
+		token := b.run(released, "begin")
+		script, err := postgres.MigrationScript(postgres.MigrateConfig{From: schemaAt(t, released)})
+		livetest.Check(t, err)
+		psql := clientProgram(t, "psql", b.pool, "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", "-f", "-")
+		psql.Stdin = strings.NewReader(script)
+		output(t, psql)
+		b.run(workingTree, "install")
+		if got := b.run(workingTree, "finish", token); got != wantBankOutput {
+			t.Errorf("got:\n%swant:\n%s", got, wantBankOutput)
+		}
+	})
 }

@@ -31,51 +31,42 @@ wrapping.ship: 1
 wrapping.wrap: 1=refuse
 `
 
-// busyGroceryTargets are the calls that wait for a retry during the deployment.
+// busyGroceryTargets are the calls that wait for a retry during the upgrade.
 var busyGroceryTargets = []string{"empty.pack.milk", "late.unpack.milk", "packing.pack.milk", "wrapping.wrap"}
 
-// One build leaves baskets whose optional steps and items are left out, being undone, being retried or waiting. It keeps
-// running while the working tree migrates, and beside the other build, which then finishes them.
-func TestRollingDeploymentWithOptionalSteps(t *testing.T) {
+// A release leaves baskets whose optional steps and items are left out, being undone, being retried or waiting.
+func TestUpgradeWithOptionalSteps(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(release.Commit, release.Fifth) {
-		t.Run(c.name, func(t *testing.T) {
-			longIfOlder(t, c.begins, c.finishes)
-			t.Parallel()
-			g := newGrocery(t, c)
-			first := g.leaveBaskets(c.begins)
+	forReleasesSince(t, release.Fifth, func(t *testing.T, released string) {
+		g := newGrocery(t, released)
+		g.leaveBaskets(released).stop()
 
-			g.migrate(workingTree)
-			second := g.start(c.finishes, "second", "-ahead", "2h")
-			g.awaitReport(second)
-			second.ask("approve", "late")
-			for _, p := range []*process{first, second} {
-				g.awaitBaskets(p, map[string]string{
-					"empty":     "running [pack:tea] [tea=refused]",
-					"late":      "awaits rating [pack:milk] [milk=missed_deadline]",
-					"packing":   "running [take:figs pack:tea] [figs=sold_out tea=refused]",
-					"shipped":   "awaits rating [] []",
-					"withdrawn": "awaits review [take:figs pack:milk wrap] [figs=sold_out milk=refused wrap=refused]",
-					"wrapping":  "running [] []",
-				})
-			}
-			first.stop()
-			g.finishBaskets(second)
-			second.stop()
-
-			later := g.start(c.finishes, "later", "-ahead", "4h")
-			g.awaitBaskets(later, map[string]string{"shipped": "completed [rating] [rating=missed_deadline]"})
-			g.checkCalls(wantGroceryCalls)
-			// Of the four completed baskets, all have taken tea, and two milk. Nobody has taken or returned figs.
-			for _, view := range []string{"articles", "shelf"} {
-				const want = "figs 0, milk 8, tea 6"
-				got := func() string {
-					return livetest.QueryValue[string](t, g.pool, "SELECT string_agg(key || ' ' || stock, ', ' ORDER BY key) FROM readmodels."+view)
-				}
-				livetest.Eventually(t, view+" has "+want, func() bool { return got() == want }, got)
-			}
+		g.migrate(workingTree)
+		second := g.start(workingTree, "second", "-ahead", "2h")
+		second.ask("approve", "late")
+		g.awaitBaskets(second, map[string]string{
+			"empty":     "running [pack:tea] [tea=refused]",
+			"late":      "awaits rating [pack:milk] [milk=missed_deadline]",
+			"packing":   "running [take:figs pack:tea] [figs=sold_out tea=refused]",
+			"shipped":   "awaits rating [] []",
+			"withdrawn": "awaits review [take:figs pack:milk wrap] [figs=sold_out milk=refused wrap=refused]",
+			"wrapping":  "running [] []",
 		})
-	}
+		g.finishBaskets(second)
+		second.stop()
+
+		later := g.start(workingTree, "later", "-ahead", "4h")
+		g.awaitBaskets(later, map[string]string{"shipped": "completed [rating] [rating=missed_deadline]"})
+		g.checkCalls(wantGroceryCalls)
+		// Of the four completed baskets, all have taken tea, and two milk. Nobody has taken or returned figs.
+		for _, view := range []string{"articles", "shelf"} {
+			const want = "figs 0, milk 8, tea 6"
+			got := func() string {
+				return livetest.QueryValue[string](t, g.pool, "SELECT string_agg(key || ' ' || stock, ', ' ORDER BY key) FROM readmodels."+view)
+			}
+			livetest.Eventually(t, view+" has "+want, func() bool { return got() == want }, got)
+		}
+	})
 }
 
 // leaveBaskets returns a running process whose clock is past the deadline of the basket late.

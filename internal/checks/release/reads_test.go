@@ -18,56 +18,49 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// One build fills two searched views of an aggregate's state, one of them inline, and begins the history files. Both
-// builds then change each other's rows, and use each other's tokens, cursors and files. The second ends alone.
-func TestRollingDeploymentWithSearchAndHistoryFiles(t *testing.T) {
+// A release fills two searched views of an aggregate's state, one of them inline, and begins the history files. The
+// working tree uses its token, its cursor and its files, and changes its rows.
+func TestUpgradeWithSearchAndHistoryFiles(t *testing.T) {
 	t.Parallel()
-	for _, c := range deployments(release.Commit, release.Fifth) {
-		t.Run(c.name, func(t *testing.T) {
-			longIfOlder(t, c.begins, c.finishes)
-			t.Parallel()
-			g := newGrocery(t, c)
-			s := &stockBook{T: t, dir: t.TempDir(), rows: map[string]stockRow{}}
-			first := g.start(c.begins, "first")
-			s.label(first, "a1", "Crème brûlée")
-			s.label(first, "a2", "Weißbier from Łódź")
-			s.label(first, "a3", "O’Brien's cream")
-			s.label(first, "a4", "東京都 crackers")
-			s.count(first, "a1", 5)
-			s.checkExport(first, 1)
+	forReleasesSince(t, release.Fifth, func(t *testing.T, released string) {
+		g := newGrocery(t, released)
+		s := &stockBook{T: t, dir: t.TempDir(), rows: map[string]stockRow{}}
+		first := g.start(released, "first")
+		s.label(first, "a1", "Crème brûlée")
+		s.label(first, "a2", "Weißbier from Łódź")
+		s.label(first, "a3", "O’Brien's cream")
+		s.label(first, "a4", "東京都 crackers")
+		s.count(first, "a1", 5)
+		s.checkExport(first, 1)
+		cursor, _, _ := strings.Cut(first.ask("find", "articles", "", "", s.token), "\n")
+		first.stop()
 
-			g.migrate(workingTree)
-			g.migrate(c.finishes) // applications commonly migrate at every start
-			second := g.start(c.finishes, "second")
-			s.checkExport(second, 0)
-			s.count(second, "a1", 70)
-			s.label(second, "a3", "İzmir figs")
-			s.label(second, "b1", "CREME fraîche")
-			s.checkExport(second, 1)
-			s.count(first, "b1", 9)
-			s.checkExport(first, 1)
-			matches := map[string]string{
-				"": "a1 a2 a3 a4 b1", "cr": "a1 a4 b1", "crème": "a1 b1", "BRU cr": "a1", "weissb lodz": "a2",
-				"izm": "a3", "東京": "a4", "b1": "b1", "brien": "", "rulee": "",
-			}
-			s.checkSearches(matches, first, second)
-			s.checkSearches(matches, second, first)
-
-			s.delete(first, "a4")
-			s.count(first, "a3", 2)
-			first.stop()
-			s.count(second, "a1", -1)
-			s.label(second, "b1", "Sour milk")
-			s.checkSearches(map[string]string{"": "a1 a2 a3 b1", "cr": "a1", "東京": "", "milk": "b1", "lodz": "a2"}, second)
-			s.checkExport(second, 1)
-			second.stop()
-			for line := range strings.Lines(first.log.String() + second.log.String()) {
-				if strings.Contains(line, "WARN") && strings.Contains(line, "history files") {
-					t.Errorf("an export has warned: %s", line)
-				}
-			}
+		g.migrate(workingTree)
+		second := g.start(workingTree, "second")
+		if _, rows, _ := strings.Cut(second.ask("find", "articles", "", cursor, s.token), "\n"); rows != s.listing("a3 a4") {
+			t.Errorf("the page after the release's cursor has:\n%swant:\n%s", rows, s.listing("a3 a4"))
+		}
+		s.checkExport(second, 0)
+		s.count(second, "a1", 70)
+		s.label(second, "a3", "İzmir figs")
+		s.label(second, "b1", "CREME fraîche")
+		s.checkExport(second, 1)
+		s.checkSearches(second, map[string]string{
+			"": "a1 a2 a3 a4 b1", "cr": "a1 a4 b1", "crème": "a1 b1", "BRU cr": "a1", "weissb lodz": "a2",
+			"izm": "a3", "東京": "a4", "b1": "b1", "brien": "", "rulee": "",
 		})
-	}
+
+		s.delete(second, "a4")
+		s.label(second, "b1", "Sour milk")
+		s.checkSearches(second, map[string]string{"": "a1 a2 a3 b1", "cr": "a1", "東京": "", "milk": "b1", "lodz": "a2"})
+		s.checkExport(second, 1)
+		second.stop()
+		for line := range strings.Lines(second.log.String()) {
+			if strings.Contains(line, "WARN") && strings.Contains(line, "history files") {
+				t.Errorf("an export has warned: %s", line)
+			}
+		}
+	})
 }
 
 // stockBook sends commands to grocers, and computes without Daybook what their views and history files must hold.
@@ -121,20 +114,24 @@ func (s *stockBook) delete(p *process, id string) {
 	s.lines = slices.DeleteFunc(s.lines, func(line historyLine) bool { return line.Article == id })
 }
 
-// checkSearches searches both views for each text of matches, and expects the rows of the listed articles. The readers
-// fetch the pages in turn.
-func (s *stockBook) checkSearches(matches map[string]string, readers ...*process) {
+// listing returns the rows of the articles as a grocer prints them.
+func (s *stockBook) listing(ids string) (text string) {
+	for id := range strings.FieldsSeq(ids) {
+		row := s.rows[id]
+		text += fmt.Sprintln(id, row.name, row.labelledAt, row.stock)
+	}
+	return text
+}
+
+// checkSearches searches both views for each text of matches, and expects the rows of the listed articles.
+func (s *stockBook) checkSearches(p *process, matches map[string]string) {
 	s.Helper()
 	for text, ids := range matches {
-		var want string
-		for id := range strings.FieldsSeq(ids) {
-			row := s.rows[id]
-			want += fmt.Sprintln(id, row.name, row.labelledAt, row.stock)
-		}
+		want := s.listing(ids)
 		for _, view := range []string{"articles", "shelf"} {
 			var got, cursor, rows string
 			for page := 0; page == 0 || cursor != ""; page++ {
-				cursor, rows, _ = strings.Cut(readers[page%len(readers)].ask("find", view, text, cursor, s.token), "\n")
+				cursor, rows, _ = strings.Cut(p.ask("find", view, text, cursor, s.token), "\n")
 				got += rows
 			}
 			if got != want {

@@ -1,5 +1,6 @@
-// Package release extracts the source code of released versions from git. The upgrade tests and the API check of `make
-// lint` compare the working tree with that source.
+// Package release extracts the source code of released versions from git, and reads the table of releases and the
+// changelog. Its tests check that the documented programs of the latest release pass with the working tree, and that the
+// working tree opens the data of every release and finishes its work.
 package release
 
 import (
@@ -28,6 +29,9 @@ const (
 	// Commit is the latest release. It uses schema version 70.
 	Commit = "0171b5ee"
 )
+
+// Version is the version of [Commit], by which pages and figures name it.
+const Version = "0.7"
 
 // Unoptimized is a flag of the go command that halves the time needed to compile a release. The upgrade tests and the API
 // check both use it, so they share the compiled packages.

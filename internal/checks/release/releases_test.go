@@ -4,56 +4,40 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// runningReleases are the releases whose binaries run on the current schema. Only the latest has to. When a migration
-// shuts out another, move it to the older releases of [upgradesFrom] and of [TestOlderReleasesRefuseToStart].
-var runningReleases = []string{release.Commit, release.Sixth, release.Fifth, release.Fourth}
+// releases lists the commits of all releases, the oldest first.
+var releases = []string{release.First, release.Second, release.Third, release.Fourth, release.Fifth, release.Sixth, release.Commit}
 
 func isOlder(commit string) bool { return commit != release.Commit && commit != workingTree }
 
-// longIfOlder marks a test as long if it needs an older release. A run with -short therefore tests the upgrade from the
-// latest release, and builds no other.
-func longIfOlder(t *testing.T, commits ...string) {
-	t.Helper()
-	if slices.ContainsFunc(commits, isOlder) {
-		testscale.Long(t)
-	}
-}
-
-// forRunningReleases runs test as a parallel subtest for each of [runningReleases].
-func forRunningReleases(t *testing.T, test func(t *testing.T, released string)) {
-	for _, commit := range runningReleases {
+// forReleasesSince runs test as a parallel subtest for the release first, and for each later one. A run with -short tests
+// only the latest release, and builds no other.
+func forReleasesSince(t *testing.T, first string, test func(t *testing.T, released string)) {
+	for _, commit := range releases[slices.Index(releases, first):] {
 		t.Run(commit, func(t *testing.T) {
-			longIfOlder(t, commit)
+			if isOlder(commit) {
+				testscale.Long(t)
+			}
 			t.Parallel()
 			test(t, commit)
 		})
 	}
 }
 
-// upgrade names the build that begins some work, and the build that finishes it after the working tree's migration.
-type upgrade struct{ name, begins, finishes string }
-
-// deployments returns the upgrade from each release, and the rollback to it.
-func deployments(commits ...string) (all []upgrade) {
-	for _, commit := range commits {
-		all = append(all, upgrade{"from " + commit, commit, workingTree}, upgrade{"rollback to " + commit, workingTree, commit})
+// expireCrashed ends the reports and leases of processes that have crashed. The migrator takes such a process for a live
+// one until they expire. The first two releases have no reports.
+func expireCrashed(t *testing.T, stores ...*pgxpool.Pool) {
+	t.Helper()
+	for _, pool := range stores {
+		livetest.Exec(t, pool, "UPDATE daybook.segments SET expires_at = now()")
+		if livetest.QueryValue[bool](t, pool, "SELECT to_regclass('daybook.processes') IS NOT NULL") {
+			livetest.Exec(t, pool, "UPDATE daybook.processes SET expires_at = now()")
+		}
 	}
-	return all
-}
-
-// upgradesFrom returns the upgrades from [runningReleases] and from the given older ones. Only the former must also run
-// on the new schema, and on the data of the working tree.
-func upgradesFrom(older ...string) []upgrade {
-	all := deployments(runningReleases...)
-	for _, commit := range runningReleases {
-		all = append(all, upgrade{commit + " on the migrated schema", commit, commit})
-	}
-	for _, commit := range older {
-		all = append(all, upgrade{"from " + commit, commit, workingTree})
-	}
-	return all
 }

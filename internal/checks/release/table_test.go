@@ -24,9 +24,13 @@ func TestTableListsTheTestedReleases(t *testing.T) {
 			t.Errorf("release %s has schema version %d, and %s says %d", row.Version, got, release.TablePage, row.Schema)
 		}
 	}
-	want := []string{workingTree, release.Commit, release.Sixth, release.Fifth, release.Fourth, release.Third, release.Second, release.First}
+	want := slices.Concat(releases, []string{workingTree})
+	slices.Reverse(want)
 	if !slices.Equal(commits, want) {
 		t.Errorf("%s lists the commits %q, want %q", release.TablePage, commits, want)
+	}
+	if latest := rows[1].Version; latest != release.Version {
+		t.Errorf("the latest release is %s, and release.Version is %s", latest, release.Version)
 	}
 	if built := slices.Sorted(maps.Keys(builds)); !slices.Equal(built, slices.Sorted(slices.Values(commits))) {
 		t.Errorf("the upgrade tests build %q, and %s lists %q", built, release.TablePage, commits)

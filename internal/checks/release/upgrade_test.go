@@ -3,12 +3,13 @@ package release_test
 import (
 	"bytes"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/internal/checks/release"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -23,79 +24,95 @@ savings: {1065 5 [13 7 5 40 1000]} 1065
 audited: 2624 received: 13
 `
 
-// One build of the bank program leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a
-// dead letter, a running saga and timers. The working tree then migrates the database, and the same or another build
-// finishes the work.
+// The bank program of a release leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a
+// dead letter, a running saga and timers. The working tree then migrates the database, and finishes the work.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, c := range upgradesFrom(release.First, release.Second, release.Third) {
-		t.Run(c.name, func(t *testing.T) {
-			longIfOlder(t, c.begins, c.finishes)
-			t.Parallel()
-			testBankUpgrade(t, c, workingTree)
-		})
-	}
-	t.Run("from "+release.Second+" through each later release", func(t *testing.T) {
+	forReleasesSince(t, release.First, func(t *testing.T, released string) { testBankUpgrade(t, released) })
+	t.Run("through each release", func(t *testing.T) {
 		testscale.Long(t)
 		t.Parallel()
-		testBankUpgrade(t, upgrade{begins: release.Second, finishes: workingTree},
-			release.Third, release.Fourth, release.Fifth, release.Sixth, release.Commit, workingTree)
+		testBankUpgrade(t, release.First, releases[1:]...)
 	})
 }
 
-// testBankUpgrade lets the given builds migrate, in order, between the two halves of the work.
-func testBankUpgrade(t *testing.T, c upgrade, migrators ...string) {
-	pool := pgtest.Empty(t)
-	url := pgtest.URL(pool)
-	run := func(commit string, args ...string) string {
-		t.Helper()
-		return output(t, command(t, url, program(t, commit, bank), args...))
+// testBankUpgrade lets the later releases migrate, in order, before the working tree does.
+func testBankUpgrade(t *testing.T, released string, later ...string) {
+	b := newBank(t, released)
+	token := b.run(released, "begin")
+	for _, commit := range later {
+		b.run(commit, "migrate")
 	}
-	run(c.begins, "migrate")
-	token := run(c.begins, "begin")
-	for _, commit := range migrators {
-		run(commit, "migrate")
-	}
-	run(c.finishes, "migrate") // applications commonly migrate at every start
-	if got := run(c.finishes, "finish", token); got != wantBankOutput {
+	b.run(workingTree, "migrate")
+	if got := b.run(workingTree, "finish", token); got != wantBankOutput {
 		t.Errorf("got:\n%swant:\n%s", got, wantBankOutput)
 	}
 }
 
-func TestReleaseObeysAnEnforcedTag(t *testing.T) {
+// A release crashes with one queued command finished, two running and one waiting. Each takes effect once, although its
+// caller sends it again with its idempotency key after the upgrade.
+func TestUpgradeWithQueuedCommands(t *testing.T) {
 	t.Parallel()
-	forRunningReleases(t, testReleaseObeysAnEnforcedTag)
+	forReleasesSince(t, release.First, func(t *testing.T, released string) {
+		b := newBank(t, released)
+		operations := b.run(released, "crash")
+		expireCrashed(t, b.pool)
+		b.run(workingTree, "migrate")
+		if got, want := b.run(workingTree, "drain"), operations+"a1b2c3d4"; got != want {
+			t.Errorf("got the operations and balances:\n%s\nwant:\n%s", got, want)
+		}
+	})
 }
 
-func testReleaseObeysAnEnforcedTag(t *testing.T, released string) {
-	pool := pgtest.New(t)
-	url := pgtest.URL(pool)
-	output(t, command(t, url, program(t, workingTree, bank), "migrate"))
-	type posted struct{}
-	catalog := eventstore.NewCatalog(eventstore.TypeOf[posted]("account.posted", eventstore.Tagged("branch", func(posted) string { return "main" })))
-	livetest.Check(t, livetest.Store(t, pool, postgres.Config{}).InstallTags(t.Context(), catalog))
-	out, err := command(t, url, program(t, released, bank), "begin").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "daybook tags relax branch") {
-		t.Errorf("the release appended an event without its tag: %v\n%s", err, out)
-	}
-}
-
-func TestRollbackAfterACrash(t *testing.T) {
+// A release crashes while it builds version 2 of a view, which doubles each amount.
+func TestUpgradeInARebuild(t *testing.T) {
 	t.Parallel()
-	forRunningReleases(t, testRollbackAfterACrash)
+	forReleasesSince(t, release.First, func(t *testing.T, released string) {
+		b := newBank(t, released)
+		post, stop := serve(t, b.command(released, "serve", "1"))
+		defer stop()
+		for sum := 1; sum <= 5; sum++ {
+			post(1, sum)
+		}
+		stop()
+		b.run(released, "rebuild")
+		expireCrashed(t, b.pool)
+		b.run(workingTree, "migrate")
+		const balanceSQL = "SELECT balance FROM readmodels.balances"
+		want := 5 // from version 1
+		if released == release.First {
+			want = 6 // that release shows a version while it is being built
+		}
+		if got := livetest.QueryValue[int](t, b.pool, balanceSQL); got != want {
+			t.Fatalf("SQL readers see %d after the migration, want %d", got, want)
+		}
+
+		post, stop = serve(t, b.command(workingTree, "serve", "2"))
+		defer stop()
+		livetest.Until(t, b.pool, "SQL readers see version 2", "SELECT ("+balanceSQL+") = 10")
+		post(100, 210)
+	})
 }
 
-func testRollbackAfterACrash(t *testing.T, released string) {
-	pool := pgtest.New(t)
-	url := pgtest.URL(pool)
-	current := program(t, workingTree, bank)
-	output(t, command(t, url, current, "migrate"))
-	output(t, command(t, url, current, "crash"))
-	// This avoids waiting for the lease and the claims to expire.
-	livetest.Exec(t, pool, "UPDATE daybook.segments SET owner = '' WHERE consumer = 'commands'; UPDATE daybook.queued_commands SET claimed_until = now()")
-	if got, want := output(t, command(t, url, program(t, released, bank), "drain")), "a1b2c3d4"; got != want {
-		t.Errorf("got balances %q, want %q", got, want)
-	}
+// bankStore is a store of the program bank, which a release has installed.
+type bankStore struct {
+	*testing.T
+	pool *pgxpool.Pool
+}
+
+func newBank(t *testing.T, released string) bankStore {
+	b := bankStore{t, pgtest.Empty(t)}
+	b.run(released, "migrate")
+	return b
+}
+
+func (b bankStore) command(commit string, args ...string) *exec.Cmd {
+	return command(b.T, pgtest.URL(b.pool), program(b.T, commit, bank), args...)
+}
+
+func (b bankStore) run(commit string, args ...string) string {
+	b.Helper()
+	return output(b.T, b.command(commit, args...))
 }
 
 func TestReleasedMigrationsAreUnchanged(t *testing.T) {

@@ -3,8 +3,6 @@
 // A saturated worker reads its backlog from the database. Only at a low rate do checkpoints rest, hints decide who wakes,
 // and commits reach workers from memory. Commands arrive at random times, between open and rolled back transactions. They
 // feed two views, a saga and a relay, and some are followed by a token read on either node.
-//
-// The upgrade tests also build this package against the latest release, so it may use only the API of that.
 package trickletest
 
 import (
@@ -113,12 +111,6 @@ func (r *Run) Start(i int, url string) {
 	r.t.Helper()
 	self, err := os.Executable()
 	livetest.Check(r.t, err)
-	r.StartProgram(i, url, self)
-}
-
-// StartProgram is [Run.Start] for another executable that calls [RunChild].
-func (r *Run) StartProgram(i int, url, program string) {
-	r.t.Helper()
 	r.Stop(i)
 	cfg := nodeConfig{URL: url, Topic: r.topic, Journal: r.journal, Loss: r.cfg.Loss}
 	if r.cfg.Faults != CleanStops { // a short lease can expire on a slow machine, which repeats messages
@@ -126,7 +118,7 @@ func (r *Run) StartProgram(i int, url, program string) {
 	}
 	c := &client{}
 	if r.cfg.Broker == nil {
-		c.cmd = exec.CommandContext(r.t.Context(), program, "-test.run=^$")
+		c.cmd = exec.CommandContext(r.t.Context(), self, "-test.run=^$")
 		c.Client = jsonrpc.NewClient(r.spawn(c.cmd, cfg))
 		c.wait = sync.OnceValue(c.cmd.Wait)
 	} else {

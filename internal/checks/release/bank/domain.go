@@ -1,7 +1,5 @@
 package main
 
-//lint:file-ignore SA1019 This program is built with earlier releases too, and shows that Step.Send keeps working.
-
 import (
 	"sync/atomic"
 	"time"
@@ -73,14 +71,14 @@ var transfer = saga.Define(saga.Process[requested]{
 	Steps: []saga.Step[requested]{
 		{
 			Name: "debit",
-			Send: saga.Send(func(r requested) (string, post) { return r.From, post{-r.Cents} }),
+			Do:   saga.Send(func(r requested) (string, post) { return r.From, post{-r.Cents} }),
 			Undo: saga.Send(func(r requested) (string, post) { return r.From, post{r.Cents} }),
 			Succeeded: []saga.Answer[requested]{saga.OnKey(
 				saga.KeyOf(func(e saga.Event[approved]) string { return e.Stream.ID }),
 				func(r requested, _ saga.Event[approved]) requested { return r })},
 			Deadline: 24 * time.Hour,
 		},
-		{Name: "credit", Send: saga.Send(func(r requested) (string, post) { return r.To, post{r.Cents} }), Pivot: true},
+		{Name: "credit", Do: saga.Send(func(r requested) (string, post) { return r.To, post{r.Cents} }), Pivot: true},
 	},
 })
 

@@ -2,11 +2,13 @@
 // It may use only the API of the first release. DAYBOOK_DATABASE_URL names its database.
 //
 //	bank migrate        install or upgrade the schema
+//	bank install        install only the projections and the sagas
 //	bank begin          leave unfinished work of every kind, and print a read-your-writes token
 //	bank finish TOKEN   finish that work, and print the results
 //	bank serve VERSION  install and run that version of the view, and post each amount read from standard input
-//	bank crash          exit with asynchronous commands in every state
-//	bank drain          finish those commands, and print the balances
+//	bank rebuild        exit while version 2 of the view is being built
+//	bank crash          exit with queued commands in every state, and print their operations
+//	bank drain          finish those commands, send them again, and print the operations and the balances
 package main
 
 import (
@@ -37,12 +39,16 @@ func main() {
 	s := open(ctx, pool)
 	defer s.store.Close()
 	switch os.Args[1] {
+	case "install":
+		installConsumers(ctx, pool)
 	case "begin":
 		s.begin(ctx)
 	case "crash":
 		s.crashWithClaims(ctx)
 	case "drain":
 		s.drain(ctx)
+	case "rebuild":
+		s.crashInRebuild(ctx)
 	case "serve":
 		s.serve(ctx, must(strconv.Atoi(os.Args[2])))
 	default:

@@ -48,6 +48,10 @@ func audit(poison int64) projection.Projection {
 
 func migrate(ctx context.Context, pool *pgxpool.Pool) {
 	check(postgres.Migrate(ctx, pool, postgres.MigrateConfig{}))
+	installConsumers(ctx, pool)
+}
+
+func installConsumers(ctx context.Context, pool *pgxpool.Pool) {
 	must(pool.Exec(ctx, "CREATE TABLE IF NOT EXISTS audited (cents bigint); CREATE TABLE IF NOT EXISTS received (id text)"))
 	check(projection.Install(ctx, pool, balances, audit(0)))
 	check(saga.Install(ctx, pool, transfer, fee))

@@ -16,13 +16,11 @@ type (
 		N      int
 	}
 	bulk mail
-	fax  mail
-	push mail
 
 	posted struct{}
 )
 
-func handle[C mail | bulk | fax | push](c *courier, name string, opts ...bus.TypeOption) {
+func handle[C mail | bulk](c *courier, name string, opts ...bus.TypeOption) {
 	opts = append(opts, bus.WithoutKey(), bus.Target(func(m C) string { return mail(m).Target }))
 	bus.Handle(c.app.Bus(), bus.TypeOf[C](name, opts...), func(ctx context.Context, m C) (bus.Reply, error) {
 		return bus.Reply{}, c.provider.Call(ctx, mail(m).Target, mail(m).N, "")
@@ -36,15 +34,9 @@ func (c *courier) step(name string) saga.Command[mail] {
 	}, nil)
 }
 
-func (c *courier) register(extra string) {
+func (c *courier) register() {
 	handle[mail](c, "mail")
 	handle[bulk](c, "bulk", bus.WithLimit(&bus.Limit{PerSecond: 4}))
-	switch extra {
-	case "fax":
-		handle[fax](c, "fax")
-	case "push":
-		handle[push](c, "push")
-	}
 	events := eventstore.NewCatalog(eventstore.TypeOf[posted]("parcel.posted"))
 	c.parcels = daybook.Aggregate(c.app, aggregate.Define("parcel", func(n int, _ any) int { return n + 1 }, events))
 	c.app.Sagas(saga.FromBeginning(saga.Define(saga.Process[mail]{

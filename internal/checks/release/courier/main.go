@@ -1,7 +1,8 @@
 // Command courier is the App of the tests of queued commands, which build it against each release since b12a9cb and the
 // working tree. It may use only the API of b12a9cb. DAYBOOK_DATABASE_URL names its database.
 //
-//	courier migrate  install or upgrade the schema, and add the tenants
+//	courier migrate  install or upgrade the schema
+//	courier tenants  add the tenants
 //	courier [FLAGS]  run until standard input ends
 //
 // Each line of standard input is "TENANT KIND TARGET N". It enqueues a command, or starts a saga if KIND is "parcel".
@@ -33,18 +34,12 @@ type courier struct {
 func main() {
 	var cfg daybook.Config
 	name := flag.String("name", "", "the name under which the provider records this process")
-	extra := flag.String("handles", "", "a kind that not every process handles: fax or push")
-	apiOnly := flag.Bool("api", false, "run no workers")
 	flag.IntVar(&cfg.Commands.Workers, "workers", 0, "Config.Commands.Workers")
-	flag.DurationVar(&cfg.Commands.WaitForHandler, "wait", 0, "Config.Commands.WaitForHandler")
 	flag.Parse()
 	cfg.Tenants = true
 	cfg.MaxConns = 6
 	cfg.Commands.Timeout = time.Hour // the test ends the calls that hang
 	cfg.Commands.RetryFor = time.Hour
-	if *apiOnly {
-		cfg.Roles = []daybook.Role{daybook.API}
-	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -52,14 +47,16 @@ func main() {
 	defer pool.Close()
 	c := &courier{provider: provider.Provider{Pool: pool, Process: *name}, app: daybook.New(pool, cfg)}
 	defer c.app.Close()
-	c.register(*extra)
-	if flag.Arg(0) == "migrate" {
+	c.register()
+	switch flag.Arg(0) {
+	case "migrate":
 		check(c.app.Migrate(ctx))
 		must(pool.Exec(ctx, provider.Tables))
+	case "tenants":
 		check(errors.Join(c.app.Tenants().Add(ctx, "acme"), c.app.Tenants().Add(ctx, "globex")))
-		return
+	default:
+		check(c.app.Run(ctx, c.serve))
 	}
-	check(c.app.Run(ctx, c.serve))
 }
 
 func (c *courier) serve(ctx context.Context) error {
@@ -73,7 +70,7 @@ func (c *courier) serve(ctx context.Context) error {
 			fmt.Println("none")
 			continue
 		}
-		command := map[string]any{"mail": m, "bulk": bulk(m), "fax": fax(m), "push": push(m)}[kind]
+		command := map[string]any{"mail": m, "bulk": bulk(m)}[kind]
 		fmt.Println(must(c.app.Enqueue(ctx, "", command)))
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/projection"
@@ -78,10 +80,10 @@ func (f *fleet) begin(ctx context.Context) error {
 		must(f.shards.Send(ctx, "closed", giveBack{}))
 	}
 	check(f.shards.WaitIdle(ctx))
-	for i, tenant := range tenants {
+	for _, tenant := range tenants {
 		ctx := daybook.WithTenant(ctx, tenant)
 		must(f.app(ctx).DeleteStream(ctx, rentalType.Stream("deleted"), "test", "before the upgrade"))
-		must(f.shards.Send(ctx, "slow", book{"slow", depot, 1000 * int64(i+1)}))
+		f.bookSlow(ctx, tenant)
 	}
 	const running = "SELECT count(DISTINCT tenant) = 2 FROM public.calls WHERE rental = 'slow' AND step = 'unlock'"
 	for poll := time.Tick(20 * time.Millisecond); !query[bool](ctx, f.east, running)[0]; {
@@ -89,6 +91,12 @@ func (f *fleet) begin(ctx context.Context) error {
 	}
 	os.Exit(0)
 	return nil
+}
+
+// bookSlow books the rental "slow" with an idempotency key, and reports whether that was a duplicate.
+func (f *fleet) bookSlow(ctx context.Context, tenant string) bool {
+	cents := 1000 * int64(slices.Index(tenants, tenant)+1)
+	return must(f.shards.Send(ctx, "slow", book{"slow", depot, cents}, bus.WithKey("slow"))).Repeated
 }
 
 func (f *fleet) startDeletion(ctx context.Context) {
@@ -129,7 +137,7 @@ func (f *fleet) crashInMove(ctx context.Context) error {
 	return errors.Join(f.shards.Move(ctx, "globex", "east"), errors.New("the move has ended before the crash"))
 }
 
-// report prints what a tenant's streams, tags, unique values and view hold. It books the plate of a deleted rental.
+// report prints what a tenant's streams, tags, keys and view hold. It books the plate of a deleted rental.
 func (f *fleet) report(ctx context.Context, tenant, freePlate string) {
 	app := f.app(ctx)
 	_, closed := app.Send(ctx, "closed", giveBack{})
@@ -138,7 +146,7 @@ func (f *fleet) report(ctx context.Context, tenant, freePlate string) {
 	_, taken := app.Send(ctx, "second", book{"slow", depot, 1})
 	fmt.Println(tenant, "on", app.Shard(), "closed:", errors.Is(closed, eventstore.ErrStreamClosed),
 		"deleted:", errors.Is(deleted, eventstore.ErrStreamDeleted), errors.Is(deleting, eventstore.ErrStreamDeleted),
-		"taken:", errors.Is(taken, eventstore.ErrTaken))
+		"taken:", errors.Is(taken, eventstore.ErrTaken), "repeated:", f.bookSlow(ctx, tenant))
 
 	inView := f.book(ctx, "after-"+freePlate, freePlate, 10_000)
 	var tagged int64

@@ -1,5 +1,5 @@
-// Command library has a view with indexes, and a row for each of its events. The test of a build that another release
-// takes over builds it against the latest release.
+// Command library has a view with indexes, and a row for each of its events. The test of a build that another worker
+// takes over also builds it against the latest release.
 //
 //	library migrate|fill|work VERSION
 package main

@@ -1,5 +1,5 @@
 // Package postingtest runs processes that post entries of several legs to the same few accounts, and compares the accounts
-// with a tally of its own. The latest release links it too, so it may use only that release's API.
+// with a tally of its own.
 package postingtest
 
 import (
@@ -50,13 +50,7 @@ func (r *Run) Start(url string) *Node {
 	r.t.Helper()
 	self, err := os.Executable()
 	livetest.Check(r.t, err)
-	return r.StartProgram(url, self)
-}
-
-// StartProgram is like Start for another program that calls [RunChild].
-func (r *Run) StartProgram(url, program string) *Node {
-	r.t.Helper()
-	n := &Node{run: r, name: nodeName(len(r.nodes)), cmd: exec.Command(program, "-test.run=^$"), exited: make(chan struct{})}
+	n := &Node{run: r, name: nodeName(len(r.nodes)), cmd: exec.Command(self, "-test.run=^$"), exited: make(chan struct{})}
 	n.cmd.Env = append(os.Environ(), urlVariable+"="+url, nodeVariable+"="+strconv.Itoa(len(r.nodes)))
 	n.cmd.Stderr = os.Stderr
 	output, err := n.cmd.StdoutPipe()

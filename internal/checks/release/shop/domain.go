@@ -1,7 +1,5 @@
 package main
 
-//lint:file-ignore SA1019 This program is built with earlier releases too, and shows that Step.Send keeps working.
-
 import (
 	"context"
 	"time"
@@ -97,7 +95,7 @@ var checkout = saga.Define(saga.Process[checkoutState]{
 	Name: "checkout", Version: 1, Events: events,
 	Start: saga.StartOn(func(e saga.Event[placed]) checkoutState { return checkoutState{e.Stream.ID} }),
 	Steps: []saga.Step[checkoutState]{{
-		Name: "pay", Send: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }),
+		Name: "pay", Do: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }),
 		Undo: saga.Send(func(s checkoutState) (string, pay) { return s.Order, pay{} }), Deadline: time.Hour,
 		Succeeded: []saga.Answer[checkoutState]{saga.OnKey(
 			saga.KeyOf(func(e saga.Event[shipped]) string { return e.Stream.ID }),
