@@ -14,6 +14,5 @@
 //   - boundaries: consistency boundaries and unique keys.
 //   - valuetest: common Go values in every place that stores them.
 //   - kits: how the work of the test kits grows.
-//   - release: upgrades and rolling deployments, with their programs in its subfolders.
-//   - released: the tests of earlier releases.
+//   - release: the documented programs of the latest release, and the upgrades from every release.
 package checks
