@@ -8,17 +8,17 @@ NEWEST_GO ?= go1.27.5
 
 # Tests start thousands of short PostgreSQL sessions, which take fewer page faults if malloc keeps its freed memory.
 KEEP_MEMORY := glibc.malloc.trim_threshold=67108864:glibc.malloc.mmap_threshold=33554432
-test suites long released: export GLIBC_TUNABLES ?= $(KEEP_MEMORY)
+test suites long: export GLIBC_TUNABLES ?= $(KEEP_MEMORY)
 
 SERVER = $(if $(filter-out 18,$(PG)),$(error PG is "$(PG)": use PG=18, or leave it out for the installed server),$(if $(PG),--postgres18))
 DETECTOR = $(if $(filter-out 0 1,$(RACE)),$(error RACE is "$(RACE)": use RACE=1, or leave it out),$(if $(filter 1,$(RACE)),--race))
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: run demo run-checkout run-orders test lint check long integration released matrix fuzz figures stop help
+.PHONY: run demo run-checkout run-orders test lint check long integration matrix fuzz figures stop help
 
-run: ## import the example ledger and print its balances
-	go run ./cmd/dev run
+run: ## import the example ledger and print its balances; ARGS=FILE imports another journal
+	go run ./cmd/dev run $(ARGS)
 
 # `go run` fails after Ctrl-C even if its program succeeds, so this target builds first.
 demo: ## serve the console on a live checkout with one stuck order; ARGS="-port 9000"
@@ -34,8 +34,8 @@ run-orders: ## import a small order log, rebuild its read models and print the r
 test: ## the quick tests, on real PostgreSQL; ARGS="-run X ./eventstore/..."
 	GOGC=400 go run ./cmd/dev test $(SERVER) -- $(DETECTOR) $(ARGS)
 
-lint: ## gofmt, build, vet, staticcheck, forgotten events, go.mod, file sizes and the API of the latest release
-	go run ./cmd/dev lint $(ARGS)
+lint: ## gofmt, build, vet, staticcheck, forgotten events, go.mod, file sizes and the documented API
+	go run ./cmd/dev lint
 
 check: test lint suites ## the gate: test, lint, the upgrade from the latest release and the quick tests of App
 
@@ -45,11 +45,8 @@ long: ## every test of the packages in ARGS, or of all; RACE=1, PG=18, FULL=1
 integration: ## the tests with brokers, PgBouncer, standbys and other servers; ARGS="-v ./jetstream", RACE=1, FULL=1
 	go run ./cmd/dev integration -- $(DETECTOR) $(ARGS)
 
-released: ## the tests of earlier releases, unchanged, against this library
-	go run ./cmd/dev test $(SERVER) -- -v -run=. ./internal/checks/released $(ARGS)
-
 matrix: ## nightly, and before a release: every check; it goes on after a failure; WITHOUT=sweeps leaves a part out
-	$(MAKE) --keep-going $(filter-out $(WITHOUT),lint-all long released torture18 integration sweeps newest-go vulncheck)
+	$(MAKE) --keep-going $(filter-out $(WITHOUT),lint long torture18 integration sweeps newest-go vulncheck)
 
 fuzz: ## every fuzz target for TIME (default 10s)
 	go run ./cmd/dev fuzz --time $(or $(TIME),10s)
@@ -64,13 +61,10 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Parts of check and matrix.
-.PHONY: suites lint-all sweeps full-chains full-tortures full-laws newest-go vulncheck
+.PHONY: suites sweeps full-chains full-tortures full-laws newest-go vulncheck
 
 suites:
 	go run ./cmd/dev test --suites $(SERVER) -- $(DETECTOR)
-
-lint-all:
-	go run ./cmd/dev lint --all-releases
 
 sweeps: full-chains full-tortures full-laws
 

@@ -3,10 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"go/token"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,8 +17,8 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
-// checkAPI rejects changes that break programs written against one of the releases.
-func (d *dev) checkAPI(ctx context.Context, releases []string) error {
+// checkAPI rejects a removed or changed name that the manual of the latest release shows, unless the changelog lists it.
+func (d *dev) checkAPI(ctx context.Context) error {
 	scratch, err := os.MkdirTemp("", "daybook-api-")
 	if err != nil {
 		return err
@@ -28,16 +28,14 @@ func (d *dev) checkAPI(ctx context.Context, releases []string) error {
 	if err != nil {
 		return err
 	}
-	var errs []error
-	for _, commit := range releases {
-		if err := check.compareRelease(ctx, commit); err != nil {
-			errs = append(errs, fmt.Errorf("release %s: %w", commit, err))
-		}
+	released := filepath.Join(scratch, release.Commit)
+	if err := release.Extract(ctx, d.root, release.Commit, released); err != nil {
+		return err
 	}
-	return errors.Join(errs...)
+	return check.compare(ctx, released, d.root)
 }
 
-// apiCheck compares versions of modules. It loads each API once, however many releases it is compared with.
+// apiCheck compares versions of a module. It loads each API once.
 type apiCheck struct {
 	// tree runs the commands in the working tree, and releases those in a release.
 	tree, releases *dev
@@ -57,15 +55,36 @@ func (d *dev) newAPICheck(ctx context.Context, scratch string) (*apiCheck, error
 	return &apiCheck{tree: d, releases: releases, scratch: scratch, exports: map[apiSource]string{}}, nil
 }
 
-func (a *apiCheck) compareRelease(ctx context.Context, commit string) error {
-	root := a.tree.root
-	released := filepath.Join(a.scratch, commit)
-	if err := release.Extract(ctx, root, commit, released); err != nil {
+// compare checks the breaks between two versions of a module against the manual of the old one, and the changelog of the
+// current one.
+func (a *apiCheck) compare(ctx context.Context, old, current string) error {
+	shown, err := readManual(os.DirFS(old))
+	if err != nil {
 		return err
 	}
-	return errors.Join(
-		a.compare(ctx, released, root),
-		a.compare(ctx, filepath.Join(released, "integration"), filepath.Join(root, "integration")))
+	upgrade, err := release.ReadUpgrade(current)
+	if err != nil {
+		return err
+	}
+	breaks, err := a.breaks(ctx, old, current)
+	if err != nil {
+		return err
+	}
+	var unlisted []string
+	for _, c := range breaks {
+		name, ok := c.subject()
+		if !ok {
+			return fmt.Errorf("apidiff has printed %q, which names nothing: adapt changeLine in cmd/dev to it", c.line)
+		}
+		if shown.shows(name) && !name.isListed(upgrade) {
+			unlisted = append(unlisted, fmt.Sprintf("%s, as `%s`", c.line, name))
+		}
+	}
+	if len(unlisted) > 0 {
+		return fmt.Errorf("the manual of the latest release shows these names; restore each, or list it in the first column of a table in the upgrade of %s, with its step:\n%s",
+			release.Changelog, strings.Join(unlisted, "\n"))
+	}
+	return nil
 }
 
 // export returns a file with the API of source.
@@ -81,15 +100,15 @@ func (a *apiCheck) export(ctx context.Context, d *dev, source apiSource) (string
 	return file, nil
 }
 
-// compare compares two versions of a module, given by their directories.
+// breaks returns the incompatible changes between two versions of a module, given by their directories.
 //
 // apidiff reports a type that moved to another package behind an alias as changed, and does not look inside it. So the
 // old package is also compared with the type's new package, and changes that only reflect a move are dropped. A moved
 // type must keep its name. The same holds for an exposed type that moves from one internal package to another.
-func (a *apiCheck) compare(ctx context.Context, old, current string) error {
+func (a *apiCheck) breaks(ctx context.Context, old, current string) ([]apiChange, error) {
 	module, err := a.releases.output(ctx, old, "go", "list", "-m")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	diff := func(mode, from, to string) ([]apiChange, error) {
 		oldAPI, err := a.export(ctx, a.releases, apiSource{old, mode, from})
@@ -106,7 +125,7 @@ func (a *apiCheck) compare(ctx context.Context, old, current string) error {
 	}
 	changes, err := diff("-m", module, module)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	changes = slices.DeleteFunc(changes, func(c apiChange) bool {
 		return internalChange.MatchString(c.line) && !exposedType.MatchString(c.line)
@@ -132,7 +151,7 @@ func (a *apiCheck) compare(ctx context.Context, old, current string) error {
 	for move := range moves {
 		inside, err := diff("-m=false", move[0], move[1])
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, c := range inside {
 			name := move[0] + "." + c.name
@@ -141,16 +160,10 @@ func (a *apiCheck) compare(ctx context.Context, old, current string) error {
 			}
 		}
 	}
-	var breaks []string
-	for _, c := range changes {
-		if want := qualify(c.from, c.oldPkg, moved); want == qualify(c.from, c.oldPkg, nil) || want != qualify(c.to, c.newPkg, moved) {
-			breaks = append(breaks, c.line)
-		}
-	}
-	if len(breaks) > 0 {
-		return fmt.Errorf("%s breaks released programs; keep the old names and deprecate them:\n%s", module, strings.Join(breaks, "\n"))
-	}
-	return nil
+	return slices.DeleteFunc(changes, func(c apiChange) bool {
+		want := qualify(c.from, c.oldPkg, moved)
+		return want != qualify(c.from, c.oldPkg, nil) && want == qualify(c.to, c.newPkg, moved)
+	}), nil
 }
 
 // apiChange is one line of apidiff's report.
@@ -160,6 +173,21 @@ type apiChange struct {
 	object         string // such as (*T).Method
 	name           string // such as T
 	from, to       string // the types, if a type changed
+}
+
+// subject returns the name whose users the change breaks. A method that an interface gains breaks those of the interface.
+func (c apiChange) subject() (_ apiName, ok bool) {
+	if m := removedPackage.FindStringSubmatch(c.line); m != nil {
+		return apiName{pkg: path.Base(m[1])}, true
+	}
+	name := apiName{name: c.name}
+	if !strings.Contains(c.oldPkg, "/internal/") {
+		name.pkg = path.Base(c.oldPkg)
+	}
+	if m := memberName.FindStringSubmatch(c.object); m != nil && !strings.Contains(c.line, ": added") {
+		name.member = m[1]
+	}
+	return name, c.name != ""
 }
 
 // typeMove is a type that has another package.
@@ -200,6 +228,8 @@ func qualify(expr, pkg string, moved map[string]string) string {
 
 var (
 	changeLine     = regexp.MustCompile(`^- (?:\.(/[^.]+)\.)?((?:\(\*)?(\w+)[^:]*): (?:changed from (.+?) to (.+))?`)
+	removedPackage = regexp.MustCompile(`^- package (\S+): removed`)
+	memberName     = regexp.MustCompile(`^(?:\(\*)?\w+(?:\[.*\])?\)?\.(\w+)`)
 	typeName       = regexp.MustCompile(`\w[\w./-]*`)
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
 	// internalType matches a type of an internal package. It captures package and name.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -34,7 +35,20 @@ func TestLargeTrackedFilesAreRejected(t *testing.T) {
 	}
 }
 
-func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
+// reportBreaks returns the incompatible changes between two modules as an error, whether or not they are documented.
+func reportBreaks(t *testing.T, check *apiCheck, old, current string) error {
+	t.Helper()
+	breaks, err := check.breaks(t.Context(), old, current)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range breaks {
+		err = errors.Join(err, errors.New(c.line))
+	}
+	return err
+}
+
+func TestIncompatibleAPIChangesAreFound(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	module := func(public, internal string) string {
@@ -46,10 +60,10 @@ func TestIncompatibleAPIChangesAreRejected(t *testing.T) {
 	}
 	check := newTestAPICheck(t)
 	old := module("func F() {}; type I interface{ M() }", "type Reply struct{ A int }; func Private() {}")
-	if err := check.compare(t.Context(), old, module("func F() {}; func G() {}; type I interface{ M() }", "type Reply struct{ A, B int }")); err != nil {
+	if err := reportBreaks(t, check, old, module("func F() {}; func G() {}; type I interface{ M() }", "type Reply struct{ A, B int }")); err != nil {
 		t.Errorf("additions and internal changes: %v", err)
 	}
-	err := check.compare(t.Context(), old, module("type I interface{ M(); N() }", "type Reply struct{ B int }"))
+	err := reportBreaks(t, check, old, module("type I interface{ M(); N() }", "type Reply struct{ B int }"))
 	for _, want := range []string{"F: removed", "I.N: added", "Reply.A: removed"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -87,11 +101,11 @@ func TestTypesBehindAliasesAreCompared(t *testing.T) {
 	const aliases = `import "example.com/m/p/admin"; type (K = admin.K; T = admin.T; I = admin.I); const C = admin.C;`
 	check := newTestAPICheck(t)
 	old := module(types, "", "K")
-	if err := check.compare(t.Context(), old, module(aliases, types, "K")); err != nil {
+	if err := reportBreaks(t, check, old, module(aliases, types, "K")); err != nil {
 		t.Errorf("a move: %v", err)
 	}
 	const broken = "type K int; const C K = 2; type T struct{ A int; s []int }; type I interface{ M(); N() }"
-	err := check.compare(t.Context(), old, module(aliases, broken, "I"))
+	err := reportBreaks(t, check, old, module(aliases, broken, "I"))
 	for _, want := range []string{"F: changed", "C: value changed", "T.A: changed", "T.B: removed", "(*T).M: removed", "T: old is comparable", "I.N: added"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -112,10 +126,10 @@ func TestInternalTypesMayMove(t *testing.T) {
 	}
 	check := newTestAPICheck(t)
 	old := module("ops", "Code string", "int")
-	if err := check.compare(t.Context(), old, module("base", "Code string", "int")); err != nil {
+	if err := reportBreaks(t, check, old, module("base", "Code string", "int")); err != nil {
 		t.Errorf("a move: %v", err)
 	}
-	err := check.compare(t.Context(), old, module("base", "", "string"))
+	err := reportBreaks(t, check, old, module("base", "", "string"))
 	for _, want := range []string{"Finding.Code: removed", "Wire: changed"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)

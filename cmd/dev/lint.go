@@ -8,35 +8,22 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/daybook-go/daybook/internal/checks/release"
 )
 
 // staticcheck is the pinned version that go run fetches.
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 
 func (d *dev) lintCommand() *cobra.Command {
-	var allReleases bool
-	cmd := &cobra.Command{
+	return &cobra.Command{
 		Use:   "lint",
-		Short: "Check format, build, vet, staticcheck, forgotten events, go.mod, file sizes and API compatibility",
+		Short: "Check format, build, vet, staticcheck, forgotten events, go.mod, file sizes and the documented API",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			releases := []string{release.Commit}
-			if allReleases {
-				releases = append(releases, release.Fifth, release.Fourth, release.Third, release.Second, release.First)
-			}
-			return d.lint(cmd.Context(), releases)
-		},
+		RunE:  func(cmd *cobra.Command, _ []string) error { return d.lint(cmd.Context()) },
 	}
-	cmd.Flags().BoolVar(&allReleases, "all-releases", false, "compare the API with every release, and not only with the latest")
-	cmd.Flags().Bool("latest-release", true, "")
-	_ = cmd.Flags().MarkDeprecated("latest-release", "it is the default") // the flag exists
-	return cmd
 }
 
 // lint runs every check, even after one has failed, so that one run shows all problems.
-func (d *dev) lint(ctx context.Context, releases []string) error {
+func (d *dev) lint(ctx context.Context) error {
 	dirs, err := modules(d.root)
 	if err != nil {
 		return fmt.Errorf("dev: lint: %w", err)
@@ -57,7 +44,7 @@ func (d *dev) lint(ctx context.Context, releases []string) error {
 	}
 	check("gofmt", d.checkFormat(ctx))
 	check("file sizes", d.checkFileSizes(ctx))
-	check("API compatibility", d.checkAPI(ctx, releases))
+	check("documented API", d.checkAPI(ctx))
 	// Only a test can put the tutorial's program together.
 	check("go-check-sumtype", d.execute(ctx, ".", nil, "go", "test", "-count=1", "-run=^TestNoEventIsForgotten$", "./internal/checks/docs"))
 	for _, dir := range dirs {

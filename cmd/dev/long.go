@@ -19,7 +19,7 @@ func (d *dev) longCommand() *cobra.Command {
   go run ./cmd/dev long --race -- ./saga/... ./internal/checks/e2e
 
 Without a package, run the tests of all packages and of the benchmarks' module.
-"make released" and "make integration" run the rest.
+"make integration" runs the rest.
 
 Tests run at 10 % of their full size; FULL=1 runs them at full size. The server
 is as for "dev test".`,

@@ -16,9 +16,9 @@ const journal = "examples/ledger/testdata/journal.csv"
 
 func (d *dev) runCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "run",
+		Use:   "run [FILE]",
 		Short: "Import the example ledger and print its balances",
-		Long: `Import the example ledger and print its balances.
+		Long: `Import the example ledger, or the journal in FILE, and print its balances.
 
 Each entry is stored, published by a relay on a Watermill channel, and applied
 to the read models from there. The time that this takes is printed too.
@@ -26,9 +26,13 @@ to the read models from there. The time that this takes is printed too.
 DAYBOOK_DATABASE_URL selects the database. Without it, the command starts a local
 development server, which keeps running for later commands. "dev stop" stops the
 server and keeps its data.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return d.runExample(cmd.Context(), []string{"go", "run", "./examples/ledger", "import", journal}) // the import prints the balances
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			file := journal
+			if len(args) > 0 {
+				file = absolutePaths(args)[0]
+			}
+			return d.runExample(cmd.Context(), []string{"go", "run", "./examples/ledger", "import", file}) // the import prints the balances
 		},
 	}
 }

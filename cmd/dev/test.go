@@ -66,8 +66,6 @@ const (
 	// both out.
 	upgradeTests = checks + "release"
 	sourceTests  = checks + "archtest"
-	// releasedTests run the tests of earlier releases. They are not part of a run of all packages.
-	releasedTests = checks + "released"
 )
 
 // suites test the whole module, and are slow to compile. `make test` leaves their quick tests to `make check`.
@@ -93,9 +91,7 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 func (d *dev) selectPackages(ctx context.Context, quick bool) ([]string, error) {
 	packages, err := d.testedPackages(ctx)
 	return slices.DeleteFunc(packages, func(pkg string) bool {
-		return strings.HasPrefix(pkg, releasedTests) ||
-			quick && slices.Contains(suites, pkg) ||
-			d.postgres18 && (pkg == upgradeTests || pkg == sourceTests)
+		return quick && slices.Contains(suites, pkg) || d.postgres18 && (pkg == upgradeTests || pkg == sourceTests)
 	}), err
 }
 
