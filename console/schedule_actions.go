@@ -8,28 +8,11 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/jobtimer"
 )
 
 func (r *request) schedules() scheduleadmin.Admin {
 	return scheduleadmin.Admin{DB: r.pool, Schema: r.schema}
-}
-
-// omitScheduleActions lets a role whose grants predate the actions on schedules see the rest of a page.
-func (r *request) omitScheduleActions(err error) error {
-	if !pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		return err
-	}
-	if r.notice == "" {
-		r.notice = "Actions on schedules are left out. " + classify(err).Title + ". " + classify(err).Text
-	}
-	return nil
-}
-
-func schedulePauses(ctx context.Context, r *request, job, tenant string) ([]scheduleadmin.Paused, error) {
-	pauses, err := r.schedules().Pauses(ctx, job, tenant, scheduleRows)
-	return pauses, r.omitScheduleActions(err)
 }
 
 // scheduleActivity returns the actions on a schedule, or on all if job is empty.
@@ -48,7 +31,7 @@ func scheduleActivity(ctx context.Context, r *request, job, tenant string) (all 
 		}
 		all = append(all, entry)
 	}
-	return all, r.omitScheduleActions(err)
+	return all, err
 }
 
 // buttons returns the actions on a schedule, and on its whole job if it belongs to a tenant.

@@ -53,7 +53,7 @@ func schedulesPage(ctx context.Context, r *request) (page, error) {
 	if d.Summary, err = schedule.Summarize(ctx, r.pool, in, schedule.AtMost(scheduleRows)); err != nil {
 		return page{}, err
 	}
-	if d.Pauses, err = schedulePauses(ctx, r, "", ""); err != nil {
+	if d.Pauses, err = r.schedules().Pauses(ctx, "", "", scheduleRows); err != nil {
 		return page{}, err
 	}
 	d.Timers, err = overview.ListOverdueTimers(ctx, r.pool, r.schema, scheduleRows+1)
@@ -98,7 +98,7 @@ func schedulePage(ctx context.Context, r *request) (page, error) {
 		r.hideErrors(ctx, &runs[i].Error)
 	}
 	d := scheduleData{Schedule: list[0], Runs: runs, Pager: r.pager("before", next)}
-	if d.Pauses, err = schedulePauses(ctx, r, job, tenant); err != nil {
+	if d.Pauses, err = r.schedules().Pauses(ctx, job, tenant, scheduleRows); err != nil {
 		return page{}, err
 	}
 	d.History, err = scheduleActivity(ctx, r, job, tenant)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -67,6 +68,9 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 			livetest.Exec(t, owner, script[:strings.Index(script, "\n-- "+next+"_")]+"CREATE SCHEMA IF NOT EXISTS readmodels")
 			runtime, reader := viewRole(t, owner, "SELECT, INSERT, UPDATE, DELETE", string(grants)+extra), viewRole(t, owner, "SELECT", "")
 			livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))
+			if access, err := schema.ReadAccess(t.Context(), runtime, "daybook"); err != nil || len(access.Missing) > 0 {
+				t.Errorf("the migrations have not passed on %q: %v", access.Missing, err)
+			}
 			for n := int64(1); n <= 2; n++ {
 				async, inline := counts("read"), inlineTally(int(n))
 				async.Version = int(n)

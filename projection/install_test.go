@@ -160,7 +160,7 @@ func TestRunnerNeedsNoCreatePrivilege(t *testing.T) {
 		"GRANT USAGE ON SCHEMA readmodels, daybook TO daybook_projection_app",
 		"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels TO daybook_projection_app",
 		"GRANT SELECT ON ALL TABLES IN SCHEMA daybook TO daybook_projection_app",
-		"GRANT UPDATE ON daybook.segments, daybook.consumers, daybook.checkpoints TO daybook_projection_app",
+		"GRANT UPDATE ON daybook.segments, daybook.consumers, daybook.checkpoints, daybook.projection_versions TO daybook_projection_app",
 		"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook TO daybook_projection_app",
 	} {
 		w.exec(sql)

@@ -20,7 +20,7 @@ import (
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
-// grantsSQL has the placeholder {tables} for the grants that the inventory declares.
+// grantsSQL has the placeholder {objects} for the grants that the inventory declares.
 //
 //go:embed grants.sql
 var grantsSQL string
@@ -145,7 +145,7 @@ func GrantsScript(schema, role string) (string, error) {
 	for strings.Contains(role, tag) { // the role's name must not end the DO block
 		tag = "$x" + tag[1:]
 	}
-	grants := strings.Replace(grantsSQL, "{tables}", inventory.WorkerGrantsSQL(), 1)
+	grants := strings.Replace(grantsSQL, "{objects}", inventory.WorkerGrantsSQL(), 1)
 	grants = strings.ReplaceAll(expand(strings.ReplaceAll(grants, "$$", tag), schema), "{role}", pgsql.Quote(role))
 	return grants + privileges.Script(schema), nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -14,28 +13,15 @@ import (
 type carriedEvents map[parking.EventRef]parking.Carried
 
 // readCarried finds the carried events among events. An inactive version needs none, because it has no effects.
-// Nor does a role that may not read them, because a move by that role carries none.
 func (t *term) readCarried(events []eventstore.RecordedEvent) (carriedEvents, error) {
 	if t.w.spec.Rebuild.Inactive || !slices.ContainsFunc(events, parking.MayBeCarried) {
 		return nil, nil
 	}
-	owner := t.Blocked.Owner()
-	if !t.readsCarried {
-		held, err := schema.ReadCarried.Held(t.work, t.Pool.Work, owner.Schema)
-		if err != nil || !held {
-			return nil, t.readError(err)
-		}
-		t.readsCarried = true
+	carried, err := t.Blocked.Owner().ReadCarried(t.work, t.Pool.Work, events)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(t.work), err)
 	}
-	carried, err := owner.ReadCarried(t.work, t.Pool.Work, events)
-	return carried, t.readError(err)
-}
-
-func (t *term) readError(err error) error {
-	if err == nil {
-		return nil
-	}
-	return cmp.Or(context.Cause(t.work), err)
+	return carried, nil
 }
 
 // admit returns events as the Applier must see them: a carried event has yet to have its effects. It fails at the first

@@ -85,8 +85,6 @@ type term struct {
 	filter  eventstore.Filter
 	ceiling registry.Cut // the last result of Rebuild.Ceiling
 	leftOut parking.Discards
-	// readsCarried is set once the role is known to have [schema.ReadCarried].
-	readsCarried bool
 
 	setsAside bool // a tenant may get a backlog
 }

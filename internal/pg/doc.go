@@ -3,7 +3,7 @@
 // These packages lie below the workers. Of the public packages they import only eventstore.
 //
 //   - pgsql: schema names, SQLSTATE tests, planner settings, connection recovery and intercepting a transaction.
-//   - schema: the inventory of tables; the privileges that a role may lack.
+//   - schema: the inventory of tables; the privileges of a worker.
 //   - privileges: the privileges that Migrate states.
 //   - eventlog: scans and lookups of events and the outbox, and the safe head.
 //   - losses: the record of lost commits, and of their acceptance.

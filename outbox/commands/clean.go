@@ -2,11 +2,9 @@ package commands
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
-	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -43,16 +41,12 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
-	sql := cleanSQL
-	keeps, err := d.cleanFailed(ctx)
-	if err != nil {
+	if err := d.cleanFailed(ctx); err != nil {
 		return err
-	} else if !keeps {
-		sql = strings.Replace(sql, commandadmin.KeptSQL, "false", 1)
 	}
 	for {
 		var removed int
-		if err := pgsql.Maintenance(d.db).QueryRow(ctx, d.expand(sql), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
+		if err := pgsql.Maintenance(d.db).QueryRow(ctx, d.expand(cleanSQL), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {
@@ -71,7 +65,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(hasRelaySQL)).Scan(&hasRelay); err != nil || hasRelay {
 		return err
 	}
-	_, err = local.rows.Clean(ctx, neverLost)
+	_, err := local.rows.Clean(ctx, neverLost)
 	return err
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -181,11 +180,7 @@ func (p *commitPlan) replaceFailure(ctx context.Context, tx pgx.Tx, id uuid.UUID
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	admin := commandadmin.Admin{DB: tx, Schema: p.schema}
-	if keeps, err := inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema); !keeps {
-		return err
-	}
-	return admin.Release(ctx, id)
+	return commandadmin.Admin{DB: tx, Schema: p.schema}.Release(ctx, id)
 }
 
 const (

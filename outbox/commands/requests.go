@@ -12,8 +12,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/dispatch/queue"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -33,33 +31,21 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 	if len(failures) == 0 {
 		return nil
 	}
-	admin := commandadmin.Admin{DB: tx, Schema: p.schema}
-	usable, err := inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema)
-	if usable {
-		return admin.Keep(ctx, failures)
-	} else if err == nil {
-		p.log.Warn("dispatcher: failed commands are not kept for operators, because the role lacks privileges: grant it those of `daybook grants`")
-	}
-	return err
+	return commandadmin.Admin{DB: tx, Schema: p.schema}.Keep(ctx, failures)
 }
 
-// cleanFailed enforces the limits of the failed commands, and reports whether this role keeps any.
-func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
-	admin := commandadmin.Admin{DB: d.db, Schema: d.schema}
-	if usable, err := inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema); !usable {
-		return false, err
-	}
-	dismissed, err := admin.Clean(ctx)
+// cleanFailed enforces the limits of the failed commands.
+func (d *Dispatcher) cleanFailed(ctx context.Context) error {
+	dismissed, err := commandadmin.Admin{DB: d.db, Schema: d.schema}.Clean(ctx)
 	if dismissed > 0 {
 		d.log.Warn("dispatcher: dismissed the oldest failed commands, because too many are kept: retry or cancel the others", "dismissed", dismissed)
 	}
-	return true, err
+	return err
 }
 
 // requestState is what the leader knows of the operators' requests. It holds no request, because there may be one for
 // each command in the outbox.
 type requestState struct {
-	readable  bool  // a copy of leader.servesRequests for the reader
 	delivered int64 // the highest position that was read
 	// No request had a later position than last at the time checkedAt.
 	last      int64
@@ -68,22 +54,14 @@ type requestState struct {
 
 // serveRequests applies the operators' requests for the commands that have been read. Their commands were in memory, or
 // on their way to the table, when the operator acted.
-func (l *leader) serveRequests() (err error) {
+func (l *leader) serveRequests() error {
 	ctx, cancel := l.latency.WithTimeout(l.held, settleTimeout)
 	defer cancel()
 	admin := commandadmin.Admin{DB: l.db, Schema: l.schema}
-	if !l.servesRequests {
-		l.servesRequests, err = inventory.KeepFailedCommands.Held(ctx, admin.DB, admin.Schema)
-	}
 	l.mu.Lock()
-	l.requests.readable = l.servesRequests
 	through := l.requests.delivered
 	l.mu.Unlock()
-	if !l.servesRequests {
-		return err
-	}
 	if err := admin.ServeRequests(ctx, through, func(page []commandadmin.Request) error { return l.applyRequests(ctx, admin, page) }); err != nil {
-		l.servesRequests = false // the privileges may have been revoked
 		return fmt.Errorf("commands: apply the requests of operators: %w", err)
 	}
 	return nil
@@ -158,12 +136,12 @@ func (l *leader) findCancelled(entries []*entry) error {
 			ids = append(ids, e.command.ID.String())
 		}
 	}
-	if len(ids) == 0 || !known.readable {
+	if len(ids) == 0 {
 		return nil
 	}
 	began := time.Now()
 	cancelled, last, err := commandadmin.Admin{DB: l.db, Schema: l.schema}.Cancellations(l.work, ids)
-	if err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+	if err != nil {
 		return fmt.Errorf("commands: read the requests of operators: %w", err)
 	}
 	l.mu.Lock()

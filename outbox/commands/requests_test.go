@@ -318,7 +318,7 @@ SELECT gen_random_uuid(), n, '', n, false, 1, now(), now(), n, 'test.unknown', '
 	}
 }
 
-func TestRuntimeRoleKeepsFailedCommandsOnlyWithGrants(t *testing.T) {
+func TestRuntimeRoleKeepsFailedCommands(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	owner := pgtest.New(t)
@@ -326,19 +326,11 @@ func TestRuntimeRoleKeepsFailedCommandsOnlyWithGrants(t *testing.T) {
 	livetest.Check(t, err)
 	t.Cleanup(f.store.Close)
 	f.t = t
-	var log livetest.LogBuffer
-	f.run(Config{Logger: log.Logger()})
+	f.run(Config{})
 	id := f.sendUnknown()
 	f.awaitState(id, bus.OperationFailed)
 	_, err = f.admin().Retry(t.Context(), id, "ada", "")
 	livetest.Check(t, err)
 	f.awaitState(id, bus.OperationFailed)
 
-	role := queryValue[string](f, `SELECT quote_ident(current_user)`)
-	livetest.Exec(t, owner, `REVOKE ALL ON daybook.failed_commands, daybook.command_actions FROM `+role)
-	f.awaitState(f.sendUnknown(), bus.OperationFailed)
-	f.awaitState(f.send(add{"1", 1}), bus.OperationDone)
-	if !strings.Contains(log.String(), "daybook grants") {
-		t.Errorf("the log lacks the remedy: %s", log.String())
-	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
 )
@@ -80,7 +79,7 @@ SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FR
 	return append([]Action{}, all...), nil
 }
 
-// erasedResult is the error that the SQL function erase_copies stores in every finished verification.
+// erasedResult is the error that the SQL function erase_all_copies stores in every finished verification.
 const erasedResult = "a subject was forgotten meanwhile: try again"
 
 func (p *Projections) readVerification(ctx context.Context, a *Action) error {
@@ -157,15 +156,8 @@ func (r recorder) insert(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	writable, err := inventory.RecordActions.Held(ctx, tx, r.schema)
-	switch {
-	case err != nil:
-	case writable:
-		_, err = tx.Exec(ctx, pgsql.Expand(`
+	_, err = tx.Exec(ctx, pgsql.Expand(`
 INSERT INTO {schema}.projection_actions (id, consumer, version, action, actor, reason)
 VALUES ($1, $2, $3, $4, coalesce(nullif($5, ''), current_user::text), $6)`, r.schema), id.String(), r.name, r.version, r.action, r.actor, r.reason)
-	case r.reason != "" || r.action == "verify":
-		err = fmt.Errorf("%w: the action cannot be recorded: run `daybook migrate`, and grant INSERT on projection_actions", ErrRefused)
-	}
 	return err
 }

@@ -94,10 +94,10 @@ func (p *Projections) requestRebuild(ctx context.Context, name string, scope Sco
 	err = versions.Transact(ctx, p.pool, p.schema, name, func(tx pgx.Tx, builds []versions.Build) error {
 		request = viewcheck.Request{}
 		active, _ := versions.ActiveOf(builds)
-		can, err := viewcheck.CanRebuild(ctx, tx, active)
-		if !can || target == "" {
-			return err
+		if !active.CanRecompute() || target == "" {
+			return nil
 		}
+		var err error
 		if request, err = viewcheck.SubmitRebuild(ctx, tx, active, width, target); err != nil {
 			return err
 		}

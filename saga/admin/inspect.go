@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/dispatch/queue"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
@@ -54,7 +53,6 @@ type inspection struct {
 
 	// Facts shared by all instances of the saga.
 	hasTenants     bool
-	hasQueue       bool // the schema has the table queued_commands, and the role may read it
 	consumers      map[string]consumerStatus
 	missingVersion int // the newest version, if only processes that lack it are running
 	allDeadLetters []deadLetter
@@ -86,8 +84,8 @@ type instanceRow struct {
 func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspection, error) {
 	r := &inspection{settings: o, tx: tx, row: instanceRow{saga: saga}}
 	var partitions int
-	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), `+eventlog.PartitionsSQL+`, `+tenantsql.HasTenantsSQL+`, `+queue.ReadableSQL)).
-		Scan(&r.now, &partitions, &r.hasTenants, &r.hasQueue)
+	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), `+eventlog.PartitionsSQL+`, `+tenantsql.HasTenantsSQL)).
+		Scan(&r.now, &partitions, &r.hasTenants)
 	if err != nil {
 		return nil, err
 	}

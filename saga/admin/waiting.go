@@ -25,7 +25,7 @@ func (r *inspection) locateWaiting(ctx context.Context) error {
 			index[c.ID] = n
 		}
 	}
-	if !r.hasQueue || len(ids) == 0 {
+	if len(ids) == 0 {
 		return nil
 	}
 	waits, err := queue.Table{Schema: r.schema}.Locate(ctx, r.tx, ids)
@@ -116,7 +116,7 @@ SELECT q.type, q.at, q.position, c.command, coalesce(c.key, ''), coalesce(c.run,
 	selected := func(c CommandInfo) bool { return c.inTable() && matches(c) }
 	return &listStage{
 		name: name, reasons: []string{reason},
-		active:     func(l *listing) bool { return l.hasQueue && (active == nil || active(l)) },
+		active:     active,
 		finds:      func(_ *listing, r *inspection) bool { return slices.ContainsFunc(r.commands, selected) },
 		isFirstHit: func(_ *listing, r *inspection, c candidate) bool { return r.firstCommand(selected) == c.command },
 		find: func(ctx context.Context, l *listing, at listCursor, limit int) ([]candidate, *listCursor, error) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 )
 
@@ -42,13 +41,7 @@ func (e *Erasures) finish(ctx context.Context, tx pgx.Tx, subjects []string) err
 	if err != nil || len(ready) == 0 {
 		return err
 	}
-	granted, err := inventory.RenewStatistics.Held(ctx, tx, e.schema)
-	if err != nil {
-		return err
-	} else if granted {
-		return e.awaitStatistics(ctx, tx, ready)
-	}
-	return e.complete(ctx, tx, ready, func() error { return e.eraseLast(ctx, tx, ready, "end", doneSQL) })
+	return e.awaitStatistics(ctx, tx, ready)
 }
 
 func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names []string) error {
@@ -62,37 +55,27 @@ func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names [
 	return err
 }
 
-const doneSQL = "phase = 'done', streams = '{}', completed_at = clock_timestamp()"
-
-// complete records what the erasures could not reach, and then calls end, which must apply doneSQL.
-func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string, end func() error) error {
+// complete records what the erasures could not reach, and marks them as done.
+func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	if refreshing, err := e.refreshingViews(ctx, tx); err != nil || len(refreshing) > 0 {
 		return err
 	}
 	if err := versions.MarkUnchecked(ctx, tx, e.schema, subjects); err != nil {
 		return err
 	}
-	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
-	if err == nil && granted {
-		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
+	_, err := tx.Exec(ctx, e.sql(outsideSQL+`
 UPDATE {schema}.erasures e SET checked_tags = scanned_tags,
        outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+` UNION ALL `+notedIndexesSQL+`)
  WHERE subject = ANY ($1)`), subjects)
-	}
 	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {
 		err = e.noteRemaining(ctx, tx, deletions)
 	}
 	if err != nil {
 		return err
 	}
-	return end()
-}
-
-// eraseLast erases the copies a second time, because errors stored since the first time may quote the old rows of a
-// projection. A removal ends with lastPart.
-func (e *Erasures) eraseLast(ctx context.Context, tx pgx.Tx, subjects []string, lastPart, assignments string) error {
-	if err := e.sweep(ctx, tx, subjects, "copies", "streams", lastPart); err != nil {
+	if err := e.sweep(ctx, tx, subjects, "copies", "state"); err != nil {
 		return err
 	}
-	return e.eraseAndSet(ctx, tx, subjects, assignments)
+	_, err = tx.Exec(ctx, e.setSQL("phase = 'done', streams = '{}', completed_at = clock_timestamp()"), subjects)
+	return err
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -47,9 +46,6 @@ const remedySQL = `CASE WHEN x.leftover THEN 'DROP' ELSE 'REINDEX' END || ' INDE
 
 // noteIndexes notes the indexes of erasures whose rows are clean, and returns the subjects that need not wait for any.
 func (e *Erasures) noteIndexes(ctx context.Context, tx pgx.Tx, subjects []string) (ready []string, _ error) {
-	if granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema); !granted {
-		return subjects, err
-	}
 	const affected = "SELECT x.id FROM indexes x WHERE x.consumer = ANY (e.projections)"
 	_, err := tx.Exec(ctx, e.sql(indexesSQL+`
 UPDATE {schema}.erasures e SET outside = outside || ARRAY(`+affected+`)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
@@ -246,17 +245,9 @@ func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string
 
 // eraseAndSet removes snapshots, error texts and deleted streams, then applies the SQL assignments to the subjects' erasures.
 func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string, assignments string) error {
-	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
-	if err != nil {
-		return err
-	}
 	b := &pgx.Batch{}
 	people, _, streams := splitDeletions(subjects)
-	if granted {
-		b.Queue(e.sql("SELECT {schema}.erase_all_copies($1)"), people)
-	} else {
-		b.Queue(e.sql("SELECT {schema}.erase_copies(s) FROM unnest($1::text[]) s"), people)
-	}
+	b.Queue(e.sql("SELECT {schema}.erase_all_copies($1)"), people)
 	if len(streams) > 0 {
 		b.Queue(e.sql("SELECT {schema}.delete_streams($1)"), streams)
 	}

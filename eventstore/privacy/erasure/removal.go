@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/progress"
@@ -36,7 +35,7 @@ func (e *Erasures) recordRemoval(ctx context.Context, tx pgx.Tx, r Request, reap
 	var allowed bool
 	var before tenancy.State
 	if err := tx.QueryRow(ctx, e.sql(`
-SELECT `+string(inventory.RemoveTenants)+`, `+tenantsql.LockedStateSQL("$1", "FOR UPDATE")),
+SELECT has_function_privilege('{schema}.remove_tenant(text, text)'::text, 'EXECUTE'), `+tenantsql.LockedStateSQL("$1", "FOR UPDATE")),
 		r.Tenant).Scan(&allowed, &before); err != nil || !allowed {
 		return false, cmp.Or(err, errors.New("this database role may not remove a tenant: apply `daybook grants`"))
 	}

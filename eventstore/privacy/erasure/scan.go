@@ -100,11 +100,7 @@ func (e *Erasures) search(ctx context.Context, tx pgx.Tx, s search, tenant strin
 		tenantSQL = "$3::text"
 		args = append(args, tenant)
 	}
-	sql, err := e.payloadsSQL(ctx, tx, tenantSQL)
-	if err != nil {
-		return err
-	}
-	if err := e.eachPayload(ctx, tx, s.add, sql, args...); err != nil {
+	if err := e.eachPayload(ctx, tx, s.add, payloadsSQL(tenantSQL), args...); err != nil {
 		return err
 	}
 	streams := s.subjectsByStream()
@@ -142,24 +138,14 @@ func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload
 // payloadsSQL selects envelopes and the payloads of the tagged types $1, from each table that the inventory says to
 // search. If $2 is not null, it selects only those that contain one of its byte strings. tenant is an SQL expression,
 // or empty for all rows.
-func (e *Erasures) payloadsSQL(ctx context.Context, tx pgx.Tx, tenant string) (string, error) {
+func payloadsSQL(tenant string) string {
 	var selects []string
 	for _, table := range inventory.Tables() {
-		if table.Search == nil {
-			continue
+		if table.Search != nil {
+			selects = append(selects, table.PayloadsSQL(tenant))
 		}
-		if right := table.Search.Needs; right != "" {
-			held, err := right.Held(ctx, tx, e.schema)
-			if err != nil {
-				return "", err
-			}
-			if !held {
-				continue
-			}
-		}
-		selects = append(selects, table.PayloadsSQL(tenant))
 	}
-	return "SELECT * FROM (" + strings.Join(selects, " UNION ALL ") + ") p" + mayBePersonalSQL, nil
+	return "SELECT * FROM (" + strings.Join(selects, " UNION ALL ") + ") p" + mayBePersonalSQL
 }
 
 const mayBePersonalSQL = `
@@ -305,24 +291,18 @@ func (e *Erasures) saveScan(ctx context.Context, tx pgx.Tx, found map[string]*oc
 	if err := versions.MarkErasure(ctx, tx, e.schema, types, unencrypted); err != nil {
 		return err
 	}
-	granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema)
-	if err != nil {
-		return err
-	}
 	b := &pgx.Batch{}
 	for subject, f := range found {
 		b.Queue(e.sql("UPDATE {schema}.erasures SET phase = 'copies', transactions = '{}', streams = $2, events = $3, unencrypted = $4 WHERE subject = $1"),
 			subject, pgsql.NotNull(slices.Collect(maps.Keys(f.streams))), f.events, f.unencrypted)
-		if granted && len(f.cleartext) > 0 {
+		if len(f.cleartext) > 0 {
 			b.Queue(e.sql("UPDATE {schema}.erasures SET not_erased = $2 WHERE subject = $1"), subject, f.notErased())
 		}
 	}
-	if granted {
-		b.Queue(e.sql("UPDATE {schema}.erasures SET scanned_tags = $2 WHERE subject = ANY ($1)"), slices.Collect(maps.Keys(found)), tagsDigest)
-		b.Queue(e.sql(`
+	b.Queue(e.sql("UPDATE {schema}.erasures SET scanned_tags = $2 WHERE subject = ANY ($1)"), slices.Collect(maps.Keys(found)), tagsDigest)
+	b.Queue(e.sql(`
 UPDATE {schema}.erasures e SET projections = m.names
   FROM (SELECT subject, array_agg(DISTINCT consumer) AS names FROM {schema}.projection_erasures WHERE subject = ANY ($1) GROUP BY 1) m
  WHERE e.subject = m.subject`), slices.Collect(maps.Keys(found)))
-	}
 	return tx.SendBatch(ctx, b).Close()
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 )
 
@@ -41,13 +40,7 @@ func (e *Erasures) awaitStatistics(ctx context.Context, tx pgx.Tx, subjects []st
 SELECT array_agg(subject) FILTER (WHERE statistics_due IS NULL), array_agg(subject) FILTER (WHERE statistics_due = '{}')
   FROM {schema}.erasures WHERE subject = ANY ($1)`), subjects).Scan(&unlisted, &renewed)
 	if err == nil && len(renewed) > 0 {
-		err = e.complete(ctx, tx, renewed, func() error {
-			if err := e.sweep(ctx, tx, renewed, "copies", "state"); err != nil {
-				return err
-			}
-			_, err := tx.Exec(ctx, e.setSQL(doneSQL), renewed)
-			return err
-		})
+		err = e.complete(ctx, tx, renewed)
 	}
 	if err != nil || len(unlisted) == 0 {
 		return err
@@ -55,25 +48,23 @@ SELECT array_agg(subject) FILTER (WHERE statistics_due IS NULL), array_agg(subje
 	if err := e.listTables(ctx, tx, unlisted); err != nil {
 		return err
 	}
+	// The copies are erased a second time, because errors stored since the first time may quote the old rows of a projection.
+	if err := e.sweep(ctx, tx, unlisted, "copies", "streams", "texts"); err != nil {
+		return err
+	}
 	// The assignments change nothing, but their triggers erase tags and the errors of workers.
-	return e.eraseLast(ctx, tx, unlisted, "texts", "phase = phase, completed_at = NULL")
+	return e.eraseAndSet(ctx, tx, unlisted, "phase = phase, completed_at = NULL")
 }
 
 // unlistTables is called when erasures have more rows to clean, so that they renew the statistics afterwards.
 func (e *Erasures) unlistTables(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	granted, err := inventory.RenewStatistics.Held(ctx, tx, e.schema)
-	if granted {
-		_, err = tx.Exec(ctx, e.sql("UPDATE {schema}.erasures SET statistics_due = NULL WHERE subject = ANY ($1) AND statistics_due IS NOT NULL"), subjects)
-	}
+	_, err := tx.Exec(ctx, e.sql("UPDATE {schema}.erasures SET statistics_due = NULL WHERE subject = ANY ($1) AND statistics_due IS NOT NULL"), subjects)
 	return err
 }
 
 // renewStatistics renews the due statistics of unfinished erasures, unless another process is doing so. It reports
 // whether there were any.
 func (e *Erasures) renewStatistics(ctx context.Context) (found bool, err error) {
-	if granted, err := inventory.RenewStatistics.Held(ctx, e.pool, e.schema); !granted {
-		return false, err
-	}
 	for {
 		if advanced, err := e.renewNext(ctx, unfinishedErasures, ""); !advanced || err != nil {
 			return found, err
@@ -165,9 +156,6 @@ var unlistedSQL = `(e.statistics_due IS NULL OR e.results_erased IS NULL AND NOT
 // revisit renews the statistics that completed erasures have left. An earlier release may have completed them, or a
 // table may have been busy. It first removes any copies that they have missed.
 func (e *Erasures) revisit(ctx context.Context, which selection, subject string) error {
-	if granted, err := inventory.RenewStatistics.Held(ctx, e.pool, e.schema); !granted {
-		return err
-	}
 	failed := e.eraseMissed(ctx, which, subject)
 	var found bool
 	err := pgx.BeginTxFunc(ctx, e.pool, pgsql.MaintenanceTx(), func(tx pgx.Tx) error {
@@ -224,22 +212,6 @@ var keptTables = remains{
 }
 
 func (t *keptTable) targets() []any { return []any{&t.name, &t.deletion, &t.foreign} }
-
-// appendDeniedRenewal appends a finding to found if the role's grants do not allow a renewal.
-func (e *Erasures) appendDeniedRenewal(ctx context.Context, found []finding.Finding) ([]finding.Finding, error) {
-	var denied bool
-	err := pgsql.Maintenance(e.pool).QueryRow(ctx, e.sql(`
-SELECT (`+string(inventory.TrackReaders)+`) IS TRUE AND (`+string(inventory.RenewStatistics)+`) IS FALSE
-   AND EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NOT NULL AND to_jsonb(e) -> 'statistics_due' <> '[]')`)).Scan(&denied)
-	if denied {
-		found = append(found, finding.Finding{
-			Code: "erasure-unchecked", Subject: "statistics", Guess: true, Suspicion: true,
-			Cause:  "this database role may not renew the planner's statistics, which may still hold removed values",
-			Remedy: "apply the current `daybook grants`",
-		})
-	}
-	return found, err
-}
 
 // finding is a guess, because statistics hold only a sample of the values.
 func (t *keptTable) finding() finding.Finding {

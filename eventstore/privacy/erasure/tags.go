@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 )
@@ -71,9 +70,6 @@ const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL
 
 // reopen makes an outdated erasure pending again.
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
-	if granted, err := inventory.EraseAllCopies.Held(ctx, tx, e.schema); err != nil || !granted { // with old grants, it would complete as outdated again
-		return err
-	}
 	tag, err := tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET phase = 'keys', leases_end = NULL, completed_at = NULL, first_completed_at = coalesce(first_completed_at, completed_at),
        projections = '{}', readers = '{}', not_erased = '{}', scanned_tags = NULL, checked_tags = NULL,
@@ -88,8 +84,7 @@ UPDATE {schema}.erasures e SET phase = 'keys', leases_end = NULL, completed_at =
 // outdatedFinding returns the finding for outdated erasures. which names them at the start of the message.
 func outdatedFinding(which string) finding.Finding {
 	return finding.Finding{
-		Code: "erasure-outdated", Cause: which + " ran before the personal tags changed, or with the code or grants of an earlier release, so copies may remain",
-		Remedy: "forget the subject again, or all of them with `daybook erasure export | daybook erasure import -`; " +
-			"a restricted role needs the current `daybook grants`",
+		Code: "erasure-outdated", Cause: which + " ran before the personal tags changed, or with an earlier release, so copies may remain",
+		Remedy: "forget the subject again, or all of them with `daybook erasure export | daybook erasure import -`",
 	}
 }

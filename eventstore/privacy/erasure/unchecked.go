@@ -152,13 +152,7 @@ SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE
 	if err != nil {
 		return nil, err
 	}
-	if found, err = e.appendRemains(ctx, found, uncleanedSnapshots, staleViews, idleCallbacks, keptTables); err != nil {
-		return nil, err
-	}
-	if found, err = e.appendDeniedRenewal(ctx, found); err != nil {
-		return nil, err
-	}
-	if found, err = e.appendRemains(ctx, found, outsideCopies); err != nil {
+	if found, err = e.appendRemains(ctx, found, uncleanedSnapshots, staleViews, idleCallbacks, keptTables, outsideCopies); err != nil {
 		return nil, err
 	}
 	if stale > 0 {

@@ -41,7 +41,7 @@ var scenarios = map[string]struct {
 	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "access to read models"}},
 	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit"}},
 	"database":      {testDatabase, []string{"history", "restore detection", "privileges", "tenancy to rehearse"}},
-	"grants":        {testGrants, []string{"open tables", "open queues"}},
+	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role"}},
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
 	"snapshots":     {testSnapshots, []string{"snapshots", "stale snapshots"}},
 	"brokers":       {testBrokers, []string{"broker settings"}},

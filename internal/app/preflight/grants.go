@@ -2,16 +2,39 @@ package preflight
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/base/safetext"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/privileges"
 	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
+
+// checkGrants refuses an App that appends, if its role lacks a privilege of `daybook grants`. An App that only reads needs
+// fewer of them.
+func checkGrants(ctx context.Context, in input, _ *outcome) error {
+	access, err := schema.ReadAccess(ctx, in.Pool, in.Schema)
+	if err != nil {
+		return fmt.Errorf("daybook: check the privileges of the database role: %w", err)
+	}
+	appends := access.Appends || in.RunsSagas || in.RunsMessaging
+	if !appends || len(access.Missing) == 0 {
+		return nil
+	}
+	command := safetext.Command("daybook grants --role %s", access.Role)
+	if in.Schema != pgsql.DefaultSchema {
+		command = safetext.Command("daybook grants --role %s --schema %s", access.Role, in.Schema)
+	}
+	return fmt.Errorf("daybook: the database role %q lacks privileges on the store: as the store's owner, apply the output of `%s`, or run:\n  %s",
+		access.Role, command, strings.Join(access.Missing, "\n  "))
+}
 
 // grantPoll is how often an App checks whether an open grant has been revoked.
 const grantPoll = 10 * time.Second

@@ -47,4 +47,24 @@ func testGrants(f *fixture) {
 		r.Program.Broker = openBroker{}
 		r.Program.Routes = []eventstore.Route{{Topic: "orders"}}
 	}), "open queues", "open-grant:orders")
+
+	testRoleGrants(f, c)
+}
+
+func testRoleGrants(f *fixture, c *Checker) {
+	const row = "grants of the role"
+	api := f.release(func(r *Release) { r.RunsSagas, r.RunsMessaging = false, false })
+	owner := f.Pool
+	f.passes(c, row)
+	f.Pool = livetest.RuntimeRole(f, owner, "daybook")
+	role := livetest.QueryValue[string](f, f.Pool, "SELECT quote_ident(current_user)")
+	f.passes(c, row)
+
+	livetest.Exec(f, owner, "REVOKE ALL ON daybook.discards FROM "+role)
+	f.raises(c, row, "daybook grants --role 'Run-time")
+	f.raises(api, row, "discards")
+
+	livetest.Exec(f, owner, "REVOKE INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA daybook FROM "+role)
+	f.raises(c, row, "GRANT INSERT ON TABLE \"daybook\".events")
+	f.passes(api, row)
 }

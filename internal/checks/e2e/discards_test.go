@@ -396,8 +396,7 @@ func TestUndoWhileAViewStartsAgain(t *testing.T) {
 	livetest.Check(t, f.letters(t).Undo(t.Context(), letter, discardBy))
 }
 
-// The grants of the previous release lack the table of discards. Such a role still discards and rebuilds.
-func TestDiscardWithTheGrantsOfThePreviousRelease(t *testing.T) {
+func TestRoleWithOldGrantsStartsOnceItsErrorIsFollowed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	owner := pgtest.New(t)
@@ -419,8 +418,12 @@ func TestDiscardWithTheGrantsOfThePreviousRelease(t *testing.T) {
 	}
 	livetest.Check(t, newApp(owner).Migrate(t.Context()))
 	pool := livetest.RuntimeRole(t, owner, "daybook", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
-	livetest.Exec(t, owner, "REVOKE ALL ON daybook.discards FROM "+pgx.Identifier{pool.Config().ConnConfig.User}.Sanitize())
+	livetest.Exec(t, owner, "REVOKE ALL ON daybook.discards, daybook.carried_events FROM "+pgx.Identifier{pool.Config().ConnConfig.User}.Sanitize())
 	app := newApp(pool)
+	_, refusal := app.Send(t.Context(), "refused", apptest.Pay{})
+	apptest.WantError(t, refusal, "daybook grants --role")
+	_, statements, _ := strings.Cut(refusal.Error(), "or run:")
+	livetest.Exec(t, owner, statements)
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 
 	apptest.PlaceOrder(t, app, "1")

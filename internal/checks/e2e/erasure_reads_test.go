@@ -320,33 +320,6 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 		"erasure-unchecked:firing erasure-unchecked:inline erasure-unchecked:sender erasure-unchecked:transacting erasure-unchecked:undeclared")
 }
 
-func TestDeletionNamesHandlersWhoseRoleCannotRecordTheirReads(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	fx := newShortPrivacyFixture(t)
-	ctx := fx.longContext()
-	deploy := func(fx privacyFixture) cardApp {
-		app := withCards(fx.newStrictApp(false))
-		inline := copyingLog("inline", false, loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() }))
-		inline.Inline = true
-		inline.Segments = 0
-		app.Project(inline)
-		return app
-	}
-	owner := fx.start(deploy(fx))
-	restricted := fx
-	restricted.pool = livetest.RuntimeRole(t, fx.pool, "daybook", "GRANT INSERT ON inline")
-	role := pgx.Identifier{livetest.QueryValue[string](t, restricted.pool, "SELECT current_user")}.Sanitize()
-	livetest.Exec(t, fx.pool, "REVOKE UPDATE ON daybook.projection_versions FROM "+role)
-	_, err := owner.Send(ctx, "of-ann", Enrol{"ann", emailOf("ann")})
-	livetest.Check(t, errors.Join(err, recordVisit(ctx, deploy(restricted).Store(), "of-ann")))
-
-	status, err := owner.DeleteStream(ctx, cardType.Stream("of-ann"), "support", "test")
-	livetest.Check(t, err)
-	fx.wantEmailIn(fx.dumpTables(), "ann", "inline.email")
-	wantFindings(t, status.Findings(), "deletion-unchecked:inline")
-}
-
 func TestTenantDeletionReachesWhatHandlersReadForAnotherTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

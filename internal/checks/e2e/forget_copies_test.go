@@ -187,16 +187,20 @@ func TestForgetReportsWritesToUndeclaredTables(t *testing.T) {
 	}
 }
 
-func TestForgetWithTheGrantsOfAnEarlierRelease(t *testing.T) {
+func TestForgetWaitsForAMissingPrivilege(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newPrivacyFixture(t)
 	fx.enrol(fx.newApp(), "ann", "bob")
 	worker := livetest.RuntimeRole(t, fx.pool, "daybook")
 	role := pgx.Identifier{livetest.QueryValue[string](t, worker, "SELECT current_user")}.Sanitize()
-	livetest.Exec(t, fx.pool, "REVOKE UPDATE (projections, readers, not_erased) ON daybook.erasures FROM "+role)
+	request := erasure.Request{Subject: "bob", Actor: "support", Reason: "test"}
 	livetest.Exec(t, fx.pool, "REVOKE EXECUTE ON FUNCTION daybook.erase_all_copies FROM "+role)
-	_, err := erasure.New(worker, "").Forget(fx.longContext(), erasure.Request{Subject: "bob", Actor: "support", Reason: "test"})
+	_, err := erasure.New(worker, "").Forget(fx.longContext(), request)
+	apptest.WantError(t, err, "permission denied for function erase_all_copies")
+
+	livetest.Exec(t, fx.pool, "GRANT EXECUTE ON FUNCTION daybook.erase_all_copies TO "+role)
+	_, err = erasure.New(worker, "").Forget(fx.longContext(), request)
 	livetest.Check(t, err)
 	dump := fx.dumpTables()
 	fx.wantEmailIn(dump, "bob", "")

@@ -91,17 +91,22 @@ func (w *erasureWorld) wantFindings(want ...string) {
 	}
 }
 
-// A role with earlier grants completes an erasure as an earlier release does.
+// An earlier release completed an erasure without a renewal of the statistics, and left statistics_due null.
 func TestWorkersRenewTheStatisticsOfEarlierErasures(t *testing.T) {
 	w := erasureSmallWorld(t, erasureAsWorker)
 	w.analyze()
-	role := livetest.QueryValue[string](t, w.pool, "SELECT quote_ident(current_user)")
-	livetest.Exec(t, w.owner, "REVOKE EXECUTE ON FUNCTION daybook.erase_statistics FROM "+role)
+	livetest.Exec(t, w.owner, `ALTER FUNCTION daybook.erase_statistics RENAME TO set_aside;
+CREATE FUNCTION daybook.erase_statistics(regclass, text[], boolean) RETURNS boolean RETURN NULL::boolean;
+GRANT EXECUTE ON FUNCTION daybook.erase_statistics TO PUBLIC`)
 	p := w.people[0]
 	w.condemn(p, erasureOfStream)
 	w.erase(p)
-	w.wantFindings("statistics")
 	w.stop()
+	if !erasureInStatistics(w, p) {
+		t.Fatal("the statistics do not hold the erased value")
+	}
+	livetest.Exec(t, w.owner, `DROP FUNCTION daybook.erase_statistics; ALTER FUNCTION daybook.set_aside RENAME TO erase_statistics;
+UPDATE daybook.erasures SET statistics_due = NULL`)
 	w.deploy()
 	livetest.Until(t, w.super, "the statistics are renewed", "SELECT count(*) = 1 FROM daybook.erasures WHERE statistics_due = '{}'")
 	w.verify()

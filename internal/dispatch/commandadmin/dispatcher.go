@@ -25,8 +25,6 @@ const (
 // KeptSQL is true for the operation o of a failed command that is kept.
 const KeptSQL = `(o.state = 'failed' AND (SELECT true FROM {schema}.failed_commands f WHERE f.id = o.id) IS NOT NULL)`
 
-// A dispatcher calls the methods in this file only if its role has the right schema.KeepFailedCommands.
-
 // Failure identifies a command that has failed for good.
 type Failure struct {
 	Position   int64 // in the outbox

@@ -12,8 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// A dispatcher calls the methods in this file only if its role has the right schema.KeepFailedCommands.
-
 // requestsPerPage bounds the requests in memory.
 const requestsPerPage = 1000
 

@@ -11,10 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// ReadableSQL is true if the schema has the queue, and the role may read it.
-const ReadableSQL = `coalesce(has_table_privilege(to_regclass('{schema}.queued_commands'), 'SELECT')
-   AND has_table_privilege(to_regclass('{schema}.command_lanes'), 'SELECT') AND has_table_privilege(to_regclass('{schema}.command_types'), 'SELECT'), false)`
-
 // Wait describes a command in the queue.
 type Wait struct {
 	ID       uuid.UUID

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/outbox/commands"
 )
@@ -179,14 +178,9 @@ func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error
 	t.Through = page.Through.Ordinal()
 	sql := `
 SELECT first_position, id::text, causation_id, type, topic, key, ` + ownerSQL + `, recorded_at FROM {schema}.outbox
- WHERE ` + match + ` AND first_position BETWEEN $2 AND $3 AND data IS NOT NULL AND type <> $5`
-	if readable, err := inventory.ReadQueuedCommands.Held(ctx, r.DB, r.Schema); err != nil {
-		return nil, wrap("waiting commands", err)
-	} else if readable {
-		sql += `
+ WHERE ` + match + ` AND first_position BETWEEN $2 AND $3 AND data IS NOT NULL AND type <> $5
  UNION SELECT position, id::text, causation_id, type, 'commands', key, owner, recorded_at FROM {schema}.queued_commands
  WHERE ` + match + ` AND position BETWEEN $2 AND $3`
-	}
 	messages, err := collect[struct {
 		Position                    int64
 		ID, Cause, Type, Topic, Key string

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/progress"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -86,10 +85,6 @@ func (s *Side) refuseKeys(ctx context.Context, keys []progress.BlockedKey) error
 	if err != nil {
 		return err
 	}
-	mayCarry, err := schema.ReadCarried.Held(ctx, s.Pool, s.Schema)
-	if err != nil {
-		return err
-	}
 	for _, k := range keys {
 		var cause string
 		switch r, found := readerNamed(readers, k.Name); {
@@ -99,8 +94,6 @@ func (s *Side) refuseKeys(ctx context.Context, keys []progress.BlockedKey) error
 			cause = "its message belongs to a topic of the source"
 		case !found || r.ReadsLog != k.ReadsLog:
 			cause = "the target has no consumer of that name and kind"
-		case !mayCarry:
-			cause = "the role lacks the privileges from `daybook grants` on the target"
 		default:
 			continue
 		}
@@ -161,9 +154,6 @@ func (c *copier) readBlocked(ctx context.Context) (changed bool, _ error) {
 
 // keepCarried stops holding back the events that no longer wait in the source.
 func (c *copier) keepCarried(ctx context.Context) error {
-	if usable, err := schema.ReadCarried.Held(ctx, c.to.Pool, c.to.Schema); err != nil || !usable {
-		return err
-	}
 	waits := make([]parking.Wait, 0, len(c.blockedAt))
 	for _, k := range c.blockedAt {
 		waits = append(waits, parking.Wait{Consumer: k.Name, Key: k.Key, Position: k.First})

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/placement"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -113,7 +112,9 @@ func (im *importer) checkEnable(ctx context.Context) error {
 	if !im.enable {
 		return nil
 	}
-	if allowed, err := inventory.EnableTenants.Held(ctx, im.Pool, im.Schema); err != nil || allowed {
+	var allowed bool
+	err := im.Pool.QueryRow(ctx, im.sql("SELECT has_function_privilege('{schema}.enable_tenants()'::text, 'EXECUTE')")).Scan(&allowed)
+	if err != nil || allowed {
 		return err
 	}
 	return errors.New("the file has tenants, and this database role may not turn them on: import as the store's owner, or first call App.Migrate with Config.Tenants")

@@ -31,7 +31,7 @@ type Watcher struct {
 
 var watchSQL = `
 SELECT concat(pg_postmaster_start_time(), ' ', (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())),
-       s.watched OR NOT has_column_privilege('{schema}.shard', 'watched', 'UPDATE'), ARRAY(` + tenantsql.HeldSQL + `) FROM {schema}.shard s`
+       s.watched, ARRAY(` + tenantsql.HeldSQL + `) FROM {schema}.shard s`
 
 // Check usually takes one query. It returns an error while held tenants wait for another shard, but none for an outage of
 // its own shard.

@@ -165,23 +165,14 @@ func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found insp
 		Table
 		Written bool
 	}
-	var locks []lock
-	var mayList bool // false for a role with hand-written grants, which must still be able to run its handlers
-	b := &pgx.Batch{}
-	b.Queue(lockedTablesSQL).Query(func(rows pgx.Rows) (err error) {
-		locks, err = pgx.CollectRows(rows, pgx.RowToStructByPos[lock])
-		return err
-	})
-	b.Queue(mayListSQL, r.Ref.Store).QueryRow(func(row pgx.Row) error { return row.Scan(&mayList) })
-	if err := t.Tx.SendBatch(ctx, b).Close(); err != nil {
+	rows, _ := t.Tx.Query(ctx, lockedTablesSQL)
+	locks, err := pgx.CollectRows(rows, pgx.RowToStructByPos[lock])
+	if err != nil {
 		return found, err
 	}
 	appended := slices.Contains(locks, lock{Table{r.Ref.Store, "events"}, true})
 	own := versions.Build{Ref: r.Ref}.Storage()
 	locks = slices.DeleteFunc(locks, func(l lock) bool { return l.Schema == r.Ref.Store || l.Schema == own })
-	if !mayList {
-		return inspection{present: r.presentOf(noted, nil), writes: slices.ContainsFunc(locks, func(l lock) bool { return l.Written })}, nil
-	}
 	var builds []versions.Build
 	if len(locks) > 0 || r.Inline && slices.ContainsFunc(noted, versions.IsPresent) {
 		builds, err = versions.List(ctx, t.Tx, r.Ref.Store)
@@ -213,10 +204,6 @@ func (r *Reads) inspect(ctx context.Context, t *Tap, noted []string) (found insp
 
 const lockedTablesSQL = `
 SELECT n.nspname, c.relname, c.oid = ANY (ARRAY(` + lockedSQL + ` AND mode = 'RowExclusiveLock')) FROM ` + userTablesSQL + ` AND c.oid = ANY (ARRAY(` + lockedSQL + `))`
-
-const mayListSQL = `
-SELECT count(*) FILTER (WHERE has_table_privilege(c.oid, 'SELECT')) = 6 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE n.nspname = $1 AND c.relname IN ('projection_versions', 'projection_pending', 'projection_checks', 'consumers', 'segments', 'parked')`
 
 func (t Table) belongsTo(b versions.Build) bool {
 	if b.IsView() {

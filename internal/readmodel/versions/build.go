@@ -159,9 +159,6 @@ func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []regi
 	}
 	rows, _ := pgsql.ReadCommitted(db).Query(ctx, pgsql.Expand(heartbeatSQL+listSQL, store), names, numbers, max(lease, minHeartbeat).Seconds())
 	builds, err := collect(rows, store)
-	if pgsql.Is(err, pgsql.InsufficientPrivilege) { // without the privilege for heartbeats, a role can still run the active version
-		builds, err = List(ctx, db, store, names...)
-	}
 	for i, b := range builds { // the statement does not see its own heartbeat
 		builds[i].Live = b.Live || slices.Contains(deployed, registry.Ref{Store: store, Name: b.Name, Version: b.Number()})
 	}

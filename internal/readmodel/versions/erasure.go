@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -49,11 +48,8 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method s
 const AggregateSource = "(aggregates)"
 
 // RecordSources records projections that the handlers of a version read, and whether the handlers write outside their
-// own tables. It reports whether the stored record changed. It does nothing if the role may not update the record.
+// own tables. It reports whether the stored record changed.
 func RecordSources(ctx context.Context, db pgsql.DB, ref registry.Ref, sources []string, writesOutside bool) (recorded bool, err error) {
-	if allowed, err := inventory.RecordSources.Held(ctx, db, ref.Store); !allowed {
-		return false, err
-	}
 	tag, err := pgsql.ReadCommitted(db).Exec(ctx, pgsql.Expand(`
 UPDATE {schema}.projection_versions SET sources = ARRAY(SELECT DISTINCT unnest(sources || $3::text[]) ORDER BY 1), writes_outside = writes_outside OR $4
  WHERE consumer = $1 AND version = $2 AND (NOT sources @> $3::text[] OR writes_outside < $4)`, ref.Store),

@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/control"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -172,9 +171,6 @@ DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
 
 // inheritMarks replaces the erasure marks of the active version with those of its shadow, whose rows it has received.
 func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
-	if allowed, err := inventory.MoveErasureMarks.Held(ctx, tx, active.Store); !allowed {
-		return err
-	}
 	if err := exec(ctx, tx, active.Ref, unmarkSQL); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -32,9 +31,6 @@ func TableNamedSQL(name string) string {
 // noteCallbackTables records the tables that OnForget has written in tx, because Setup need not have created them. If
 // the subject's erasure is complete already, its statistics become due again.
 func noteCallbackTables(ctx context.Context, tx pgx.Tx, b Build, subject string) error {
-	if granted, err := (inventory.RenewStatistics + " AND " + inventory.RecordSources).Held(ctx, tx, b.Store); !granted {
-		return err
-	}
 	err := exec(ctx, tx, b.Ref, `
 WITH written AS (
   SELECT array_agg(format('%I.%I', n.nspname, c.relname) COLLATE "default") AS names FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

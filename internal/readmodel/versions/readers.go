@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 // In this file, a reader is a projection whose handlers read other projections, its sources. An erasure cleans a reader
@@ -23,8 +22,7 @@ type Readers struct {
 }
 
 // ListReaders returns the progress of the subjects' erasures. If subjects is nil, it lists all erasures that are
-// cleaning projections. Due is empty if the database role may not update erasures.readers, as with the grants of an
-// earlier release.
+// cleaning projections.
 func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []string) ([]Readers, error) {
 	sources, err := readSources(ctx, db, store)
 	if err != nil {
@@ -32,8 +30,7 @@ func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []stri
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasures m WHERE m.subject = e.subject ORDER BY 1),
-       CASE WHEN k.had_key IS NOT FALSE AND has_column_privilege(e.tableoid, 'readers', 'UPDATE')
-            THEN e.projections || ARRAY(SELECT $2::text WHERE e.events > 0) END, e.readers
+       CASE WHEN k.had_key IS NOT FALSE THEN e.projections || ARRAY(SELECT $2::text WHERE e.events > 0) END, e.readers
   FROM {schema}.erasures e LEFT JOIN {schema}.subject_keys k USING (subject)
  WHERE e.completed_at IS NULL AND coalesce(subject = ANY ($1::text[]), e.phase = 'projections') ORDER BY e.number`, store), subjects, AggregateSource)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (r Readers, err error) {
@@ -49,9 +46,6 @@ SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasur
 // cleaning projections that this one reads, because the rebuild would have to be repeated afterwards. It reports false
 // if another erasure is already waiting for the rebuild.
 func AwaitsSources(ctx context.Context, db pgsql.DB, store, name string) (waits bool, err error) {
-	if allowed, err := inventory.TrackReaders.Held(ctx, db, store); !allowed {
-		return false, err
-	}
 	pending, err := ListReaders(ctx, db, store, nil)
 	for _, r := range pending {
 		due := slices.Contains(r.Due, name)

@@ -1,9 +1,6 @@
 package versions
 
-import (
-	"github.com/daybook-go/daybook/internal/base/control"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
-)
+import "github.com/daybook-go/daybook/internal/base/control"
 
 // A build is untraced if it may hold copies whose source is unknown, or which a rebuild would not make again. An erasure
 // names such a build, but that is no reason to rebuild it or wait for it, because the copies may not exist. The SQL in
@@ -19,9 +16,6 @@ const (
 	untracedWindowSQL = `(v.fields <> '{}' AND ` + readsUntracedSQL + `) IS TRUE`
 )
 
-// unrecordedSQL is true if a role can run the handlers of a build, and [RecordSources] does nothing for that role.
-var unrecordedSQL = inventory.LacksRecordSourcesSQL("c.kind = 'inline'")
-
 // onlyUntracedSQL is true if being untraced is the only reason that e can have to name a build. The erasure of a subject
 // already names all handlers that it has not cleaned.
 var onlyUntracedSQL = `CASE WHEN v.fields <> '{}'
@@ -35,7 +29,7 @@ var untracedSQL = `
 SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, ` + buildsWithDefinitionSQL + `
  WHERE e.subject = ANY ($1::text[]) AND e.events > 0 AND v.prepared AND v.version > 0
    AND c.fingerprint = '` + Handlers + `' AND d.on_erasure <> '` + EraseNothing + `' AND ` + onlyUntracedSQL + `
-   AND (` + untracedWindowSQL + ` OR (` + readsUntracedSQL + ` OR ` + unrecordedSQL + `) AND (d.writes_outside OR NOT ` + purgedSQL + `))`
+   AND (` + untracedWindowSQL + ` OR ` + readsUntracedSQL + ` AND (d.writes_outside OR NOT ` + purgedSQL + `))`
 
 // IsUntracedSQL is true if the completed erasure e has left the mark m only because its build is untraced.
 var IsUntracedSQL = `EXISTS (SELECT FROM ` + buildsWithDefinitionSQL + `

@@ -10,13 +10,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 // The table discards lists the events that a build of a projection leaves out. The trigger note_discard adds a row when a
 // dead letter is discarded, and removes it when that is undone. The row outlasts the dead letter.
-//
-// A role with the grants of an earlier release cannot use the table. For such a role it is empty.
 
 // Discard identifies an event that a version of a projection leaves out.
 type Discard struct {
@@ -68,20 +65,12 @@ func TenantDiscards(ctx context.Context, db pgsql.DB, schema, tenant string) ([]
 }
 
 func listDiscards(ctx context.Context, db pgsql.DB, schema, condition string, args ...any) ([]Discard, error) {
-	usable, err := inventory.ReadDiscards.Held(ctx, db, schema)
-	if err != nil || !usable {
-		return nil, err
-	}
 	rows, _ := db.Query(ctx, pgsql.Expand("SELECT consumer, version, id, stream_id, stream_version FROM {schema}.discards WHERE "+condition, schema), args...)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Discard])
 }
 
 // FirstDiscards returns up to limit of the events that o leaves out, ordered by stream, and the number of all.
 func (o Owner) FirstDiscards(ctx context.Context, db pgsql.DB, limit int) (first []Discard, total int, err error) {
-	usable, err := inventory.ReadDiscards.Held(ctx, db, o.Schema)
-	if err != nil || !usable {
-		return nil, 0, err
-	}
 	rows, _ := db.Query(ctx, o.sql("SELECT "+messageKey+`, count(*) OVER () FROM {schema}.discards
  WHERE consumer = $1 AND version = $2 ORDER BY stream_id, stream_version, id LIMIT $3`), o.Consumer, o.Version, limit)
 	d := Discard{Consumer: o.Consumer, Version: o.Version}
@@ -100,10 +89,6 @@ func (o Owner) AddDiscard(b *pgx.Batch, tenant string, d Discard) {
 // InheritDiscards makes o leave out the same events as from, which is another build of its projection. o has no workers
 // yet, or the caller fences it.
 func (o Owner) InheritDiscards(ctx context.Context, tx pgx.Tx, from Owner) error {
-	usable, err := inventory.ReadDiscards.Held(ctx, tx, o.Schema)
-	if err != nil || !usable {
-		return err
-	}
 	b := &pgx.Batch{}
 	o.queue(b, "DELETE FROM {schema}.discards WHERE consumer = $1 AND version = $2")
 	o.queue(b, inheritDiscardsSQL, from.Version)
@@ -124,10 +109,6 @@ func (o Owner) LeavesOut(ctx context.Context, db pgsql.DB, letter uuid.UUID) (bo
 
 // DiscardedIn returns up to 100 open dead letters of o whose messages another build of its projection leaves out.
 func (o Owner) DiscardedIn(ctx context.Context, db pgsql.DB, other Owner) ([]DeadLetter, error) {
-	usable, err := inventory.ReadDiscards.Held(ctx, db, o.Schema)
-	if err != nil || !usable {
-		return nil, err
-	}
 	rows, _ := db.Query(ctx, o.sql(discardedInSQL), o.Consumer, o.Version, other.Version)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (DeadLetter, error) { return ScanDeadLetter(row) })
 }
