@@ -25,10 +25,6 @@ var migrationFiles embed.FS
 //go:embed grants.sql
 var grantsSQL string
 
-// olderProcessesWarning follows an upgrade from a release that must not run beside this one.
-const olderProcessesWarning = "processes of the previous release of Daybook cannot restart on the new schema, and must not run beside this release: " +
-	"stop all of them before you start it"
-
 // MigrateConfig configures [Migrate] and [MigrationScript]. The zero value suits most applications.
 type MigrateConfig struct {
 	// Schema is the PostgreSQL schema of the store. The name may have up to 63 bytes and no quotes. Default "daybook".
@@ -43,8 +39,7 @@ type MigrateConfig struct {
 	// From is the installed schema version, so that [MigrationScript] returns only the later migrations. [Migrate]
 	// reads the version from the database instead. Default 0, for a new store.
 	From int
-	// Logger receives a warning that names each session that [Migrate] has to wait for, and one if the upgrade
-	// starts from a release that must not run beside this one. Default slog.Default().
+	// Logger receives a warning that names each session that [Migrate] has to wait for. Default slog.Default().
 	Logger *slog.Logger
 }
 
@@ -84,6 +79,9 @@ func MigrationsHash() string { return migrator.Hash(migrations()) }
 // up to date. Any number of processes may call it concurrently: each migration runs in its own transaction under an
 // advisory lock. Migrate also restores the store's privileges if they were lost, as in `pg_restore --no-acl`.
 //
+// If the processes of an earlier release cannot run beside a pending migration, Migrate changes nothing while one of them
+// lives. Its error names them. A process that was killed counts as alive for up to 30 seconds.
+//
 // Traffic continues during a migration. If another transaction holds a lock that the migration needs, as pg_dump does,
 // Migrate waits for it without blocking anyone. It gives up after a minute, or at the deadline of ctx if there is one.
 // The error then names the blocker, and Migrate can be called again.
@@ -109,26 +107,20 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	if err := migrator.Run(ctx, pool, list[have:], cfg.settings(), cfg.Logger); err != nil {
 		return err
 	}
-	if oldest := migrator.OldestServed(list); have > 0 && have < oldest {
-		cfg.Logger.WarnContext(ctx, olderProcessesWarning, "schema", cfg.Schema, "from_version", have, "oldest_supported_version", oldest)
-	}
 	return privileges.State(ctx, pool, cfg.Schema)
 }
 
 // MigrationScript returns all migrations after [MigrateConfig.From] as one SQL script, for teams that review and run
 // DDL themselves. The script can run in one transaction, beside traffic: it waits for its locks as [Migrate] does, for
-// up to a minute. It fails if the store is at another version than From. Afterwards, [Migrate] has nothing to do.
+// up to a minute. It fails if the store is at another version than From, or while a process lives that must stop first.
+// Afterwards, [Migrate] has nothing to do.
 func MigrationScript(cfg MigrateConfig) (string, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return "", err
 	}
 	list := migrations()
-	script := migrator.Script(list[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema)
-	if cfg.From > 0 && cfg.From < migrator.OldestServed(list) {
-		script += "DO $$ BEGIN RAISE WARNING '" + olderProcessesWarning + "'; END $$;\n"
-	}
-	return script, nil
+	return migrator.Script(list[cfg.From:], cfg.settings()) + "\n" + privileges.Script(cfg.Schema), nil
 }
 
 // GrantsScript returns the SQL that grants role the privileges that a program needs at run time. They include no DDL
