@@ -80,7 +80,7 @@ func (w *scriptFixture) startAndCrash(point string, visit int, definitions ...De
 	reached := make(chan struct{})
 	var mu sync.Mutex
 	cfg := fastConfig()
-	cfg.Probe = func(at string) {
+	cfg.probe = func(at string) {
 		mu.Lock()
 		defer mu.Unlock()
 		if at != point {

@@ -38,8 +38,8 @@ func TestOlderVersionStandsBy(t *testing.T) {
 	var lines livetest.LogBuffer
 	cfg := fastConfig()
 	cfg.Logger = lines.Logger()
-	cfg.Probe = func(point string) {
-		if point == ProbeReacted && w.inputs("before", 1) != "" {
+	cfg.probe = func(point string) {
+		if point == "reacted" && w.inputs("before", 1) != "" {
 			once.Do(func() {
 				close(reached)
 				<-installed

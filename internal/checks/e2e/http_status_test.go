@@ -1,7 +1,5 @@
 package e2e_test
 
-//lint:file-ignore SA1019 the table must list every exported error, including deprecated aliases
-
 import (
 	"context"
 	"errors"
@@ -67,9 +65,6 @@ func errorsByStatus() map[int]map[string]error {
 			"eventstore.ErrStreamNotFound":   eventstore.ErrStreamNotFound,
 			"outbox/deadletter.ErrNotFound":  deadletter.ErrNotFound,
 			"projection.ErrNotFound":         projection.ErrNotFound,
-			"saga.ErrNoInstance":             saga.ErrNoInstance,
-			"saga.ErrNoPlan":                 saga.ErrNoPlan,
-			"saga.NoInstanceError":           &saga.NoInstanceError{},
 			"saga/admin.ErrNoInstance":       sagaadmin.ErrNoInstance,
 			"saga/admin.ErrNoPlan":           sagaadmin.ErrNoPlan,
 			"saga/admin.NoInstanceError":     &sagaadmin.NoInstanceError{},
@@ -101,8 +96,6 @@ func errorsByStatus() map[int]map[string]error {
 			"outbox/inbox.ErrNoGap":             inbox.ErrNoGap,
 			"projection/admin.ErrRefused":       projectionadmin.ErrRefused,
 			"saga.ActionError":                  &saga.ActionError{},
-			"saga.ErrOperatorRefused":           saga.ErrOperatorRefused,
-			"saga.OperatorError":                &saga.OperatorError{},
 			"saga/admin.ErrOperatorRefused":     sagaadmin.ErrOperatorRefused,
 			"saga/admin.OperatorError":          &sagaadmin.OperatorError{},
 		},
