@@ -365,13 +365,6 @@ func TestReactors(t *testing.T) {
 	}
 }
 
-// Users' scenario tests quote these texts as earlier releases worded them.
-func TestScenarioAcceptsReleasedWording(t *testing.T) {
-	t.Parallel()
-	askedCarrier(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenAwaits("somebody to decide about ask").
-		WhenOperatorIsRefused(sagatest.Retry, "ask", "only reactions make new ones")
-}
-
 func TestScenarioFindsAnOverdueAnswer(t *testing.T) {
 	t.Parallel()
 	askedCarrier(t, parcelDefinition).After(time.Hour + time.Second).ThenSends(tell{}).ThenStuck("reply_overdue")

@@ -14,7 +14,7 @@
 //   - progress: the state, lag and pending work of consumers.
 //   - report: the report in which each process stores the progress and failures of its workers; the ID of the running
 //     executable.
-//   - retry: backoff, the retry budget, the clock of retries, the grouping of errors and their released wording.
+//   - retry: backoff, the retry budget, the clock of retries and the grouping of errors.
 //   - retry/retrytest: a workload for tests of retries.
 //   - parking: blocked keys, dead letters and discards; the retry, redrive and drain state machine of consumers and the
 //     relay.
