@@ -83,7 +83,6 @@ func (f *twoForms) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// GOEXPERIMENT=nojsonv2 marks replaced text differently, and so takes another path through this test.
 func TestJSONRefusesTextThatMarshalJSONAlters(t *testing.T) {
 	type event struct{ Own []ownJSON }
 	for name, value := range map[string]any{

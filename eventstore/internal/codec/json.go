@@ -60,22 +60,18 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. encoding/json
-	// replaces it with U+FFFD. With GOEXPERIMENT=nojsonv2 it escapes that, but not a real U+FFFD; by default it escapes neither.
+	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. Encoders
+	// replace it with U+FFFD. One that escapes the character has replaced something. encoding/json does not escape it,
+	// so only the marshal method shows whether the character is genuine.
 	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
 		return nil, invalidMarshaledText()
 	}
-	if bytes.Contains(data, []byte(string(utf8.RuneError))) && !escapesInvalidText() {
+	if bytes.Contains(data, []byte(string(utf8.RuneError))) {
 		if err := (jsonCheck{marshalers: true}).value(p, value, 0); err != nil {
 			return nil, err
 		}
 	}
 	return data, nil
-}
-
-func escapesInvalidText() bool {
-	data, _ := json.Marshal("\xff") // a string always encodes
-	return string(data) == `"\ufffd"`
 }
 
 func invalidMarshaledText() error {
