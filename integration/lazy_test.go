@@ -13,6 +13,15 @@ import (
 
 var errUnavailable = errors.New("the broker is unavailable")
 
+// countingPublisher accepts and counts all messages.
+type countingPublisher struct{ n int }
+
+func (p *countingPublisher) Publish(_ string, messages ...*message.Message) error {
+	p.n += len(messages)
+	return nil
+}
+func (p *countingPublisher) Close() error { return nil }
+
 func TestPublisherConnectsLate(t *testing.T) {
 	t.Parallel()
 	broker, opened := &countingPublisher{}, 0

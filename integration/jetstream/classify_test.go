@@ -9,6 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/jetstream"
 )
 
 func TestClassify(t *testing.T) {
@@ -36,25 +38,17 @@ func TestClassify(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p, err := NewPublisher(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := p.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
+	p := adaptertest.With(jetstream.New, jetstream.Config{NoCreate: true}).Broker(t, s.URL())
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
-	brokertest.Refused(t, p, "plain", brokertest.Message(200_000), nats.ErrMaxPayload.Error(), Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "small", brokertest.Message(5000), "message size exceeds maximum allowed", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "missing", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "two words", brokertest.Message(10), "no stream takes this subject", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", brokertest.Message(200_000), nats.ErrMaxPayload.Error(), p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "small", brokertest.Message(5000), "message size exceeds maximum allowed", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), "create the stream", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "two words", brokertest.Message(10), "create the stream", p.Classify, eventstore.Permanent)
 	headers := brokertest.Message(10)
 	headers.Metadata["large"] = strings.Repeat("x", 70_000)
-	brokertest.Refused(t, p, "plain", headers, "header size exceeds", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", headers, "header size exceeds", p.Classify, eventstore.Permanent)
 	brokertest.Taken(t, p, "full", brokertest.Message(10))
-	brokertest.Refused(t, p, "full", brokertest.Message(10), "maximum messages exceeded", Classify, eventstore.Environment)
+	brokertest.Refused(t, p, "full", brokertest.Message(10), "maximum messages exceeded", p.Classify, eventstore.Environment)
 	s.Close()
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", p.Classify, eventstore.Environment)
 }

@@ -50,12 +50,12 @@ func (s *services) start(description string, run func(context.Context) error) (s
 
 func (s *services) startRelay() (stop func()) {
 	s.t.Helper()
-	p, err := NewPublisher(s.url)
+	p, err := defaults(s.url)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	relay, err := outbox.NewRelay(s.publisherDB, s.store.Outbox(), p, outbox.Config{
-		Classify: Classify, HeadTopics: []string{brokertest.Topic}, Lease: time.Second,
+		HeadTopics: []string{brokertest.Topic}, Lease: time.Second,
 	})
 	if err != nil {
 		s.t.Fatal(err)
@@ -65,7 +65,7 @@ func (s *services) startRelay() (stop func()) {
 
 func (s *services) startInbox() (stop func()) {
 	s.t.Helper()
-	durable, err := NewDurable(s.url, "stock")
+	b, err := defaults(s.url)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -73,11 +73,11 @@ func (s *services) startInbox() (stop func()) {
 		_, err := tx.Exec(ctx, "INSERT INTO noted (key, number) VALUES ($1, substring(convert_from($2, 'UTF8') FROM '^[0-9]+')::int)", m.PartitionKey, m.Data)
 		return err
 	}
-	in, err := inbox.New(s.inboxDB, durable, inbox.Config{Name: "stock", Topic: brokertest.Topic, Lease: time.Second, Subscriptions: 4}, note)
+	in, err := inbox.New(s.inboxDB, b.Durable("stock"), inbox.Config{Name: "stock", Topic: brokertest.Topic, Lease: time.Second, Subscriptions: 4}, note)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return s.start("inbox", func(ctx context.Context) error { return errors.Join(in.Run(ctx), durable.Close()) })
+	return s.start("inbox", func(ctx context.Context) error { return errors.Join(in.Run(ctx), b.Close()) })
 }
 
 // publish enqueues the message with this number for each key. Message 20 of "key-0" exceeds the broker's size limit.
@@ -131,9 +131,6 @@ func TestInbox(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { broker.Close() }()
-	if err := MakeStream(t.Context(), broker.URL(), brokertest.Topic, 1); err != nil {
-		t.Fatal(err)
-	}
 	s := &services{t: t, url: broker.URL(), publisherDB: postgrestest.New(t), inboxDB: postgrestest.New(t)}
 	if s.store, err = postgres.New(t.Context(), s.publisherDB, postgres.Config{}); err != nil {
 		t.Fatal(err)

@@ -14,15 +14,17 @@ import (
 // A subscription can be cancelled at any moment while messages arrive, as happens when a runner stops.
 func TestSubscriberEndsUnderLoad(t *testing.T) {
 	t.Parallel()
-	b, err := Open(t.Context(), t.TempDir(), "busy")
+	running, err := Start(t.TempDir(), 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(running.Close)
+	publisher := defaults.Broker(t, running.URL())
 	var publishing sync.WaitGroup
 	publish, stop := context.WithCancel(t.Context())
 	publishing.Go(func() {
 		for i := 0; publish.Err() == nil; i++ {
-			if err := b.Publisher.Publish("busy", message.NewMessage(fmt.Sprint("m", i), []byte("x"))); err != nil {
+			if err := publisher.Publish("busy", message.NewMessage(fmt.Sprint("m", i), []byte("x"))); err != nil {
 				t.Errorf("publish: %v", err)
 				return
 			}
@@ -31,12 +33,9 @@ func TestSubscriberEndsUnderLoad(t *testing.T) {
 	defer func() {
 		stop()
 		publishing.Wait()
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
 	}()
 	for round := range testscale.N(2000) {
-		s, err := b.Subscriber()
+		s, err := defaults(running.URL())
 		if err != nil {
 			t.Fatal(err)
 		}

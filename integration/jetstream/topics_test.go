@@ -4,29 +4,16 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/integration/internal/topictest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
 func TestTopics(t *testing.T) {
-	b, err := Open(t.Context(), t.TempDir(), topictest.Topics()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Server.Close()
-	durable, err := NewDurable(b.URL(), "stock.v1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, b.Publisher, durable)
-	p, err := NewPublisher(b.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := b.Subscriber()
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, p, s)
+	s, err := Start(t.TempDir(), 0, false)
+	livetest.Check(t, err)
+	t.Cleanup(s.Close)
+	b := defaults.Broker(t, s.URL())
+	topictest.Run(t, b, b.Durable("stock.v1"))
 }
 
 func TestUsableNamesAreKept(t *testing.T) {

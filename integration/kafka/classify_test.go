@@ -8,6 +8,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/kafka"
 )
 
 func TestClassifyErrorCodes(t *testing.T) {
@@ -22,7 +24,7 @@ func TestClassifyErrorCodes(t *testing.T) {
 		},
 	} {
 		for _, err := range all {
-			if got := Classify(&sarama.ProducerError{Err: err}); got != want {
+			if got := kafka.Classify(&sarama.ProducerError{Err: err}); got != want {
 				t.Errorf("%v is %s, want %s", err, got, want)
 			}
 		}
@@ -36,20 +38,12 @@ func TestClassify(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	p, err := NewPublisher(cluster.ListenAddrs()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := p.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
+	p := adaptertest.With(kafka.New, kafka.Config{NoCreate: true}).Broker(t, cluster.ListenAddrs()[0])
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
-	brokertest.Refused(t, p, "plain", brokertest.Message(20_000), sarama.ErrMessageSizeTooLarge.Error(), Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "plain", brokertest.Message(2<<20), "MaxMessageBytes", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "missing", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), Classify, eventstore.Transient)
+	brokertest.Refused(t, p, "plain", brokertest.Message(20_000), sarama.ErrMessageSizeTooLarge.Error(), p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", brokertest.Message(2<<20), "MaxMessageBytes", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), sarama.ErrUnknownTopicOrPartition.Error(), p.Classify, eventstore.Transient)
 	brokertest.Taken(t, p, "plain", brokertest.Message(10))
 	cluster.Close()
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", p.Classify, eventstore.Environment)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
 	"github.com/daybook-go/daybook/integration/internal/topictest"
 	"github.com/daybook-go/daybook/outbox/kafka"
 )
@@ -24,15 +25,8 @@ func TestTopics(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	p, err := NewPublisher(cluster.ListenAddrs()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := NewSubscriber(cluster.ListenAddrs()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, p, s)
+	b := adaptertest.With(kafka.New, kafka.Config{NoCreate: true}).Broker(t, cluster.ListenAddrs()[0])
+	topictest.Run(t, b, b)
 }
 
 func TestUsableNamesAreKept(t *testing.T) {

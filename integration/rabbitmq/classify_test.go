@@ -12,6 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/rabbitmq"
 )
 
 func TestClassify(t *testing.T) {
@@ -43,29 +45,21 @@ func TestClassify(t *testing.T) {
 	if err := channel.ExchangeDeclare("other", "direct", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
-	p, err := NewPublisher(s.Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := p.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
+	p := adaptertest.With(rabbitmq.New, rabbitmq.Config{NoHistory: true}).Broker(t, s.Address())
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
-	brokertest.Refused(t, p, "plain", brokertest.Message(MaxMessage), "are allowed", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "other", brokertest.Message(10), "PRECONDITION_FAILED", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", brokertest.Message(200_000), "PRECONDITION_FAILED", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "other", brokertest.Message(10), "PRECONDITION_FAILED", p.Classify, eventstore.Permanent)
 	const maxName, maxHeaders, headerOverhead = 255, 128<<10 - 256, 6
 	longName, largest, tooLarge := brokertest.Message(10), brokertest.Message(10), brokertest.Message(10)
 	longName.Metadata[strings.Repeat("x", maxName+1)] = "x"
 	largest.Metadata = map[string]string{"x": strings.Repeat("x", maxHeaders-headerOverhead-1)}
 	tooLarge.Metadata["x"] = strings.Repeat("x", 2*maxHeaders)
-	brokertest.Refused(t, p, "plain", longName, "use at most", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "plain", tooLarge, "use at most", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", longName, "use at most", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", tooLarge, "use at most", p.Classify, eventstore.Permanent)
 	brokertest.Taken(t, p, "plain", largest)
 	brokertest.Taken(t, defaults.Broker(t, s.Address()), "plain", largest) // also into the history
 
-	// Without Limit: the server closes the channel, and the client does not say why.
+	// The server closes the channel, and Watermill's own client does not say why.
 	cfg := amqp.NewDurablePubSubConfig(s.Address(), nil)
 	cfg.Publish.ConfirmDelivery = true
 	bare, err := amqp.NewPublisher(cfg, watermill.NopLogger{})
@@ -73,7 +67,7 @@ func TestClassify(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = bare.Close() }() // its channel is closed already
-	brokertest.Refused(t, bare, "plain", brokertest.Message(200_000), "delivery not confirmed", Classify, eventstore.Environment)
+	brokertest.Refused(t, bare, "plain", brokertest.Message(200_000), "delivery not confirmed", p.Classify, eventstore.Environment)
 
 	full := 0
 	for range 10 { // a quorum queue accepts a few messages beyond its limit
@@ -84,9 +78,9 @@ func TestClassify(t *testing.T) {
 	if full == 0 {
 		t.Error("the full queue rejected no message")
 	}
-	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", Classify, eventstore.Environment)
-	brokertest.Refused(t, bare, "plain", tooLarge, "", Classify, eventstore.Environment) // without the header check
+	brokertest.Refused(t, p, "full", brokertest.Message(10), "delivery not confirmed", p.Classify, eventstore.Environment)
+	brokertest.Refused(t, bare, "plain", tooLarge, "", p.Classify, eventstore.Environment) // without the header check
 
 	s.Server.(brokertest.Killer).Kill()
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment)
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", p.Classify, eventstore.Environment)
 }

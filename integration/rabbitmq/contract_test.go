@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
@@ -42,12 +44,14 @@ func runContract(t *testing.T, installed installation) {
 	t.Run("queue settings", s.queueSettings)
 	t.Run("rights", s.rights)
 
-	t.Run("the queue of a deprecated subscriber is adopted", func(t *testing.T) {
-		old, err := NewSubscriber(s.Address(), "stock")
+	t.Run("the queue of Watermill's own subscriber is adopted", func(t *testing.T) {
+		cfg := amqp.NewDurablePubSubConfig(s.Address(), func(topic string) string { return topic + ".stock" })
+		cfg.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-expires": time.Hour.Milliseconds()}
+		old, err := amqp.NewSubscriber(cfg, watermill.NopLogger{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(old.(message.SubscribeInitializer).SubscribeInitialize("upgrade"), old.Close()); err != nil {
+		if err := errors.Join(old.SubscribeInitialize("upgrade"), old.Close()); err != nil {
 			t.Fatal(err)
 		}
 		p := adaptertest.With(rabbitmq.New, rabbitmq.Config{NoHistory: true}).Broker(t, s.Address())

@@ -13,15 +13,8 @@ import (
 func TestTopics(t *testing.T) {
 	url := serve(t, "").Address()
 	name := strings.Repeat("n", 60) // exceeds the limit for a queue name with the longest topics
-	p, err := NewPublisher(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := NewSubscriber(url, name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, p, s)
+	b := defaults.Broker(t, url)
+	topictest.Run(t, b, b.Durable(name))
 }
 
 func TestUsableNamesAreKept(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/daybook-go/daybook/integration/brokertest"
 	"github.com/daybook-go/daybook/integration/internal/adaptertest"
-	"github.com/daybook-go/daybook/integration/internal/topictest"
 	"github.com/daybook-go/daybook/outbox/redisstream"
 )
 
@@ -32,15 +31,6 @@ func TestSubscriptionContinuesWhenTheServerLosesItsData(t *testing.T) {
 	if got := adaptertest.Audit(t, b, "orders"); !strings.Contains(got, `has lost group "stock"`) || !strings.Contains(got, "appendonly no") {
 		t.Errorf("findings: %q", got)
 	}
-}
-
-func TestDeprecatedSubscriber(t *testing.T) {
-	address := serve(t).Address()
-	s, err := NewSubscriber(address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, defaults.Broker(t, address), s)
 }
 
 func TestContractWithWatermill(t *testing.T) {

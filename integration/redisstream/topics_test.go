@@ -7,14 +7,6 @@ import (
 )
 
 func TestTopics(t *testing.T) {
-	address := serve(t).Address()
-	p, err := NewPublisher(address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := NewDurable(address, "topics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	topictest.Run(t, p, s)
+	b := defaults.Broker(t, serve(t).Address())
+	topictest.Run(t, b, b.Durable("topics"))
 }

@@ -10,15 +10,16 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
+	"github.com/daybook-go/daybook/integration/internal/adaptertest"
+	"github.com/daybook-go/daybook/outbox/sqlqueue"
 )
 
 func TestClassify(t *testing.T) {
 	t.Parallel()
+	existingTables := adaptertest.With(sqlqueue.New, sqlqueue.Config{NoCreate: true})
 	s := serve(t)
 	for _, topic := range []string{"plain", "checked"} {
-		if err := MakeTable(s.Address(), topic); err != nil {
-			t.Fatal(err)
-		}
+		makeTables(t, s.Address(), topic)
 	}
 	pool, err := pgxpool.New(t.Context(), s.Address())
 	if err != nil {
@@ -28,28 +29,20 @@ func TestClassify(t *testing.T) {
 	if _, err := pool.Exec(t.Context(), `ALTER TABLE watermill_checked ADD CHECK (octet_length(payload) < 1000)`); err != nil {
 		t.Fatal(err)
 	}
-	p, err := NewPublisher(s.Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := p.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
+	p := existingTables.Broker(t, s.Address())
 	brokertest.Taken(t, p, "plain", brokertest.Message(5000))
-	brokertest.Refused(t, p, "checked", brokertest.Message(5000), "23514", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "checked", brokertest.Message(5000), "23514", p.Classify, eventstore.Permanent)
 	long := brokertest.Message(10)
 	long.UUID = strings.Repeat("x", 100)
-	brokertest.Refused(t, p, "plain", long, "22001", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "missing", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
-	brokertest.Refused(t, p, "two words", brokertest.Message(10), "42P01", Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "plain", long, "22001", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "missing", brokertest.Message(10), "42P01", p.Classify, eventstore.Permanent)
+	brokertest.Refused(t, p, "two words", brokertest.Message(10), "42P01", p.Classify, eventstore.Permanent)
 
 	misconfigured := pool.Config().ConnConfig
 	misconfigured.RuntimeParams["statement_timeout"] = "soon"
 	_, refused := pgx.ConnectConfig(t.Context(), misconfigured)
 	for _, err := range []error{refused, &pgconn.PgError{Code: "54000", Routine: "GetNewTransactionId"}} {
-		if got := Classify(err); err == nil || got != eventstore.Environment {
+		if got := p.Classify(err); err == nil || got != eventstore.Environment {
 			t.Errorf("%v is %s", err, got)
 		}
 	}
@@ -57,19 +50,11 @@ func TestClassify(t *testing.T) {
 	if _, err := pool.Exec(t.Context(), `ALTER DATABASE postgres SET default_transaction_read_only = on`); err != nil {
 		t.Fatal(err)
 	}
-	later, err := NewPublisher(s.Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := later.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	brokertest.Refused(t, later, "plain", brokertest.Message(10), "25006", Classify, eventstore.Environment)
+	later := existingTables.Broker(t, s.Address())
+	brokertest.Refused(t, later, "plain", brokertest.Message(10), "25006", p.Classify, eventstore.Environment)
 	if err := s.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // the open connection breaks
-	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", Classify, eventstore.Environment) // a new connection is refused
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", p.Classify, eventstore.Environment) // the open connection breaks
+	brokertest.Refused(t, p, "plain", brokertest.Message(10), "", p.Classify, eventstore.Environment) // a new connection is refused
 }

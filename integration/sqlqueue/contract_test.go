@@ -11,6 +11,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
+// makeTables creates the tables of a topic, without a message.
+func makeTables(t *testing.T, url, topic string) {
+	t.Helper()
+	b := defaults.Broker(t, url)
+	adaptertest.Subscribe(t, b, topic)
+	livetest.Check(t, b.Close())
+}
+
 func TestContract(t *testing.T) {
 	url := serve(t).Address()
 	pool, err := pgxpool.New(t.Context(), url)
@@ -18,9 +26,7 @@ func TestContract(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	if err := MakeTable(url, "orders"); err != nil {
-		t.Fatal(err)
-	}
+	makeTables(t, url, "orders")
 	livetest.Exec(t, pool, "ALTER TABLE watermill_orders ADD CHECK (octet_length(payload) < 100000)")
 	adaptertest.Run(t, defaults, url)
 

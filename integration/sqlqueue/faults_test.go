@@ -132,7 +132,7 @@ func TestMembersShareMessages(t *testing.T) {
 func TestSettingsThatLoseMessages(t *testing.T) {
 	t.Parallel()
 	c := start(t)
-	livetest.Check(t, MakeTable(c.URL(), "orders"))
+	makeTables(t, c.URL(), "orders")
 	livetest.Exec(t, c.pool, `
 ALTER DATABASE postgres SET synchronous_commit = off;
 CREATE TABLE commits (mode text);
@@ -158,7 +158,7 @@ CREATE CONSTRAINT TRIGGER record AFTER INSERT ON watermill_orders INITIALLY DEFE
 func TestMissingRightsAreNamed(t *testing.T) {
 	t.Parallel()
 	c := start(t)
-	livetest.Check(t, MakeTable(c.URL(), "orders"))
+	makeTables(t, c.URL(), "orders")
 	adaptertest.ExpectSubscribeError(t, defaults.Broker(t, c.producer("orders")), "orders", "permission denied")
 	watcher := defaults.Broker(t, c.user("watcher", "SELECT ON watermill_orders"))
 	adaptertest.ExpectSubscribeError(t, watcher.Durable("stock"), "orders", `UPDATE on "watermill_offsets_orders"`)

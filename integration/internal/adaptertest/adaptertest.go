@@ -15,7 +15,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/integration/brokertest"
-	"github.com/daybook-go/daybook/integration/internal/legacy"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -47,11 +46,19 @@ func (open Open) Clients(classify eventstore.Classifier, serve func(address, dir
 			if err != nil {
 				return nil, err
 			}
-			return legacy.Durable(b, "witness"), nil
+			return witness{b.Durable("witness"), b}, nil
 		},
 		Classify: classify, Serve: serve,
 	}
 }
+
+// witness is a durable subscriber whose Close closes its broker.
+type witness struct {
+	message.Subscriber
+	broker outbox.Broker
+}
+
+func (w witness) Close() error { return w.broker.Close() }
 
 func check(t *testing.T, err error) {
 	t.Helper()

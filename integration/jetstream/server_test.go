@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 )
@@ -75,47 +74,6 @@ func serve(address, dir string) error {
 	}
 	s.inner.WaitForShutdown()
 	return errors.New("jetstream: the server has ended")
-}
-
-// Broker is an in-process server with a connected publisher, for benchmarks and for tests that inject no faults.
-type Broker struct {
-	*Server
-	// Publisher is the publisher for a relay.
-	Publisher message.Publisher
-}
-
-// Open starts a server in this process, creates a stream for each topic, and connects a publisher. Close the broker
-// after the relay and the runners have stopped.
-func Open(ctx context.Context, dir string, topics ...string) (_ *Broker, err error) {
-	s, err := Start(dir, 0, false)
-	if err != nil {
-		return nil, err
-	}
-	defer func() {
-		if err != nil {
-			s.Close()
-		}
-	}()
-	for _, topic := range topics {
-		if err := MakeStream(ctx, s.URL(), topic, 1); err != nil {
-			return nil, err
-		}
-	}
-	publisher, err := NewPublisher(s.URL())
-	if err != nil {
-		return nil, err
-	}
-	return &Broker{s, publisher}, nil
-}
-
-// Subscriber connects a subscriber that receives the messages published from now on. The caller must close it.
-func (b *Broker) Subscriber() (*Subscriber, error) { return NewSubscriber(b.URL()) }
-
-// Close closes the publisher and the server. No Publish may be running.
-func (b *Broker) Close() error {
-	err := b.Publisher.Close()
-	b.Server.Close()
-	return err
 }
 
 // ready returns nil if JetStream responds at url.

@@ -1,0 +1,2 @@
+// Package rabbitmq tests package outbox/rabbitmq against RabbitMQ.
+package rabbitmq

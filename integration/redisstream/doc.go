@@ -1,0 +1,2 @@
+// Package redisstream tests package outbox/redisstream against Redis.
+package redisstream
