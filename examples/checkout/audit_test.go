@@ -31,8 +31,9 @@ type history struct {
 // consistentHistory returns a history without faults. Order 1 was confirmed after a second charge, and order 2 was
 // cancelled.
 func consistentHistory() history {
-	one := order.Placed{Account: "ann", SKU: "cup", Quantity: 2, Cents: 900, Card: "visa", Country: "DE"}
-	two := order.Placed{Account: "bob", SKU: "cup", Quantity: 1, Cents: 450, Card: "visa", Country: shipping.NoCarrier}
+	one := order.Submitted{Basket: basketOf(order.Line{SKU: "cup", Quantity: 2, Cents: 900})}
+	two := order.Submitted{Basket: basketOf(order.Line{SKU: "cup", Quantity: 1, Cents: 450})}
+	two.Basket.Country = shipping.NoCarrier
 	return history{
 		orders: map[string][]order.Event{
 			"1": {one, order.Sent{}, order.Invoiced{Number: "R-1"}, order.CustomerTold{Account: "ann"}, order.Confirmed{}},
@@ -43,14 +44,11 @@ func consistentHistory() history {
 			stock.Shipped{Order: "1", Quantity: 2}, stock.Released{Order: "2", Quantity: 1},
 		}},
 		payments: map[string][]payment.Event{
-			"1": {
-				payment.Taken{Order: "1", Charge: "a", Cents: 900}, payment.Refunded{Charge: "a", Cents: 900},
-				payment.Taken{Order: "1", Charge: "b", Cents: 900},
-			},
-			"2": {payment.Refunded{Charge: "c", Cents: 450}, payment.Taken{Order: "2", Charge: "c", Cents: 450}},
+			"1": {payment.Taken{Order: "1", Charge: "a", Cents: 900}, payment.Taken{Order: "1", Charge: "b", Cents: 900}},
+			"2": {payment.Taken{Order: "2", Charge: "c", Cents: 450}},
 		},
 		shipments: map[string][]shipping.Event{
-			"1": {shipping.HandedOver{Order: "1", SKU: "cup", Quantity: 2, Country: "DE"}},
+			"1": {shipping.Dispatched{Order: "1", Items: map[string]int64{"cup": 2}, Country: "DE"}},
 			"2": {shipping.Refused{Order: "2"}},
 		},
 		bookings: []provider.Booking{
@@ -90,7 +88,7 @@ func TestConsistentHistoryHasNoFaults(t *testing.T) {
 	if faults := append(books.Faults(h.bookings), books.Surprises("")...); len(faults) > 0 {
 		t.Errorf("got faults %q, want none", faults)
 	}
-	want := audit.Totals{Received: 5, Available: 3, Shipped: 2, Taken: 2250, Refunded: 1350, Confirmed: 900}
+	want := audit.Totals{Received: 5, Available: 3, Shipped: 2, Taken: 2250, Confirmed: 900}
 	if got := books.Totals(); got != want {
 		t.Errorf("got totals %+v, want %+v", got, want)
 	}
@@ -121,10 +119,10 @@ func TestAuditFindsEachFault(t *testing.T) {
 		"still reserved":                 {func(h *history) { h.items["cup"] = h.items["cup"][:4] }, "item cup: reserved: got 1"},
 		"oversold":                       {func(h *history) { h.items["cup"][0] = stock.Received{Quantity: 1} }, "item cup: available is -1"},
 		"shipped, though cancelled": {func(h *history) {
-			h.shipments["2"] = []shipping.Event{shipping.HandedOver{Order: "2", SKU: "cup", Quantity: 1}}
+			h.shipments["2"] = []shipping.Event{shipping.Dispatched{Order: "2", Items: map[string]int64{"cup": 1}}}
 		}, "order 2: parcels: got 1"},
 		"wrong item in the parcel": {func(h *history) {
-			h.shipments["1"] = []shipping.Event{shipping.HandedOver{Order: "1", SKU: "jar", Quantity: 2}}
+			h.shipments["1"] = []shipping.Event{shipping.Dispatched{Order: "1", Items: map[string]int64{"jar": 2}}}
 		}, "the parcel has 2 jar"},
 		"another SKU shipped": {func(h *history) {
 			h.items["cup"][3] = stock.Released{Order: "1", Quantity: 2}
@@ -145,7 +143,7 @@ func TestAuditFindsEachFault(t *testing.T) {
 		"never placed":              {func(h *history) { delete(h.orders, "2") }, "order 2 was never placed, but has a payment"},
 		"wrong cancellation reason": {func(h *history) { h.orders["2"][1] = order.Cancelled{Reason: checkout.Declined} }, `want cancelled "no carrier"`},
 		"wrongly confirmed":         {func(h *history) { h.orders["2"][1] = order.Confirmed{} }, `order 2 is confirmed ""`},
-		"wrongly cancelled":         {func(h *history) { h.orders["1"][4] = order.Cancelled{Reason: checkout.NotPaid} }, `order 1 is cancelled "not paid"`},
+		"wrongly cancelled":         {func(h *history) { h.orders["1"][4] = order.Cancelled{Reason: checkout.Declined} }, `order 1 is cancelled "card declined"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,7 +1,7 @@
 package main_test
 
 import (
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -16,7 +16,7 @@ const (
 
 func TestReadAcceptsSpreadsheetFormats(t *testing.T) {
 	t.Parallel()
-	want := []order.Place{{Account: "zoë", SKU: "jar", Quantity: 3, Cents: 3450, Card: "declined", Country: "AQ"}}
+	want := []basket.Order{{Basket: order.Basket{Account: "zoë", Card: "declined", Country: "AQ", Lines: []order.Line{{SKU: "jar", Quantity: 3, Cents: 3450}}}}}
 	for name, text := range map[string]string{
 		"sheet.csv":  "\ufeffOrders\r\nAccount;SKU;Quantity;Cents;Card;Country\r\n;;;;;\r\nzoë;jar;3,00;3 450;Declined.;aq\r\n",
 		"tabs.txt":   strings.ReplaceAll(csvHeader+"zoe\u0308,jar,3,3450,declined,AQ", ",", "\t"),
@@ -24,7 +24,7 @@ func TestReadAcceptsSpreadsheetFormats(t *testing.T) {
 		"utf16.json": "\xff\xfe" + strings.Join(strings.Split(jsonOrder, ""), "\x00") + "\x00",
 		"loose.json": strings.NewReplacer(`"sku":"jar"`, `"SKU":" jar"`, ":3,", `:"3",`, "3450", "3450.0").Replace(jsonOrder),
 	} {
-		if got, err := basket.Read(writeFile(t, name, text)); err != nil || !slices.Equal(got, want) {
+		if got, err := basket.ReadOrders(writeFile(t, name, text)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, want)
 		}
 	}
@@ -47,7 +47,7 @@ func TestReadReturnsNoOrdersOnError(t *testing.T) {
 		"escape.json":   {strings.Replace(jsonOrder, "jar", `\u001b[2J`, 1), "control character"},
 		"twice.json":    {strings.Replace(jsonOrder, "{", `{"Cents":1,`, 1), "twice"},
 	} {
-		got, err := basket.Read(writeFile(t, name, c.text))
+		got, err := basket.ReadOrders(writeFile(t, name, c.text))
 		if got != nil || err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: got %+v, %v; want %q", name, got, err, c.want)
 		}

@@ -5,51 +5,27 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/examples/checkout/basket"
-	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
-func TestGenerateFailureShares(t *testing.T) {
-	t.Parallel()
-	for n, want := range map[int]map[string]int{
-		2000: {"": 1780, checkout.Declined: 100, checkout.OutOfStock: 60, checkout.NoAnswer: 40, checkout.NoCarrier: 20},
-		60:   {"": 53, checkout.Declined: 3, checkout.OutOfStock: 2, checkout.NoAnswer: 1, checkout.NoCarrier: 1},
-		1:    {"": 1},
-	} {
-		for seed := range uint64(3) {
-			got := map[string]int{}
-			for _, p := range basket.Generate(n, seed) {
-				if _, err := p.Decide(order.Order{}); err != nil {
-					t.Fatal(err)
-				}
-				got[basket.Expect(order.Placed(p))]++
-			}
-			if !reflect.DeepEqual(got, want) {
-				t.Errorf("%d orders, seed %d: got outcomes %v, want %v", n, seed, got, want)
-			}
-		}
-	}
-}
-
 func TestGenerateIsDeterministic(t *testing.T) {
 	t.Parallel()
-	if !slices.Equal(basket.Generate(50, 7), basket.Generate(50, 7)) {
+	if !reflect.DeepEqual(basket.GenerateWithSellers(50, 7), basket.GenerateWithSellers(50, 7)) {
 		t.Error("the same seed gives different orders")
 	}
-	if slices.Equal(basket.Generate(50, 7), basket.Generate(50, 8)) {
+	if reflect.DeepEqual(basket.GenerateWithSellers(50, 7), basket.GenerateWithSellers(50, 8)) {
 		t.Error("different seeds give the same orders")
 	}
 }
 
-func TestNeeds(t *testing.T) {
+func TestStockCoversTheOrders(t *testing.T) {
 	t.Parallel()
-	got := basket.Needs([]order.Place{{SKU: "cup", Quantity: 2}, {SKU: basket.SoldOut, Quantity: 1}, {SKU: "cup", Quantity: 1}, {SKU: "jar", Quantity: 4}})
-	if want := map[string]int64{"cup": 3, "jar": 4}; !reflect.DeepEqual(got, want) {
+	got := basket.Stock([]basket.Order{{Basket: basketOf(cups, order.Line{SKU: basket.SoldOut, Quantity: 1})}, {Basket: basketOf(cups, samovar)}})
+	if want := map[string]int64{"cup": 4, "samovar": 1}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -65,15 +41,15 @@ func writeFile(t *testing.T, name, text string) string {
 
 func TestRead(t *testing.T) {
 	t.Parallel()
-	want := []order.Place{
-		{Account: "ann", SKU: "cup", Quantity: 2, Cents: 1790, Card: "visa", Country: "DE"},
-		{Account: "bob", SKU: "sold-out", Quantity: 1, Cents: 500, Card: "declined", Country: "AQ"},
+	want := []basket.Order{
+		{Basket: order.Basket{Account: "ann", Card: "visa", Country: "DE", Lines: []order.Line{{SKU: "cup", Quantity: 2, Cents: 1790}}}},
+		{Basket: order.Basket{Account: "bob", Card: "declined", Country: "AQ", Lines: []order.Line{{SKU: "sold-out", Quantity: 1, Cents: 500}}}},
 	}
 	for name, text := range map[string]string{
 		"orders.csv":  "sku,account,cents, quantity,country,card\ncup,ann,1790,2,DE,visa\nsold-out,bob,500,1,AQ,declined\n",
 		"orders.JSON": `[{"account":"ann","sku":"cup","quantity":2,"cents":1790,"card":"visa","country":"DE"},{"account":"bob","sku":"sold-out","quantity":1,"cents":500,"card":"declined","country":"AQ"}]`,
 	} {
-		if got, err := basket.Read(writeFile(t, name, text)); err != nil || !slices.Equal(got, want) {
+		if got, err := basket.ReadOrders(writeFile(t, name, text)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, want)
 		}
 	}
@@ -95,11 +71,11 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 		"few fields":        {"orders.csv", header + "ann,cup\n", "wrong number of fields", 1},
 		"no array":          {"orders.json", `{"account":"ann"}`, "array", 0},
 		"unknown field":     {"orders.json", `[{"acount":"ann"}]`, "acount", 0},
-		"no price":          {"orders.json", `[{"account":"ann","sku":"cup","quantity":2}]`, "price 0", 1},
+		"no price":          {"orders.json", `[{"account":"ann","sku":"cup","quantity":2}]`, "the price is missing", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, err := basket.Read(writeFile(t, c.file, c.text))
+			_, err := basket.ReadOrders(writeFile(t, c.file, c.text))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got error %v, want %q", err, c.want)
 			}
@@ -109,7 +85,7 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 			}
 		})
 	}
-	if _, err := basket.Read(filepath.Join(t.TempDir(), "none.csv")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := basket.ReadOrders(filepath.Join(t.TempDir(), "none.csv")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("missing file: got %v, want os.ErrNotExist", err)
 	}
 }

@@ -53,7 +53,7 @@ func (s cli) byPosition(t *testing.T, run int) map[string]string {
 	byPosition := map[string]string{}
 	for id, o := range books.Orders {
 		if position, ok := strings.CutPrefix(id, strconv.Itoa(run)+"-"); ok {
-			byPosition[position] = fmt.Sprintf("%+v: %s %s", o.Contents(), o.Status, o.Reason)
+			byPosition[position] = fmt.Sprintf("%+v: %s %s", o.Basket, o.Status, o.Reason)
 		}
 	}
 	return byPosition

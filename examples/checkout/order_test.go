@@ -10,34 +10,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 )
 
-var kettle = order.Placed{Account: "ann", SKU: "kettle", Quantity: 2, Cents: 9000, Card: "visa", Country: "DE"}
-
-func TestPlace(t *testing.T) {
-	t.Parallel()
-	other := order.Place(kettle)
-	other.Quantity = 3
-	aggregatetest.For(t, order.Type).
-		When(order.Place(kettle).Decide).Then(kettle).
-		When(order.Place(kettle).Decide).Then().
-		When(other.Decide).ThenError(order.ErrPlaced)
-}
-
-func TestPlaceRequiresAllFields(t *testing.T) {
-	t.Parallel()
-	for name, clearField := range map[string]func(*order.Place){
-		"account":  func(p *order.Place) { p.Account = "" },
-		"item":     func(p *order.Place) { p.SKU = "" },
-		"quantity": func(p *order.Place) { p.Quantity = 0 },
-		"price":    func(p *order.Place) { p.Cents = 0 },
-	} {
-		c := order.Place(kettle)
-		clearField(&c)
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			aggregatetest.For(t, order.Type).When(c.Decide).ThenError(order.ErrInvalid)
-		})
-	}
-}
+var kettle = order.Submitted{Basket: basketOf(order.Line{SKU: "kettle", Quantity: 2, Cents: 9000})}
 
 func TestConfirmed(t *testing.T) {
 	t.Parallel()
@@ -57,7 +30,7 @@ func TestCancelled(t *testing.T) {
 	aggregatetest.For(t, order.Type).Given(kettle).
 		When(order.Cancel{Order: "7", Reason: "declined"}.Decide).Then(order.Cancelled{Reason: "declined"}).
 		When(order.Cancel{Order: "7", Reason: "not paid"}.Decide).Then().
-		ThenState(order.Order{Placed: kettle, Status: order.StatusCancelled, Reason: "declined"}).
+		ThenState(order.Order{Basket: kettle.Basket, Status: order.StatusCancelled, Reason: "declined"}).
 		When(order.Send{}.Decide).ThenError(order.ErrCancelled).
 		When(order.Confirm{Order: "7"}.Decide).ThenError(order.ErrCancelled)
 }
@@ -69,7 +42,7 @@ func TestInvoiceAndMailAreIdempotent(t *testing.T) {
 		When(order.Invoice{Order: "7"}.Decide).Then().
 		When(order.TellCustomer{Order: "7"}.Decide).Then(order.CustomerTold{Account: "ann"}).
 		When(order.TellCustomer{Order: "7"}.Decide).Then().
-		ThenState(order.Order{Placed: kettle, Status: order.StatusOpen, Invoices: 1, Mails: 1})
+		ThenState(order.Order{Basket: kettle.Basket, Status: order.StatusOpen, Invoices: 1, Mails: 1})
 }
 
 func TestCommandsRequirePlacedOrder(t *testing.T) {
@@ -111,6 +84,9 @@ func TestSubmitChecksTheBasket(t *testing.T) {
 	}
 	aggregatetest.For(t, order.Type).
 		When(submit(order.Line{SKU: strings.Repeat("x", order.MaxSKU+1), Quantity: 1, Cents: 1})).ThenError(order.ErrInvalid).
+		When(order.Submit{Basket: order.Basket{Lines: []order.Line{cups}}}.Decide).ThenError(order.ErrInvalid).
+		When(submit(order.Line{Quantity: 1, Cents: 1})).ThenError(order.ErrInvalid).
+		When(submit(order.Line{SKU: "cup", Quantity: 1})).ThenError(order.ErrInvalid).
 		When(submit()).ThenError(order.ErrInvalid).
 		When(submit(cups, order.Line{SKU: "cup", Quantity: -1})).ThenError(order.ErrInvalid).
 		When(submit(cups, order.Line{SKU: "cup", Quantity: 1, Cents: math.MaxInt64})).ThenError(order.ErrTooLarge).
@@ -135,5 +111,4 @@ func TestRequestStopsTheHandOver(t *testing.T) {
 		When(request).Then(order.CancellationRequested{}).
 		When(request).Then().
 		When(order.Send{}.Decide).ThenError(order.ErrWithdrawn)
-	aggregatetest.For(t, order.Type).Given(kettle).When(request).ThenError(order.ErrNoBasket)
 }

@@ -73,8 +73,8 @@ func TestProgressCountsSagas(t *testing.T) {
 		t.Errorf("without sagas: got %d active, %q; want none", s.activeSagas(), s)
 	}
 	s.addCounts([]admin.Count{
-		{Saga: "cancel-unpaid", Running: 4, Stuck: 1}, {Saga: "checkout", Running: 3, Compensating: 2, Stuck: 1}, {Saga: "loans", Running: 70, Stuck: 7},
-		{Saga: "take-out", Running: 1},
+		{Saga: "checkout", Running: 3, Compensating: 2, Stuck: 1}, {Saga: "loans", Running: 70, Stuck: 7},
+		{Saga: "take-out", Running: 5, Stuck: 1},
 	})
 	s.webhooks = 1
 	if want := "5 orders in progress (2 compensating, 1 stuck); 5 other sagas; 1 webhook pending"; s.activeSagas() != 10 || s.String() != want {

@@ -61,7 +61,7 @@ func (r *checkoutRun) readProgress(ctx context.Context) (p progress, err error) 
 }
 
 func sagaNames() []string {
-	return []string{checkout.Name, checkout.CancelUnpaid.Name(), checkout.TakeOut.Name()}
+	return []string{checkout.Name, checkout.TakeOut.Name()}
 }
 
 // addCounts adds the counts of this program's sagas. Other programs may have sagas in the same store.

@@ -29,7 +29,6 @@ var outcomes = []struct{ reason, text string }{
 	{checkout.NoAnswer, "cancelled: " + checkout.NoAnswer},
 	{checkout.NoCarrier, "cancelled: " + checkout.NoCarrier},
 	{checkout.Withdrawn, "cancelled: " + checkout.Withdrawn},
-	{checkout.NotPaid, "cancelled: " + checkout.NotPaid},
 }
 
 // report prints the outcomes of this run and audits all runs. If the audit passes, it explains one cancelled order and
@@ -91,10 +90,10 @@ func (r *checkoutRun) sumStuckOrders(ctx context.Context, books *audit.Books) (s
 			if !strings.HasPrefix(s.Key, r.orderIDPrefix()) {
 				continue
 			}
-			o := books.Orders[s.Key]
+			quantity, cents := books.Orders[s.Key].Basket.Total()
 			sum.Orders++
-			sum.Items += int(o.Quantity)
-			sum.Cents += o.Cents
+			sum.Items += int(quantity)
+			sum.Cents += cents
 		}
 		if f.After = page.Next; f.After == "" {
 			return sum, nil
@@ -153,11 +152,13 @@ func auditError(faults []string) error {
 // explainCancelledOrder prints what the customer and an operator see of one cancelled order. It prefers a small order
 // that got far.
 func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Books, prefix string) error {
-	id := ""
+	var id string
+	var fewest int64 // items of that order
 	for _, reason := range []string{checkout.NoCarrier, checkout.NoAnswer, checkout.Declined, checkout.Withdrawn, checkout.OutOfStock} {
 		for _, candidate := range slices.Sorted(maps.Keys(books.Orders)) {
-			if o := books.Orders[candidate]; strings.HasPrefix(candidate, prefix) && o.Reason == reason && (id == "" || o.Quantity < books.Orders[id].Quantity) {
-				id = candidate
+			o := books.Orders[candidate]
+			if quantity, _ := o.Basket.Total(); strings.HasPrefix(candidate, prefix) && o.Reason == reason && (id == "" || quantity < fewest) {
+				id, fewest = candidate, quantity
 			}
 		}
 		if id != "" {

@@ -75,7 +75,7 @@ func historyWithSellers() history {
 	h := consistentHistory()
 	first := basketOf(order.Line{SKU: "cup", Quantity: 2, Cents: 900, Seller: "acme"}, rug)
 	first.Partial = true
-	second := h.orders["2"][0].(order.Placed).Basket()
+	second := h.orders["2"][0].(order.Submitted).Basket
 	second.Lines[0].Seller = "acme"
 	h.orders["1"][0], h.orders["2"][0] = order.Submitted{Basket: first}, order.Submitted{Basket: second}
 	h.parts = map[string][]seller.Event{

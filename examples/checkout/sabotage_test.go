@@ -3,6 +3,8 @@ package main_test
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -64,7 +66,7 @@ func startShop(t *testing.T, define func(checkout.Provider) saga.Process[checkou
 	t.Helper()
 	p := &instantProvider{bookings: map[string]provider.Booking{}}
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6, Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
-		p.shop = shop.Register(app, nil)
+		p.shop = shop.Register(app)
 		app.Sagas(saga.Define(define(p)), checkout.TakeOut)
 	})
 	for _, sku := range []string{cups.SKU, samovar.SKU, vase.SKU, rug.SKU} {
@@ -88,12 +90,19 @@ func TestAuditFindsASabotagedSaga(t *testing.T) {
 	t.Parallel()
 	nothing := saga.Call(func(context.Context, checkout.Order, saga.Invocation) (struct{}, error) { return struct{}{}, nil }, nil)
 	app, p := startShop(t, func(p checkout.Provider) saga.Process[checkout.Order] {
-		process := checkout.Process(p, time.Hour)
-		reserve, review, pay := &process.Steps[0], &process.Steps[2], &process.Steps[3]
+		process := checkout.Marketplace(p, time.Hour)
+		reserve, review, pay := &process.Steps[0], &process.Steps[3], &process.Steps[4]
 		reserve.Succeeded = append(reserve.Succeeded, reserve.Refused...)
 		reserve.Refused = nil
 		reserve.Undo = nothing
-		process.Steps[1].Refused = []saga.Answer[checkout.Order]{saga.On(func(o checkout.Order, _ saga.Event[stock.Rejected]) checkout.Order { return o })}
+		process.Steps[1].Do = saga.Child(func(o *checkout.Order) *map[string]checkout.Part { return &o.Parts }, []saga.Step[checkout.Part]{{
+			Name: "reserve-own", Optional: true, NothingToUndo: "is sabotaged",
+			Each: func(p checkout.Part) []string { return slices.Sorted(maps.Keys(p.Items)) },
+			Do: saga.SendEach(func(p checkout.Part, sku string) (string, stock.Reserve) {
+				return sku, stock.Reserve{SKU: sku, Order: p.Ref.Order, Quantity: p.Items[sku]}
+			}),
+			OnItemRefusal: func(p checkout.Part, _, _ string) checkout.Part { return p },
+		}}) // takes a sold-out line for reserved
 		review.If = func(checkout.Order) bool { return false }
 		pay.Undo = nothing
 		process.CancelRefused = nothing

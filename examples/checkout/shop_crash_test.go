@@ -80,7 +80,7 @@ func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 	}
 	providerServer := httptest.NewServer(o.provider.Handler())
 	o.client = provider.NewClient(providerServer.URL, 10*time.Second)
-	o.Shop = shop.New(w.Store, w.Store.Snapshots(), o.client)
+	o.Shop = shop.New(w.Store, w.Store.Snapshots())
 	hooks.Config.Handler = o.Webhooks(secret)
 	var running sync.WaitGroup
 	running.Go(func() {

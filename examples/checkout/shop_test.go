@@ -4,14 +4,11 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -28,33 +25,17 @@ import (
 
 const secret = "s3cret"
 
-// fixture is a shop on an in-memory store, with a fake provider that returns status and body.
+// fixture is a shop on an in-memory store.
 type fixture struct {
 	*shop.Shop
-	bus    *bus.Bus
-	store  *memory.Store
-	status int
-	body   string
-
-	mu   sync.Mutex
-	keys []string // path and idempotency key of each request
+	bus   *bus.Bus
+	store *memory.Store
 }
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &fixture{store: memory.New(memory.Config{}), status: http.StatusAccepted, body: "{}"}
-	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.keys = append(w.keys, r.URL.Path+" "+r.Header.Get(provider.KeyHeader))
-		rw.WriteHeader(w.status)
-		_, _ = io.WriteString(rw, w.body)
-	}))
-	t.Cleanup(server.Close)
-	client := provider.NewClient(server.URL, 10*time.Second)
-	t.Cleanup(client.Close)
-	w.Shop = shop.New(w.store, w.store.Snapshots(), client)
+	w := &fixture{store: memory.New(memory.Config{})}
+	w.Shop = shop.New(w.store, w.store.Snapshots())
 	w.bus = w.Bus(slog.New(slog.DiscardHandler))
 	return w
 }
@@ -117,12 +98,12 @@ func TestShopHandOver(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	for _, id := range []string{"7", "8", "9"} {
-		if _, err := w.Orders.Handle(t.Context(), id, order.Place{Account: "ann", SKU: "cup", Quantity: 1, Cents: 500}.Decide); err != nil {
+		if _, err := w.Orders.Handle(t.Context(), id, order.Submit{Basket: basketOf(cups)}.Decide); err != nil {
 			t.Fatal(err)
 		}
 	}
 	send := func(id, country string) error {
-		_, err := w.bus.Send(t.Context(), shipping.HandOver{Order: id, SKU: "cup", Quantity: 1, Country: country})
+		_, err := w.bus.Send(t.Context(), shipping.Dispatch{Order: id, Items: map[string]int64{"cup": 2}, Country: country})
 		return err
 	}
 	if err := send("7", "DE"); err != nil {
@@ -137,12 +118,12 @@ func TestShopHandOver(t *testing.T) {
 	if err := send("9", "DE"); !errors.Is(err, order.ErrCancelled) {
 		t.Errorf("cancelled order: got %v, want ErrCancelled", err)
 	}
-	for id, want := range map[string][]string{"7": {"order.placed", "order.sent"}, "8": {"order.placed"}, "9": {"order.placed", "order.cancelled"}} {
+	for id, want := range map[string][]string{"7": {"order.submitted", "order.sent"}, "8": {"order.submitted"}, "9": {"order.submitted", "order.cancelled"}} {
 		if got, _ := w.events(t, order.Type.Stream(id)); !slices.Equal(got, want) {
 			t.Errorf("order %s: %q, want %q", id, got, want)
 		}
 	}
-	for id, want := range map[string][]string{"7": {"shipping.handed-over"}, "8": {"shipping.refused"}, "9": nil} {
+	for id, want := range map[string][]string{"7": {"shipping.dispatched"}, "8": {"shipping.refused"}, "9": nil} {
 		if got, _ := w.events(t, shipping.Type.Stream(id)); !slices.Equal(got, want) {
 			t.Errorf("parcel %s: %q, want %q", id, got, want)
 		}
@@ -153,9 +134,9 @@ func TestShopHandOver(t *testing.T) {
 func TestBusKnowsAllCommands(t *testing.T) {
 	t.Parallel()
 	want := []string{
-		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.tell-customer", "payment.refund", "payment.take",
+		"order.cancel", "order.confirm", "order.invoice", "order.refuse-cancellation", "order.tell-customer",
 		"seller.buy-label", "seller.offer", "seller.void-label", "seller.withdraw",
-		"shipping.dispatch", "shipping.hand-over", "stock.release", "stock.reserve", "stock.take-out",
+		"shipping.dispatch", "stock.release", "stock.reserve", "stock.take-out",
 	}
 	if got := newFixture(t).bus.Types(); !slices.Equal(got, want) {
 		t.Errorf("got commands %q, want %q", got, want)

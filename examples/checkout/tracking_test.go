@@ -30,8 +30,7 @@ func TestWhereIsMyOrder(t *testing.T) {
 	p.decide(t, "1", order.Submit{Basket: basketOf(samovar), Grace: time.Hour}.Decide)
 	p.decide(t, "2", order.Submit{Basket: basketOf(order.Line{SKU: "tray", Quantity: 1}, cups, order.Line{SKU: "jar", Quantity: 1})}.Decide)
 	p.decide(t, "3", order.Submit{Basket: basketOf(cups)}.Decide)
-	p.decide(t, "4", order.Place{Account: "ann", SKU: "samovar", Quantity: 1, Cents: order.ReviewFrom}.Decide) // is not reviewed
-	check(map[string]string{"1": "in review, at most until", "2": "cancelled: we have run out of jar, tray", "3": "on its way", "4": "on its way"})
+	check(map[string]string{"1": "in review, at most until", "2": "cancelled: we have run out of jar, tray", "3": "on its way"})
 
 	p.decide(t, "1", order.Approve{}.Decide)
 	p.decide(t, "3", order.RequestCancellation{}.Decide)

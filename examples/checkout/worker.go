@@ -50,11 +50,9 @@ func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, cfg s
 		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
-	s.shop = shop.Register(app, s.client)
+	s.shop = shop.Register(app)
 	payments := reportingClient{s.client, refusals} // only -chaos needs the wrapper
 	app.Sagas(saga.Define(checkout.Marketplace(payments, cfg.reviewWithin)), checkout.TakeOut)
-	app.Sagas(saga.Define(checkout.Process(payments, cfg.reviewWithin))) // version 4
-	app.Sagas(checkout.EarlierWithin(payments, cfg.reviewWithin)...)
 
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
 	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -28,11 +29,12 @@ var errCarrier = errors.New("carrier API: 503 Service Unavailable")
 // registerShop registers the checkout's domain, with a simulated payment provider and carrier.
 func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 	orders := daybook.Aggregate(app, order.Type)
-	daybook.Command(app, "order.place", orders, order.Place.Decide)
+	daybook.Command(app, "order.submit", orders, order.Submit.Decide)
 	daybook.Command(app, "order.invoice", orders, order.Invoice.Decide)
 	daybook.Command(app, "order.tell-customer", orders, order.TellCustomer.Decide)
 	daybook.Command(app, "order.confirm", orders, order.Confirm.Decide)
 	daybook.Command(app, "order.cancel", orders, order.Cancel.Decide)
+	daybook.Command(app, "order.refuse-cancellation", orders, order.RefuseCancellation.Decide)
 
 	items := daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(100)))
 	daybook.Command(app, "stock.receive", items, stock.Receive.Decide)
@@ -40,8 +42,14 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 	daybook.Command(app, "stock.release", items, stock.Release.Decide)
 	daybook.Command(app, "stock.take-out", items, stock.TakeOut.Decide)
 
+	parts := daybook.Aggregate(app, seller.Type)
+	daybook.Command(app, "seller.offer", parts, seller.Offer.Decide)
+	daybook.Command(app, "seller.withdraw", parts, seller.Withdraw.Decide)
+	daybook.Command(app, "seller.buy-label", parts, seller.BuyLabel.Decide)
+	daybook.Command(app, "seller.void-label", parts, seller.VoidLabel.Decide)
+
 	parcels := daybook.Aggregate(app, shipping.Type)
-	daybook.Handle(app, "shipping.hand-over", func(ctx context.Context, id string, c shipping.HandOver) (bus.Reply, error) {
+	daybook.Handle(app, "shipping.dispatch", func(ctx context.Context, id string, c shipping.Dispatch) (bus.Reply, error) {
 		if id == stuckOrder { // the carrier fails until an operator has acted on this order
 			if saga, err := admin.Explain(ctx, pool, "checkout", id, admin.InSchema(schema)); err != nil || len(saga.Actions) == 0 {
 				return bus.Reply{}, errCarrier
@@ -59,7 +67,7 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 		return bus.Reply{Token: receipt.Token, Repeated: receipt.Repeated}, err
 	})
 
-	app.Sagas(checkout.New(instantProvider{daybook.Aggregate(app, payment.Type)}), checkout.CancelUnpaid, checkout.TakeOut)
+	app.Sagas(checkout.Sagas(instantProvider{daybook.Aggregate(app, payment.Type)})...)
 	restock := func(sku string) func(context.Context, schedule.Firing) error {
 		return func(ctx context.Context, f schedule.Firing) error {
 			_, err := app.Send(ctx, sku, stock.Receive{Quantity: 5}, bus.WithKey(sku+" "+f.Slot.UTC().String()))

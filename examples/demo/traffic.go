@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -34,9 +35,11 @@ type traffic struct {
 
 // run places the initial orders at once. It then places the live orders, at 0.4 to 1.6 per second.
 func (t traffic) run(ctx context.Context, live uint) error {
-	baskets := basket.Generate(100, 1) // nine of them are compensated
-	for sku, quantity := range basket.Needs(baskets) {
-		if _, err := t.app.Send(ctx, sku, stock.Receive{Quantity: quantity * int64(2+live/100)}); err != nil {
+	// The demo has no reviewer.
+	orders := slices.DeleteFunc(basket.GenerateOrders(100, 1), func(o basket.Order) bool { return o.Basket.NeedsReview() })
+	count := uint(len(orders))
+	for sku, quantity := range basket.Stock(orders) {
+		if _, err := t.app.Send(ctx, sku, stock.Receive{Quantity: quantity * int64(2+live/count)}); err != nil {
 			return err
 		}
 	}
@@ -51,7 +54,7 @@ func (t traffic) run(ctx context.Context, live uint) error {
 		case <-time.After(delay):
 		}
 		id := fmt.Sprint(firstOrder + n)
-		if err := t.place(ctx, id, baskets[n%100]); err != nil && ctx.Err() == nil {
+		if err := t.place(ctx, id, orders[n%count].Basket); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(os.Stderr, "order %s: %v\n", id, err) // the demo keeps running during a database outage
 		}
 	}
@@ -60,15 +63,15 @@ func (t traffic) run(ctx context.Context, live uint) error {
 }
 
 // place sends an order and reads it back, as a confirmation page would.
-func (t traffic) place(ctx context.Context, id string, c order.Place) error {
+func (t traffic) place(ctx context.Context, id string, b order.Basket) error {
 	switch id {
 	case stuckOrder, deadLetterOrder:
-		c.SKU, c.Card, c.Country = "kettle", "visa", "DK"
+		b.Lines, b.Card, b.Country = []order.Line{{SKU: "kettle", Quantity: 1, Cents: 4500}}, "visa", "DK"
 	case refundedOrder:
-		c.SKU, c.Card, c.Country = "teapot", "visa", shipping.NoCarrier
+		b.Lines, b.Card, b.Country = []order.Line{{SKU: "teapot", Quantity: 1, Cents: 3250}}, "visa", shipping.NoCarrier
 	}
-	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{CorrelationID: "request-" + id, Actor: c.Account})
-	reply, err := t.app.Send(ctx, id, c)
+	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{CorrelationID: "request-" + id, Actor: b.Account})
+	reply, err := t.app.Send(ctx, id, order.Submit{Basket: b})
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func orderView(schema string) projection.View[string, order.Status] {
 	return projection.View[string, order.Status]{
 		Name: "orders", Version: 1, Events: order.Events, Segments: 2, StoreSchema: schema, Schema: viewSchema(schema),
 		Folds: []projection.Fold[string, order.Status]{
-			setStatus[order.Placed](order.StatusOpen),
+			setStatus[order.Submitted](order.StatusOpen),
 			setStatus[order.Sent](order.StatusSent),
 			setStatus[order.Confirmed](order.StatusConfirmed),
 			setStatus[order.Cancelled](order.StatusCancelled),

@@ -51,8 +51,8 @@ func newCheckout(urls, providerURL string, cfg daybook.Config) (*shardedCheckout
 	c := &shardedCheckout{pools: pools, shops: map[*daybook.App]*shop.Shop{}}
 	client := provider.NewClient(providerURL, timeout)
 	c.Shards = daybook.NewShards(pools, cfg, func(app *daybook.App) {
-		c.shops[app] = shop.Register(app, client)
-		app.Sagas(saga.Define(checkout.Process(client, time.Hour)), checkout.TakeOut)
+		c.shops[app] = shop.Register(app)
+		app.Sagas(saga.Define(checkout.Marketplace(client, time.Hour)), checkout.TakeOut)
 	})
 	return c, nil
 }

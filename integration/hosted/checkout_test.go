@@ -48,8 +48,8 @@ func (h *host) startCheckout(maxConns int32) *runningCheckout {
 	client := provider.NewClient("http://"+payments.Listener.Addr().String(), livetest.Timeout)
 	c := &runningCheckout{host: h}
 	c.app, c.pool = h.newApp(maxConns)
-	c.shop = shop.Register(c.app, client)
-	c.app.Sagas(saga.Define(checkout.Process(client, time.Hour)), checkout.TakeOut)
+	c.shop = shop.Register(c.app)
+	c.app.Sagas(saga.Define(checkout.Marketplace(client, time.Hour)), checkout.TakeOut)
 	c.app.Project(views[0], views[1])
 	apptest.Start(t, c.app)
 

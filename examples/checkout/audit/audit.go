@@ -176,7 +176,7 @@ func (b *Books) checkCharged(f *faults, id string, charged int64) {
 	if b.trails[id].soldOut {
 		f.checkEqual("order "+id+" has a sold-out line: cents charged", charged, 0)
 	}
-	if needsReview(o) && o.Verdict != order.VerdictApproved {
+	if o.Basket.NeedsReview() && o.Verdict != order.VerdictApproved {
 		f.checkEqual("order "+id+" is not approved: cents charged", charged, 0)
 	}
 }
@@ -236,12 +236,12 @@ func (b *Books) checkCharges(f *faults, bookings []provider.Booking) {
 	known := map[string]bool{}
 	for _, booking := range bookings {
 		known[booking.Charge] = true
-		c := b.Payments[booking.Order].Charges[booking.Charge]
+		taken := b.Payments[booking.Order].Taken[booking.Charge]
 		name := fmt.Sprintf("order %s: charge %s", booking.Order, booking.Charge)
-		f.checkEqual(name+": cents taken in the shop's records", c.Taken, booking.Cents)
+		f.checkEqual(name+": cents taken in the shop's records", taken, booking.Cents)
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.Payments)) {
-		for _, charge := range slices.Sorted(maps.Keys(b.Payments[id].Charges)) {
+		for _, charge := range slices.Sorted(maps.Keys(b.Payments[id].Taken)) {
 			if !known[charge] {
 				f.add("order %s: the provider has no charge %s", id, charge)
 			}

@@ -8,6 +8,8 @@ import (
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/provider"
+	"github.com/daybook-go/daybook/examples/checkout/shipping"
 )
 
 // Surprises describes each order whose outcome does not follow from its contents, its sellers, its review and its
@@ -22,7 +24,7 @@ func (b *Books) Surprises(prefix string) []string {
 		if want := b.expect(id); !slices.Contains(want, o.Reason) {
 			f.add("order %s is %s %q, want %s", id, o.Status, o.Reason, formatReasons(want))
 		}
-		if o.Contents().Partial && o.Status == order.StatusConfirmed {
+		if o.Basket.Partial && o.Status == order.StatusConfirmed {
 			f.checkEqual("order "+id+": lines in stock that were shipped", int64(len(b.due(id).From("").Lines)), int64(len(ownInStock(o))))
 		}
 		b.checkLeftOut(f, id)
@@ -41,14 +43,20 @@ func (b *Books) Surprises(prefix string) []string {
 func (b *Books) expect(id string) (reasons []string) {
 	o, t := b.Orders[id], b.trails[id]
 	switch {
-	case basket.HasSoldOut(o.Contents()) && (!o.Contents().Partial || len(available(o.Contents())) == 0):
+	case basket.HasSoldOut(o.Basket) && (!o.Basket.Partial || len(available(o.Basket)) == 0):
 		reasons = []string{checkout.OutOfStock}
-	case needsReview(o) && o.Verdict == "":
+	case o.Basket.NeedsReview() && o.Verdict == "":
 		reasons = []string{checkout.NotReviewed}
 	case o.Verdict == order.VerdictRejected:
 		reasons = []string{checkout.Rejected}
+	case o.Basket.Card == provider.CardDeclined:
+		reasons = []string{checkout.Declined}
+	case o.Basket.Card == provider.CardSilent:
+		reasons = []string{checkout.NoAnswer}
+	case o.Basket.Country == shipping.NoCarrier:
+		reasons = []string{checkout.NoCarrier}
 	default:
-		reasons = []string{basket.Expect(o.Placed)}
+		reasons = []string{""}
 	}
 	if t.lateVerdict(b.ReviewWithin) {
 		reasons = append(reasons, checkout.NotReviewed)
@@ -61,7 +69,7 @@ func (b *Books) expect(id string) (reasons []string) {
 }
 
 func ownInStock(o order.Order) []order.Line {
-	return o.Contents().From("").Without(basket.SoldOut).Lines
+	return o.Basket.From("").Without(basket.SoldOut).Lines
 }
 
 func formatReasons(reasons []string) string {
@@ -90,7 +98,7 @@ type caseRule struct {
 func (b *Books) caseRules() []caseRule {
 	lines := func(from, to int) func(order.Order, trail) bool {
 		return func(o order.Order, _ trail) bool {
-			return from <= len(o.Contents().Lines) && len(o.Contents().Lines) <= to
+			return from <= len(o.Basket.Lines) && len(o.Basket.Lines) <= to
 		}
 	}
 	approved := func(when func(trail) bool) func(order.Order, trail) bool {
@@ -104,9 +112,9 @@ func (b *Books) caseRules() []caseRule {
 		{"basket: 2 to 9 lines", lines(2, 9)},
 		{"basket: 10 to 19 lines", lines(10, 19)},
 		{"basket: 20 lines or more", lines(20, order.MaxLines)},
-		{"basket: a line is sold out", func(o order.Order, t trail) bool { return t.soldOut && !o.Contents().Partial }},
+		{"basket: a line is sold out", func(o order.Order, t trail) bool { return t.soldOut && !o.Basket.Partial }},
 		{"partial: a line is left out", func(_ order.Order, t trail) bool { return t.rejected > 0 && !t.soldOut }},
-		{"partial: every line is sold out", func(o order.Order, t trail) bool { return t.soldOut && o.Contents().Partial }},
+		{"partial: every line is sold out", func(o order.Order, t trail) bool { return t.soldOut && o.Basket.Partial }},
 		{"seller: accepted", aSeller(part.agreed)},
 		{"seller: sold out", aSeller(func(p part) bool { return p.soldOut })},
 		{"seller: silent", aSeller(func(p part) bool { return p.Offered && !p.Accepted })},
@@ -116,7 +124,7 @@ func (b *Books) caseRules() []caseRule {
 		{"review: approved twice", approved(func(t trail) bool { return t.verdicts > 1 })},
 		{"review: approved late", approved(func(t trail) bool { return t.lateVerdict(b.ReviewWithin) })},
 		{"review: rejected", func(o order.Order, _ trail) bool { return o.Verdict == order.VerdictRejected }},
-		{"review: never", func(o order.Order, _ trail) bool { return needsReview(o) && o.Verdict == "" }},
+		{"review: never", func(o order.Order, _ trail) bool { return o.Basket.NeedsReview() && o.Verdict == "" }},
 	}
 	for _, m := range []moment{beforeReservation, inReservation, inAcceptance, inReview, inPayment, inGrace, inHandOver, afterHandOver, afterConfirmation, afterFailure} {
 		rules = append(rules, caseRule{"cancel: " + string(m), func(_ order.Order, t trail) bool { return t.request == m }})

@@ -37,7 +37,7 @@ func (b *Books) part(id, name string) part { return b.parts[seller.Ref{Order: id
 
 // anyPart reports whether f holds for the part of one of an order's sellers.
 func (b *Books) anyPart(id string, f func(part) bool) bool {
-	return slices.ContainsFunc(b.Orders[id].Contents().Sellers(), func(name string) bool { return f(b.part(id, name)) })
+	return slices.ContainsFunc(b.Orders[id].Basket.Sellers(), func(name string) bool { return f(b.part(id, name)) })
 }
 
 // followSeller adds an event to its part.
@@ -60,7 +60,7 @@ func (b *Books) followSeller(recorded eventstore.RecordedEvent, e seller.Event) 
 
 // followRejection marks the seller of a rejected line as sold out.
 func (b *Books) followRejection(sku string, e stock.Rejected) {
-	for _, line := range b.Orders[e.Order].Contents().Lines {
+	for _, line := range b.Orders[e.Order].Basket.Lines {
 		if line.SKU == sku && line.Seller != "" {
 			p := b.part(e.Order, line.Seller)
 			p.soldOut = true
@@ -84,10 +84,10 @@ func (b *Books) Unwithdrawn() (n int) {
 func (b *Books) checkSellers(f *faults, id string) {
 	o := b.Orders[id]
 	confirmed := o.Status == order.StatusConfirmed
-	for _, name := range o.Contents().Sellers() {
+	for _, name := range o.Basket.Sellers() {
 		p, label := b.part(id, name), "order "+id+": seller "+name
 		kept := confirmed && p.stands()
-		if confirmed && !kept && !o.Contents().Partial {
+		if confirmed && !kept && !o.Basket.Partial {
 			f.add("%s is missing, but the customer wants everything", label)
 		}
 		if p.Open && !kept {
@@ -103,7 +103,7 @@ func (b *Books) checkSellers(f *faults, id string) {
 
 // checkSellersCharged checks that a charge includes no seller that had not agreed, even if it was refunded.
 func (b *Books) checkSellersCharged(f *faults, id string, charged int64) {
-	contents := b.Orders[id].Contents()
+	contents := b.Orders[id].Basket
 	if !b.anyPart(id, func(p part) bool { return !p.agreed() }) {
 		return
 	}
@@ -122,7 +122,7 @@ func (b *Books) checkSellersCharged(f *faults, id string, charged int64) {
 func (b *Books) checkStrayParts(f *faults) {
 	stray := maps.Clone(b.parts)
 	for id, o := range b.Orders {
-		for _, name := range o.Contents().Sellers() {
+		for _, name := range o.Basket.Sellers() {
 			delete(stray, seller.Ref{Order: id, Seller: name}.ID())
 		}
 	}
@@ -134,7 +134,7 @@ func (b *Books) checkStrayParts(f *faults) {
 // checkLeftOut checks that each seller that a confirmed order lacks was sold out, or was given its time and missed it.
 func (b *Books) checkLeftOut(f *faults, id string) {
 	o := b.Orders[id]
-	for _, name := range o.Contents().Sellers() {
+	for _, name := range o.Basket.Sellers() {
 		p := b.part(id, name)
 		if o.Status != order.StatusConfirmed || p.stands() || p.soldOut {
 			continue
@@ -159,7 +159,7 @@ func available(contents order.Basket) []order.Line {
 
 // lacksSellers reports whether an order cannot go on without the sellers whose parts are missing.
 func (b *Books) lacksSellers(id string, missing func(part) bool) bool {
-	contents := b.Orders[id].Contents()
+	contents := b.Orders[id].Basket
 	if !contents.Partial {
 		return b.anyPart(id, missing)
 	}
@@ -190,7 +190,7 @@ type SellerTotals struct {
 // SellerTotals sums the parts of all orders.
 func (b *Books) SellerTotals() (t SellerTotals) {
 	for id, o := range b.Orders {
-		for _, name := range o.Contents().Sellers() {
+		for _, name := range o.Basket.Sellers() {
 			p := b.part(id, name)
 			t.Parts++
 			t.Labels += p.Labels

@@ -10,7 +10,6 @@ import (
 type Totals struct {
 	Received, Available, Reserved, Shipped int64 // items
 	Taken                                  int64 // cents that webhooks have reported
-	Refunded                               int64 // cents; only version 1 of the saga records refunds
 	Confirmed                              int64 // cents of confirmed orders
 }
 
@@ -23,9 +22,8 @@ func (b *Books) Totals() (t Totals) {
 	}
 	t.Reserved = b.Reserved()
 	for _, p := range b.Payments {
-		for _, c := range p.Charges {
-			t.Taken += c.Taken
-			t.Refunded += c.Refunded
+		for _, cents := range p.Taken {
+			t.Taken += cents
 		}
 	}
 	for id, o := range b.Orders {

@@ -28,7 +28,7 @@ const (
 
 // trail holds what the aggregates do not keep: when the events of an order happened, and in which order.
 type trail struct {
-	order    string // the ID; set only for a basket
+	order    string // the ID
 	grace    time.Duration
 	answered int      // lines that were reserved or sold out
 	soldOut  bool     // so much is sold out that the order must be cancelled
@@ -66,12 +66,12 @@ func (b *Books) follow(recorded eventstore.RecordedEvent, event any) {
 		t.answered++
 		t.rejected++
 		b.followRejection(recorded.Stream.ID, e)
-		t.soldOut = !o.Contents().Partial || t.rejected == len(o.Contents().Lines)
+		t.soldOut = !o.Basket.Partial || t.rejected == len(o.Basket.Lines)
 	case order.Approved, order.Rejected:
 		t.verdicts++
 		if t.verdicts == 1 {
 			t.verdictAt = at
-			t.early = t.answered < len(o.Contents().Lines) && o.Status == order.StatusOpen
+			t.early = t.answered < len(o.Basket.Lines) && o.Status == order.StatusOpen
 		}
 	case payment.Taken:
 		t.paidAt = at
@@ -97,11 +97,11 @@ func (t trail) momentAt(at time.Time, o order.Order, sellerAsked bool) moment {
 		return afterFailure
 	case t.answered == 0:
 		return beforeReservation
-	case t.answered < len(o.Contents().Lines):
+	case t.answered < len(o.Basket.Lines):
 		return inReservation
 	case sellerAsked:
 		return inAcceptance
-	case needsReview(o) && o.Verdict == "":
+	case o.Basket.NeedsReview() && o.Verdict == "":
 		return inReview
 	case t.paidAt.IsZero():
 		return inPayment
@@ -116,13 +116,11 @@ func (t trail) lateVerdict(within time.Duration) bool {
 	return t.verdicts > 0 && !t.early && t.verdictAt.After(t.answeredAt.Add(within))
 }
 
-func needsReview(o order.Order) bool { return o.Basket != nil && o.Basket.NeedsReview() }
-
 // due returns the lines for which an order counts. For a confirmed partial order, they are those that the warehouse has
 // kept of the shop's own, and all lines of the sellers whose parts stand, whatever was charged and put into the parcel.
 func (b *Books) due(id string) order.Basket {
 	o := b.Orders[id]
-	due := o.Contents()
+	due := o.Basket
 	if due.Partial && o.Status == order.StatusConfirmed {
 		due.Lines = slices.DeleteFunc(slices.Clone(due.Lines), func(l order.Line) bool {
 			if l.Seller != "" {

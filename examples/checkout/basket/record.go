@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
@@ -21,10 +20,16 @@ type record interface {
 	Invalid(column, reason, remedy string) error
 }
 
+// values holds the required columns of a record.
+type values struct {
+	Account, SKU, Card, Country string
+	Quantity, Cents             int64
+}
+
 // row is a parsed record.
 type row struct {
 	record
-	order.Place
+	values
 	number      int
 	mayContinue bool // the file has an order column, in which a blank may stand for the value above
 	continues   bool // the row is a further line of a JSON object
@@ -40,7 +45,7 @@ func (f *orderFile) addRecord(r record, mayContinue, continues bool) (err error)
 			return r.Invalid(column, "the field has a control character", "write it as one line of plain text")
 		}
 	}
-	p := order.Place{
+	p := values{
 		Account: normalize(r.Get("account")),
 		SKU:     normalize(r.Get("sku"), SoldOut),
 		Card:    normalize(r.Get("card"), provider.CardDeclined, provider.CardSilent),
@@ -57,7 +62,7 @@ func (f *orderFile) addRecord(r record, mayContinue, continues bool) (err error)
 	}
 	f.quantity += p.Quantity
 	f.cents += p.Cents
-	return f.add(row{record: r, Place: p, number: f.rows, mayContinue: mayContinue, continues: continues})
+	return f.add(row{record: r, values: p, number: f.rows, mayContinue: mayContinue, continues: continues})
 }
 
 // normalize trims a field, composes its accents and replaces no-break spaces. Keywords match in any case and width,

@@ -47,7 +47,7 @@ type (
 func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 	return saga.Process[Order]{
 		Name: Name, Version: 5, Events: Events,
-		Start:         saga.StartOnAny(saga.StartOn(beginInParts), saga.StartOn(beginOneLine)),
+		Start:         saga.StartOn(begin),
 		CancelOn:      answers{saga.OnKey(withdrawn, Order.withdrawn)},
 		CancelRefused: saga.Send(Order.tooLate),
 		Steps: steps{{
@@ -101,7 +101,7 @@ func Marketplace(p Provider, within time.Duration) saga.Process[Order] {
 
 // TakeOut removes the items of a dispatched parcel from stock. It is a reactor and not a step, because the saga does
 // not wait for it.
-var TakeOut = saga.NewReactor("take-out", Events, saga.WhenEach(takeOut), saga.When(takeOutOneLine))
+var TakeOut = saga.NewReactor("take-out", Events, saga.WhenEach(takeOut))
 
 func takeOut(e saga.Event[shipping.Dispatched], send func(to string, command any)) {
 	for _, sku := range slices.Sorted(maps.Keys(e.Payload.Items)) { // a command's ID depends on its position
@@ -109,8 +109,7 @@ func takeOut(e saga.Event[shipping.Dispatched], send func(to string, command any
 	}
 }
 
-// Sagas returns the definitions to pass to App.Sagas, with 48 hours for a seller and for a review. They include
-// [Process] and those of [Earlier].
+// Sagas returns the definitions to pass to App.Sagas, with 48 hours for a seller and for a review.
 func Sagas(p Provider) []saga.Definition {
-	return append(Earlier(p), saga.Define(Process(p, 48*time.Hour)), saga.Define(Marketplace(p, 48*time.Hour)), TakeOut)
+	return []saga.Definition{saga.Define(Marketplace(p, 48*time.Hour)), TakeOut}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/saga"
@@ -15,6 +16,7 @@ import (
 )
 
 const (
+	id           = "1-0007"
 	reviewWithin = 48 * time.Hour
 	grace        = 30 * time.Minute
 )
@@ -27,11 +29,15 @@ var (
 	dispatch = shipping.Dispatch{Order: id, Items: map[string]int64{"cup": 2, "samovar": 1}, Country: "DE"}
 	request  = order.CancellationRequested{}
 	tooLate  = order.RefuseCancellation{Order: id}
+	reserved = stock.Reserved{Order: id, Quantity: 2}
+	taken    = payment.Taken{Order: id, Charge: "c1", Receipt: "r1", Cents: 9000}
 )
+
+func cancel(reason string) order.Cancel { return order.Cancel{Order: id, Reason: reason} }
 
 func newScenario(t *testing.T) *sagatest.Scenario {
 	t.Helper()
-	return sagatest.For(t, saga.Define(checkout.Process(nil, reviewWithin))).In("order-" + id)
+	return sagatest.For(t, saga.Define(checkout.Marketplace(nil, reviewWithin))).In("order-" + id)
 }
 
 // Each of these functions returns a scenario that has reached a step.
@@ -46,6 +52,15 @@ func atPay(t *testing.T) *sagatest.Scenario   { return atReview(t).Given(order.A
 func atGrace(t *testing.T) *sagatest.Scenario { return atPay(t).Given(taken) }
 func atShip(t *testing.T) *sagatest.Scenario  { return atGrace(t).After(grace).ThenSends(dispatch) }
 func atTell(t *testing.T) *sagatest.Scenario  { return atShip(t).Given(shipping.Dispatched(dispatch)) }
+
+func TestDefinitionsAreValid(t *testing.T) {
+	t.Parallel()
+	for _, d := range checkout.Sagas(nil) {
+		if err := d.Validate(); err != nil {
+			t.Error(err)
+		}
+	}
+}
 
 func TestBasketIsConfirmed(t *testing.T) {
 	t.Parallel()
@@ -76,12 +91,12 @@ func TestPartialOrderShipsWhatIsInStock(t *testing.T) {
 	partial := submitted
 	partial.Basket.Partial = true
 	withoutSamovar := func() *sagatest.Scenario {
-		return newScenario(t).Given(partial, order.Approved{}).In("item-samovar").WhenCausedBy("reserve-some:samovar", stock.Rejected{Order: id}).In("item-cup")
+		return newScenario(t).Given(partial, order.Approved{}).In("item-samovar").WhenCausedBy("reserve-own:shop:samovar", stock.Rejected{Order: id}).In("item-cup")
 	}
-	withoutSamovar().WhenCausedBy("reserve-some:cup", reserved).ThenSends(sagatest.Call("pay")).
+	withoutSamovar().WhenCausedBy("reserve-own:shop:cup", reserved).ThenSends(sagatest.Call("pay")).
 		WhenKeyed(taken).After(grace).ThenSends(shipping.Dispatch{Order: id, Items: map[string]int64{"cup": 2}, Country: "DE"}).
-		When(shipping.Refused{Order: id}).ThenCompensates("pay", "reserve-some:cup").ThenSends(cancel(checkout.NoCarrier))
-	withoutSamovar().WhenCausedBy("reserve-some:cup", stock.Rejected{Order: id}).ThenSends(cancel(checkout.OutOfStock)).ThenCompensated()
+		When(shipping.Refused{Order: id}).ThenCompensates("pay", "reserve-own:shop:cup").ThenSends(cancel(checkout.NoCarrier))
+	withoutSamovar().WhenCausedBy("reserve-own:shop:cup", stock.Rejected{Order: id}).ThenSends(cancel(checkout.OutOfStock)).ThenCompensated()
 }
 
 func TestApprovalComesEarlyAndTwice(t *testing.T) {
@@ -142,15 +157,23 @@ func TestCustomerCancelsTooLate(t *testing.T) {
 		WhenKeyed(request).ThenNothing()
 }
 
-// An order of order.Place has no review and no grace period, whatever its price.
-func TestOneLineOrderNeverWaits(t *testing.T) {
+// If the outcome of the charge is unknown, the saga refunds it. It never charges under a second key.
+func TestUnknownChargeIsRefunded(t *testing.T) {
 	t.Parallel()
-	expensive := placed
-	expensive.Cents = order.ReviewFrom
-	newScenario(t).
-		When(expensive).ThenSendsTo("kettle", reserve).
-		When(reserved).ThenSends(sagatest.Call("pay")).
-		WhenKeyed(taken).ThenSends(shipping.Dispatch{Order: id, Items: map[string]int64{"kettle": 2}, Country: "DE"})
+	for _, err := range []error{bus.Permanent(errors.New("the bank does not answer")), errors.New("connection refused")} {
+		atPay(t).WhenCallReturns("pay", nil, err).ThenCompensates("pay", "reserve").ThenSends(cancel(checkout.NoAnswer)).ThenCompensated()
+	}
+}
+
+// After the hand-over, the saga retries failed steps and never compensates.
+func TestMailIsRetriedForever(t *testing.T) {
+	t.Parallel()
+	s := atTell(t)
+	for range 20 {
+		s.WhenReply("mail", saga.ReplyFailed, "the mail server is unavailable").ThenNothing().
+			After(time.Minute).ThenSends(order.TellCustomer{Order: id})
+	}
+	s.ThenRunning()
 }
 
 func TestTakeOutEachItem(t *testing.T) {

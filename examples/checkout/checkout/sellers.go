@@ -61,16 +61,15 @@ type Part struct {
 
 func partsOf(o *Order) *map[string]Part { return &o.Parts }
 
-func beginInParts(e saga.Event[order.Submitted]) Order {
-	o := begin(e)
-	o.Parts = map[string]Part{}
+func (o Order) newParts() map[string]Part {
+	parts := map[string]Part{}
 	for _, name := range o.Basket.Sellers() {
-		o.Parts[name] = o.newPart(name)
+		parts[name] = o.newPart(name)
 	}
 	if own := o.newPart(""); o.acceptsPart() && len(own.Items) > 0 {
-		o.Parts[order.Shop] = own
+		parts[order.Shop] = own
 	}
-	return o
+	return parts
 }
 
 func (o Order) newPart(name string) Part {

@@ -23,7 +23,6 @@ const (
 	NoAnswer    = "no answer about the payment"
 	NoCarrier   = "no carrier"
 	Withdrawn   = "by the customer"
-	NotPaid     = "not paid"
 )
 
 // Order is the stored state of one order's saga.
@@ -43,7 +42,9 @@ type Order struct {
 
 func begin(e saga.Event[order.Submitted]) Order {
 	b := e.Payload.Basket
-	return Order{ID: e.Stream.ID, Basket: b, Grace: e.Payload.Grace, Review: b.NeedsReview()}
+	o := Order{ID: e.Stream.ID, Basket: b, Grace: e.Payload.Grace, Review: b.NeedsReview()}
+	o.Parts = o.newParts()
+	return o
 }
 
 func (o Order) skus() []string {
@@ -115,13 +116,7 @@ func (o Order) cancel() (string, order.Cancel) {
 // reason says why the order is cancelled. Why is empty if a participant did not answer in time.
 func (o Order) reason() string { return cmp.Or(o.Why, NoAnswer) }
 
-// Explainer is the state of any version of the saga.
-type Explainer interface {
-	// Explain tells the customer why an order that is being compensated is cancelled.
-	Explain() string
-}
-
-// Explain implements [Explainer].
+// Explain tells the customer why an order that is being compensated is cancelled.
 func (o Order) Explain() string {
 	if o.Why == OutOfStock {
 		return "we have run out of " + strings.Join(o.soldOutSKUs(), ", ")

@@ -133,7 +133,7 @@ func (c Submit) Decide(o Order) ([]Event, error) {
 		return nil, err
 	case o.Status == "":
 		return []Event{Submitted{Basket: basket, Grace: c.Grace}}, nil
-	case !o.Contents().equal(basket):
+	case !o.Basket.equal(basket):
 		return nil, fmt.Errorf("%w: use a new order ID", ErrPlaced)
 	}
 	return nil, nil

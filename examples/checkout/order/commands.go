@@ -96,5 +96,5 @@ func (c TellCustomer) Decide(o Order) ([]Event, error) {
 	case o.Mails > 0:
 		return nil, nil
 	}
-	return []Event{CustomerTold{Account: o.Account}}, nil
+	return []Event{CustomerTold{Account: o.Basket.Account}}, nil
 }

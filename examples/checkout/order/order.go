@@ -73,7 +73,6 @@ func (CustomerTold) orderEvent()          {}
 
 // Events maps the order's event types to their stored names.
 var Events = eventstore.NewCatalog(
-	eventstore.TypeOf[Placed]("order.placed"),
 	eventstore.TypeOf[Submitted]("order.submitted"),
 	eventstore.TypeOf[Approved]("order.approved"),
 	eventstore.TypeOf[Rejected]("order.rejected"),
@@ -96,8 +95,7 @@ var Type = aggregate.Define("order", Order.Evolve, Events,
 	aggregate.Refuses("withdrawn", ErrWithdrawn),
 	aggregate.Refuses("too-large", ErrTooLarge),
 	aggregate.Refuses("no-review", ErrNoReview),
-	aggregate.Refuses("reviewed", ErrReviewed),
-	aggregate.Refuses("no-basket", ErrNoBasket))
+	aggregate.Refuses("reviewed", ErrReviewed))
 
 // Status is the stage that an order has reached.
 type Status string
@@ -121,13 +119,12 @@ const (
 
 // Order is the state that commands decide on.
 type Order struct {
-	Placed   // for a basket, it has the totals and no SKU
+	Basket   Basket
 	Status   Status
 	Reason   string // the cancellation reason
 	Invoices int
 	Mails    int
 
-	Basket                *Basket // nil for an order of [Place]; see [Order.Contents]
 	Verdict               Verdict
 	CancellationRequested bool
 	CancellationRefusals  int
@@ -136,14 +133,8 @@ type Order struct {
 // Evolve applies one event to the state.
 func (o Order) Evolve(e Event) Order {
 	switch e := e.(type) {
-	case Placed:
-		o.Placed, o.Status = e, StatusOpen
 	case Submitted:
-		b := e.Basket
-		quantity, cents := b.Total()
-		o.Placed = Placed{Account: b.Account, Quantity: quantity, Cents: cents, Card: b.Card, Country: b.Country}
-		o.Basket = &b
-		o.Status = StatusOpen
+		o.Basket, o.Status = e.Basket, StatusOpen
 	case Approved:
 		o.Verdict = VerdictApproved
 	case Rejected:
@@ -162,15 +153,6 @@ func (o Order) Evolve(e Event) Order {
 		o.Invoices++
 	case CustomerTold:
 		o.Mails++
-	case Order: // is no event, but the linter counts every type that embeds one
 	}
 	return o
-}
-
-// Contents returns what was ordered.
-func (o Order) Contents() Basket {
-	if o.Basket == nil {
-		return o.Placed.Basket()
-	}
-	return *o.Basket
 }

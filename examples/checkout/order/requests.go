@@ -28,7 +28,7 @@ func (o Order) review(verdict Verdict, e Event) ([]Event, error) {
 	switch {
 	case o.Status == "":
 		return nil, ErrNotPlaced
-	case o.Basket == nil || !o.Basket.NeedsReview():
+	case !o.Basket.NeedsReview():
 		return nil, ErrNoReview
 	case o.Verdict != "" && o.Verdict != verdict:
 		return nil, ErrReviewed
@@ -41,8 +41,6 @@ func (RequestCancellation) Decide(o Order) ([]Event, error) {
 	switch {
 	case o.Status == "":
 		return nil, ErrNotPlaced
-	case o.Basket == nil:
-		return nil, ErrNoBasket
 	case o.CancellationRequested:
 		return nil, nil
 	}

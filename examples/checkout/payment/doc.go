@@ -5,5 +5,5 @@
 //	_, err := payments.Handle(ctx, "812", payment.Settle{Order: "812", Charge: key, Receipt: "r1", Cents: 9000}.Decide)
 //
 // A charge is identified by its idempotency key. It is recorded as [Taken] at most once, even if its webhook is
-// duplicated. The other events and commands belong to version 1 of the checkout saga.
+// duplicated.
 package payment

@@ -25,49 +25,26 @@ type Taken struct {
 func (Taken) paymentEvent() {}
 
 // Events maps the payment's event types to their stored names.
-var Events = eventstore.NewCatalog(
-	eventstore.TypeOf[Requested]("payment.requested"),
-	eventstore.TypeOf[Taken]("payment.taken"),
-	eventstore.TypeOf[Declined]("payment.declined"),
-	eventstore.TypeOf[Postponed]("payment.postponed"),
-	eventstore.TypeOf[Refunded]("payment.refunded"))
+var Events = eventstore.NewCatalog(eventstore.TypeOf[Taken]("payment.taken"))
 
 // Type defines the payment aggregate. A payment has the ID of its order.
-var Type = aggregate.Define("payment", Payment.Evolve, Events,
-	aggregate.Refuses("amount", ErrAmount),
-	aggregate.Refuses("void", ErrVoid))
+var Type = aggregate.Define("payment", Payment.Evolve, Events, aggregate.Refuses("amount", ErrAmount))
 
 // Payment is the state that commands decide on.
 type Payment struct {
-	// Charges is keyed by the idempotency key of the charge.
-	Charges map[string]Charge
-}
-
-// Charge is one attempt to take the money.
-type Charge struct {
-	Taken    int64 // in cents
-	Refunded int64 // in cents; only version 1 of the saga records refunds
+	// Taken holds the cents of each charge, by its idempotency key.
+	Taken map[string]int64
 }
 
 // Evolve applies one event to the state.
 func (p Payment) Evolve(e Event) Payment {
 	switch e := e.(type) {
-	case Requested, Declined, Postponed: // no money moves
 	case Taken:
-		p = p.updateCharge(e.Charge, func(c *Charge) { c.Taken = e.Cents })
-	case Refunded:
-		p = p.updateCharge(e.Charge, func(c *Charge) { c.Refunded = e.Cents })
+		if p.Taken == nil {
+			p.Taken = make(map[string]int64)
+		}
+		p.Taken[e.Charge] = e.Cents
 	}
-	return p
-}
-
-func (p Payment) updateCharge(id string, change func(*Charge)) Payment {
-	if p.Charges == nil {
-		p.Charges = make(map[string]Charge)
-	}
-	c := p.Charges[id]
-	change(&c)
-	p.Charges[id] = c
 	return p
 }
 
@@ -76,16 +53,12 @@ type Settle Taken
 
 // Decide returns a Taken event, unless the charge already has one. It fails with [ErrAmount] if the amounts differ.
 func (c Settle) Decide(p Payment) ([]Event, error) {
-	return recordOnce(p.Charges[c.Charge].Taken, c.Cents, Taken(c))
-}
-
-// recordOnce returns e if no amount is recorded yet, and no event if the recorded amount equals cents.
-func recordOnce(recorded, cents int64, e Event) ([]Event, error) {
-	switch recorded {
+	switch recorded := p.Taken[c.Charge]; recorded {
 	case 0:
-		return []Event{e}, nil
-	case cents:
+		return []Event{Taken(c)}, nil
+	case c.Cents:
 		return nil, nil
+	default:
+		return nil, fmt.Errorf("%w: recorded %d cents, got %d", ErrAmount, recorded, c.Cents)
 	}
-	return nil, fmt.Errorf("%w: recorded %d cents, got %d", ErrAmount, recorded, cents)
 }

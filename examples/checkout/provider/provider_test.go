@@ -143,8 +143,8 @@ func TestChargedOncePerKey(t *testing.T) {
 	w := newFixture(t)
 	name := orderWithPercentile(t, 60, 100)
 	for range 3 {
-		if answer, err := w.client.Charge(t.Context(), "k1", charge(name, "visa")); answer != provider.Pending || err != nil {
-			t.Fatalf("got %q, %v; want pending", answer, err)
+		if err := w.client.Take(t.Context(), "k1", charge(name, "visa")); err != nil {
+			t.Fatal(err)
 		}
 	}
 	w.waitForWebhooks(t, "k1", 1)
@@ -154,7 +154,7 @@ func TestChargedOncePerKey(t *testing.T) {
 	other := charge(name, "visa")
 	other.Cents++
 	var status *provider.StatusError
-	if _, err := w.client.Charge(t.Context(), "k1", other); !errors.As(err, &status) || status.Status != http.StatusUnprocessableEntity {
+	if err := w.client.Take(t.Context(), "k1", other); !errors.As(err, &status) || status.Status != http.StatusUnprocessableEntity {
 		t.Errorf("key reused for another charge: got %v, want status 422", err)
 	}
 	w.checkTotals(t, 500, 0)
@@ -165,7 +165,7 @@ func TestRefundedOncePerCharge(t *testing.T) {
 	w := newFixture(t)
 	name := orderWithPercentile(t, 60, 100)
 	for _, key := range []string{"k1", "k2"} {
-		if _, err := w.client.Charge(t.Context(), key, charge(name, "visa")); err != nil {
+		if err := w.client.Take(t.Context(), key, charge(name, "visa")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -191,8 +191,8 @@ func TestRefundOfAnUnknownCharge(t *testing.T) {
 		}
 	}
 	for range 2 {
-		if _, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, 60, 100), "visa")); !errors.Is(err, provider.ErrVoid) {
-			t.Errorf("charge after its refund: got %v, want ErrVoid", err)
+		if err := w.client.Take(t.Context(), "k1", charge(orderWithPercentile(t, 60, 100), "visa")); statusOf(err) != http.StatusConflict {
+			t.Errorf("charge after its refund: got %v, want status 409", err)
 		}
 	}
 	w.waitForWebhooks(t, "k1", 0)
@@ -203,8 +203,8 @@ func TestDeclinedAndBusy(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	for range 2 {
-		if answer, err := w.client.Charge(t.Context(), "d", charge("x", provider.CardDeclined)); answer != provider.Declined || err != nil {
-			t.Errorf("declined card: got %q, %v; want declined", answer, err)
+		if err := w.client.Take(t.Context(), "d", charge("x", provider.CardDeclined)); statusOf(err) != http.StatusPaymentRequired {
+			t.Errorf("declined card: got %v, want status 402", err)
 		}
 	}
 	retried, refunded := charge(orderWithPercentile(t, 0, 5), "visa"), charge(orderWithPercentile(t, 5, 10), "visa")
@@ -217,16 +217,16 @@ func TestDeclinedAndBusy(t *testing.T) {
 			t.Errorf("retry with the same key: %v", err)
 		}
 	}
-	if answer, err := w.client.Charge(t.Context(), "b2", refunded); answer != provider.Busy || err != nil {
-		t.Errorf("first charge: got %q, %v; want busy", answer, err)
+	if err := w.client.Take(t.Context(), "b2", refunded); statusOf(err) != http.StatusServiceUnavailable {
+		t.Errorf("first charge: got %v, want status 503", err)
 	}
 	for _, key := range []string{"d", "b2"} {
 		if refund, err := w.client.Refund(t.Context(), "undo:"+key, key); refund.Cents != 0 || err != nil {
 			t.Errorf("refund of %s: got %+v, %v; want 0 cents", key, refund, err)
 		}
 	}
-	if _, err := w.client.Charge(t.Context(), "b2", refunded); !errors.Is(err, provider.ErrVoid) {
-		t.Errorf("retry after the refund: got %v, want ErrVoid", err)
+	if err := w.client.Take(t.Context(), "b2", refunded); statusOf(err) != http.StatusConflict {
+		t.Errorf("retry after the refund: got %v, want status 409", err)
 	}
 	w.waitForWebhooks(t, "b1", 2) // the script for this percentile sends two copies
 	w.checkTotals(t, 500, 0)
@@ -241,8 +241,8 @@ func TestWebhooks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newFixture(t)
-			if answer, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, c.from, c.to), "visa")); answer != provider.Pending || err != nil {
-				t.Fatalf("got %q, %v; want pending", answer, err)
+			if err := w.client.Take(t.Context(), "k1", charge(orderWithPercentile(t, c.from, c.to), "visa")); err != nil {
+				t.Fatal(err)
 			}
 			if seen := len(w.received); c.from == 25 && seen != 1 {
 				t.Errorf("got %d webhooks before the response, want 1", seen)
@@ -257,7 +257,7 @@ func TestWebhookIsRetried(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.unavailable = true
-	if _, err := w.client.Charge(t.Context(), "k1", charge(orderWithPercentile(t, 25, 40), "visa")); err != nil {
+	if err := w.client.Take(t.Context(), "k1", charge(orderWithPercentile(t, 25, 40), "visa")); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := w.Untold(t.Context()); left != 1 || err != nil {
@@ -279,12 +279,12 @@ func TestNoAnswer(t *testing.T) {
 	t.Cleanup(shortTimeoutClient.Close)
 	held := charge(orderWithPercentile(t, 50, 52), "visa")
 	var status *provider.StatusError
-	if _, err := shortTimeoutClient.Charge(t.Context(), "held", held); err == nil || errors.As(err, &status) {
+	if err := shortTimeoutClient.Take(t.Context(), "held", held); err == nil || errors.As(err, &status) {
 		t.Errorf("first request: got %v, want a timeout", err)
 	}
 	// On a busy machine the first request may not have arrived. This one then gets the simulated timeout.
-	if answer, err := w.client.Charge(t.Context(), "held", held); answer != provider.Pending && err == nil {
-		t.Errorf("retry: got %q, %v; want pending", answer, err)
+	if err := w.client.Take(t.Context(), "held", held); err != nil && statusOf(err) != http.StatusGatewayTimeout {
+		t.Errorf("retry: got %v, want success or status 504", err)
 	}
 	w.waitForWebhooks(t, "held", 1)
 
@@ -296,7 +296,7 @@ func TestNoAnswer(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, err := shortTimeoutClient.Charge(t.Context(), key, silent); err == nil || errors.As(err, &status) {
+			if err := shortTimeoutClient.Take(t.Context(), key, silent); err == nil || errors.As(err, &status) {
 				t.Errorf("silent card: got %v, want a timeout", err)
 			}
 		}
@@ -331,7 +331,7 @@ func TestConcurrentChargeAndRefund(t *testing.T) {
 	for i := range 20 {
 		key := fmt.Sprint("k", i)
 		wg.Go(func() {
-			if _, err := w.client.Charge(t.Context(), key, charge(name, "visa")); err != nil && !errors.Is(err, provider.ErrVoid) {
+			if err := w.client.Take(t.Context(), key, charge(name, "visa")); err != nil && statusOf(err) != http.StatusConflict {
 				t.Error(err)
 			}
 		})
@@ -359,14 +359,22 @@ func TestRequestsAreChecked(t *testing.T) {
 	w := newFixture(t)
 	var status *provider.StatusError
 	for name, err := range map[string]error{
-		"no key":    errorOf(w.client.Charge(t.Context(), "", charge("x", "visa"))),
-		"no order":  errorOf(w.client.Charge(t.Context(), "k", charge("", "visa"))),
+		"no key":    w.client.Take(t.Context(), "", charge("x", "visa")),
+		"no order":  w.client.Take(t.Context(), "k", charge("", "visa")),
 		"no charge": errorOf(w.client.Refund(t.Context(), "k", "")),
 	} {
 		if !errors.As(err, &status) || status.Status != http.StatusBadRequest || status.Reason == "" {
 			t.Errorf("%s: got %v, want status 400 with a reason", name, err)
 		}
 	}
+}
+
+// statusOf returns the HTTP status of the provider's error, or 0.
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*provider.StatusError](err); ok {
+		return e.Status
+	}
+	return 0
 }
 
 func errorOf[T any](_ T, err error) error { return err }

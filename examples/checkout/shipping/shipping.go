@@ -35,7 +35,6 @@ func (Refused) shippingEvent()    {}
 
 // Events maps the parcel's event types to their stored names.
 var Events = eventstore.NewCatalog(
-	eventstore.TypeOf[HandedOver]("shipping.handed-over"),
 	eventstore.TypeOf[Dispatched]("shipping.dispatched"),
 	eventstore.TypeOf[Refused]("shipping.refused"))
 
@@ -44,27 +43,21 @@ var Type = aggregate.Define("shipping", Parcel.Evolve, Events, aggregate.Refuses
 
 // Parcel is the state that commands decide on.
 type Parcel struct {
-	HandedOver *HandedOver // set instead of Dispatched by [HandOver]
 	Refusals   int
 	Dispatched *Dispatched // nil before the hand-over
 }
 
 // Items returns the quantity of each SKU that the carrier has, or nil before the hand-over.
 func (p Parcel) Items() map[string]int64 {
-	switch {
-	case p.Dispatched != nil:
-		return p.Dispatched.Items
-	case p.HandedOver != nil:
-		return map[string]int64{p.HandedOver.SKU: p.HandedOver.Quantity}
+	if p.Dispatched == nil {
+		return nil
 	}
-	return nil
+	return p.Dispatched.Items
 }
 
 // Evolve applies one event to the state.
 func (p Parcel) Evolve(e Event) Parcel {
 	switch e := e.(type) {
-	case HandedOver:
-		p.HandedOver = &e
 	case Dispatched:
 		p.Dispatched = &e
 	case Refused:
@@ -81,15 +74,11 @@ var DispatchType = bus.TypeOf[Dispatch]("shipping.dispatch")
 
 // Decide returns a Dispatched event, or a Refused event if no carrier serves the country.
 func (c Dispatch) Decide(p Parcel) ([]Event, error) {
-	return p.handOver(c.Order, c.Country, Dispatched(c))
-}
-
-func (p Parcel) handOver(order, country string, accepted Event) ([]Event, error) {
 	switch {
-	case p.Dispatched != nil || p.HandedOver != nil:
-		return nil, fmt.Errorf("%w: order %s", ErrHandedOver, order)
-	case country == NoCarrier:
-		return []Event{Refused{Order: order, Reason: "no carrier goes to " + country}}, nil
+	case p.Dispatched != nil:
+		return nil, fmt.Errorf("%w: order %s", ErrHandedOver, c.Order)
+	case c.Country == NoCarrier:
+		return []Event{Refused{Order: c.Order, Reason: "no carrier goes to " + c.Country}}, nil
 	}
-	return []Event{accepted}, nil
+	return []Event{Dispatched(c)}, nil
 }

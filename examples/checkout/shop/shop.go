@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
-	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/seller"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
@@ -30,7 +29,6 @@ const snapshotInterval = 100
 // Shop holds the repositories and command handlers of the checkout. It is safe for concurrent use.
 type Shop struct {
 	store     Store
-	provider  *provider.Client
 	Orders    *aggregate.Repository[order.Order, order.Event]
 	Items     *aggregate.Repository[stock.Item, stock.Event]
 	Payments  *aggregate.Repository[payment.Payment, payment.Event]
@@ -39,9 +37,9 @@ type Shop struct {
 }
 
 // Register adds the shop's aggregates and commands to app.
-func Register(app *daybook.App, client *provider.Client) *Shop {
+func Register(app *daybook.App) *Shop {
 	s := &Shop{
-		store: app.Store(), provider: client,
+		store:     app.Store(),
 		Orders:    daybook.Aggregate(app, order.Type),
 		Items:     daybook.Aggregate(app, stock.Type, app.Snapshots(snapshot.Every(snapshotInterval))),
 		Payments:  daybook.Aggregate(app, payment.Type),
@@ -53,9 +51,9 @@ func Register(app *daybook.App, client *provider.Client) *Shop {
 }
 
 // New returns a shop for use without an App. The snapshots must belong to store.
-func New(store Store, snapshots snapshot.Store, client *provider.Client) *Shop {
+func New(store Store, snapshots snapshot.Store) *Shop {
 	return &Shop{
-		store: store, provider: client,
+		store:     store,
 		Orders:    aggregate.NewRepository(store, order.Type),
 		Items:     aggregate.NewRepository(store, stock.Type, aggregate.WithSnapshots(snapshots, snapshot.Every(snapshotInterval))),
 		Payments:  aggregate.NewRepository(store, payment.Type),
@@ -93,21 +91,17 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, seller.VoidLabelType, s.Parts, func(c seller.VoidLabel) string { return seller.Ref(c).ID() }, seller.VoidLabel.Decide)
 
 	bus.Handle(b, shipping.DispatchType, s.dispatch) // also changes the order
-	s.registerEarlierVersions(b)
 }
 
 // endregion
 
-func (s *Shop) dispatch(ctx context.Context, c shipping.Dispatch) (bus.Reply, error) {
-	return s.handOver(ctx, c.Order, c.Decide)
-}
-
-// handOver hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
+// dispatch hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
 // never ships.
-func (s *Shop) handOver(ctx context.Context, id string, decide func(shipping.Parcel) ([]shipping.Event, error)) (bus.Reply, error) {
+func (s *Shop) dispatch(ctx context.Context, c shipping.Dispatch) (bus.Reply, error) {
+	id := c.Order
 	receipt, err := aggregate.Transact(ctx, s.store, func(w *aggregate.Work) error {
 		shipment := s.Shipments.In(w, id)
-		if err := shipment.Decide(decide); err != nil {
+		if err := shipment.Decide(c.Decide); err != nil {
 			return err
 		}
 		parcel, err := shipment.State()

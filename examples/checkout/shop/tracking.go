@@ -16,7 +16,7 @@ import (
 
 // WhereIs answers a customer's "where is my order?". Pass the token of the customer's last command to include its effect.
 func WhereIs(ctx context.Context, app *daybook.App, id string, atLeast ...eventstore.Token) (string, error) {
-	p, err := daybook.ReadSaga[checkout.Explainer](ctx, app, checkout.Name, id, atLeast...)
+	p, err := daybook.ReadSaga[checkout.Order](ctx, app, checkout.Name, id, atLeast...)
 	switch {
 	case err != nil:
 		return "", err
