@@ -1,7 +1,5 @@
 package saga_test
 
-//lint:file-ignore SA1019 A step with both Do and the deprecated Send is invalid.
-
 import (
 	"context"
 	"errors"
@@ -387,7 +385,6 @@ func TestInvalidCalls(t *testing.T) {
 		ID string `msgpack:"-"`
 	}
 	for want, step := range map[string]saleStep{
-		"both Do and Send":       {Do: plainCall, Send: plainSend},
 		"Call has no function":   {Do: saga.Call[sale, int](nil, nil)},
 		"pass nil as the fold":   {Do: plainCall, Undo: chargeCall},
 		"make Undo a saga.Call":  {Do: plainCall, Undo: plainSend},

@@ -62,8 +62,7 @@ func (p *Process[S]) startsAfterPivot() bool {
 		return false
 	}
 	return slices.ContainsFunc(slices.Concat(p.Steps[:1], p.Steps[0].Together), func(s Step[S]) bool {
-		command, _ := s.command()
-		return s.Optional && (pivotOf(s.Steps) >= 0 || command.child != nil && command.child.hasPivot)
+		return s.Optional && (pivotOf(s.Steps) >= 0 || s.Do.child != nil && s.Do.child.hasPivot)
 	})
 }
 
@@ -109,9 +108,8 @@ func (q *sequence) isAfterPivot() bool {
 }
 
 func addStep[S any](m *processMachine, q *sequence, s *Step[S], group string, around flow.Enclosure) *stepPlan {
-	command, _ := s.command()
 	plan := &stepPlan{
-		name: s.Name, kind: command.kind, does: command.kind, group: group, cond: untypedReader(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
+		name: s.Name, kind: s.Do.kind, does: s.Do.kind, group: group, cond: untypedReader(s.If), send: compileCommand(s.Do), undo: compileCommand(s.Undo),
 		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0, earlier: s.Earlier,
 		deadline: s.Deadline, deadlineAt: untypedReader(s.DeadlineAt), retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: q.isAfterPivot(),
 	}
@@ -124,7 +122,7 @@ func addStep[S any](m *processMachine, q *sequence, s *Step[S], group string, ar
 	}
 	if fold := s.OnItemRefusal; fold != nil {
 		plan.onRefusal = func(state any, item, code string) any {
-			if command.child != nil {
+			if s.Do.child != nil {
 				item = flow.UnescapeKey(item)
 			}
 			return fold(state.(S), item, code)
@@ -151,10 +149,10 @@ func addStep[S any](m *processMachine, q *sequence, s *Step[S], group string, ar
 	around.Pivot = s.Pivot
 	switch isNew := m.addName(plan.name, around); {
 	case !isNew:
-	case command.child != nil:
+	case s.Do.child != nil:
 		m.hasParts = true
-		plan.child = newSequence(plan, command.child.part)
-		command.child.compile(m, plan.child)
+		plan.child = newSequence(plan, s.Do.child.part)
+		s.Do.child.compile(m, plan.child)
 	case s.Steps != nil:
 		plan.child = newSequence(plan, q.part)
 		compileSteps(m, plan.child, s.Steps)

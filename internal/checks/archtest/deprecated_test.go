@@ -20,10 +20,8 @@ var usableWithInternalTypes = map[string]string{
 	"projection.View.ConsumerRef":       "callers read the fields of the result",
 }
 
-// deprecatedGroups maps a file to the words with which the versioning policy lists all of its names.
-var deprecatedGroups = map[string]string{
-	"saga/admin_aliases.go": "The aliases of `saga/admin` in package `saga`",
-}
+// wiringNotice begins the deprecation of a name that is exported only so that Daybook's packages can reach each other.
+const wiringNotice = "Deprecated: It only connects Daybook's packages."
 
 // A function that needs an internal type only connects Daybook's packages. Documentation sites fold it away if it is
 // deprecated.
@@ -40,7 +38,7 @@ func TestWiringIsDeprecated(t *testing.T) {
 	for _, n := range names {
 		hidden := slices.DeleteFunc(n.internal, func(typ string) bool { return slices.Contains(aliased, typ) })
 		switch {
-		case len(hidden) == 0 || n.deprecated:
+		case len(hidden) == 0 || n.deprecation != "":
 		case usableWithInternalTypes[n.name] != "":
 			excused++
 		default:
@@ -52,37 +50,22 @@ func TestWiringIsDeprecated(t *testing.T) {
 	}
 }
 
-func TestDeprecatedNamesAreListed(t *testing.T) {
+// A name that has a replacement is removed, and the changelog gives the upgrade step.
+func TestOnlyWiringIsDeprecated(t *testing.T) {
 	t.Parallel()
-	const page = "docs/reference/versioning.md"
-	text, err := os.ReadFile(filepath.Join(root(t), page))
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := 0
 	for _, n := range exportedNames(t) {
-		if !n.deprecated {
-			continue
+		if n.deprecation != "" && !strings.HasPrefix(n.deprecation, wiringNotice) {
+			t.Errorf("%s: %s is deprecated, but is not wiring: remove it, and name its replacement in the changelog", n.file, n.name)
 		}
-		seen++
-		want, grouped := deprecatedGroups[n.file]
-		if !grouped {
-			want = "`" + n.name + "`"
-		}
-		if !strings.Contains(string(text), want) {
-			t.Errorf("%s: %s is deprecated: add %s to %s", n.file, n.name, want, page)
-		}
-	}
-	if seen < 50 {
-		t.Errorf("only %d deprecated names were found", seen)
 	}
 }
 
 // exportedName is a name of the public API.
 type exportedName struct {
-	file, name        string // such as "app.go" and "daybook.App.Send"
-	deprecated, alias bool
-	internal          []string // the internal types in the signature of a function, or in an alias
+	file, name  string // such as "app.go" and "daybook.App.Send"
+	deprecation string // its comment from "Deprecated:" on, or ""
+	alias       bool
+	internal    []string // the internal types in the signature of a function, or in an alias
 }
 
 // exportedNames returns the API of all public packages, including those of the integration module.
@@ -95,7 +78,7 @@ func exportedNames(t *testing.T) (names []exportedName) {
 		}
 		add := func(owner string, id *ast.Ident, typ ast.Expr, alias bool, docs ...*ast.CommentGroup) {
 			if id.IsExported() {
-				names = append(names, exportedName{name, pkg + "." + owner + id.Name, slices.ContainsFunc(docs, deprecates), alias, internalTypes(file, typ)})
+				names = append(names, exportedName{name, pkg + "." + owner + id.Name, deprecationOf(docs), alias, internalTypes(file, typ)})
 			}
 		}
 		for _, d := range file.Decls {
@@ -153,8 +136,13 @@ func parsePublic(t *testing.T, selects func(name string) bool) map[string]*ast.F
 	return files
 }
 
-func deprecates(comment *ast.CommentGroup) bool {
-	return strings.Contains("\n\n"+comment.Text(), "\n\nDeprecated: ")
+func deprecationOf(comments []*ast.CommentGroup) string {
+	for _, comment := range comments {
+		if _, rest, found := strings.Cut("\n\n"+comment.Text(), "\n\nDeprecated: "); found {
+			return "Deprecated: " + rest
+		}
+	}
+	return ""
 }
 
 // members returns the fields or interface methods of an exported type.
