@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 )
 
 type (
@@ -24,7 +24,7 @@ type (
 	shapeSample struct {
 		At     time.Time
 		ID     uuid.UUID
-		Price  decimal.Decimal
+		Price  decimaltest.Decimal
 		ByID   map[uuid.UUID]*time.Time
 		ByName map[string][]shaped[string]
 		ByYear map[int]bool
@@ -36,7 +36,7 @@ type (
 )
 
 var sampleOfShapes = shapeSample{
-	At: time.Unix(1, 0).UTC(), ID: uuid.NameSpaceURL, Price: decimal.New(15, -1), ByID: map[uuid.UUID]*time.Time{uuid.NameSpaceDNS: nil},
+	At: time.Unix(1, 0).UTC(), ID: uuid.NameSpaceURL, Price: decimaltest.New(15, -1), ByID: map[uuid.UUID]*time.Time{uuid.NameSpaceDNS: nil},
 	ByName: map[string][]shaped[string]{"secret": {{"secret"}}}, ByYear: map[int]bool{2020: true},
 	Tree: &shapeTree[string]{"secret", []*shapeTree[string]{nil, {}}}, Raw: []byte{0xff}, Quoted: 7,
 }

@@ -15,6 +15,7 @@
 // The directory history queries history files with DuckDB and Spark, and copies them through S3.
 // The directory watermill runs Watermill's router and package cqrs on published events.
 // The directory moving imports the events of goes, and of tables like those of message-db and Marten.
+// The directory shopspring stores that library's decimals in every place.
 // The directory testdb tests postgrestest and its container, so that the main module's tests need not compile
 // testcontainers.
 //

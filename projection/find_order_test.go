@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
-	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -26,13 +26,16 @@ import (
 type centsText int64
 
 func (c centsText) MarshalText() ([]byte, error) {
-	return []byte(decimal.New(int64(c), -2).StringFixed(2)), nil
+	return []byte(big.NewRat(int64(c), 100).FloatString(2)), nil
 }
 
 func (c *centsText) UnmarshalText(text []byte) error {
-	d, err := decimal.NewFromString(string(text))
-	*c = centsText(d.Shift(2).IntPart())
-	return err
+	r, ok := new(big.Rat).SetString(string(text))
+	if !ok {
+		return fmt.Errorf("%q is not a number", text)
+	}
+	*c = centsText(new(big.Int).Quo(r.Mul(r, big.NewRat(100, 1)).Num(), r.Denom()).Int64())
+	return nil
 }
 
 // naiveCents formats negative values as text that is not a valid number.
@@ -72,7 +75,7 @@ func (r *releaseNumber) UnmarshalText(text []byte) error {
 }
 
 type (
-	wrappedPrice struct{ decimal.Decimal }
+	wrappedPrice struct{ decimaltest.Decimal }
 	wrappedTime  struct{ time.Time }
 )
 
@@ -88,15 +91,15 @@ type ascending struct {
 	Seen     sql.NullTime
 	Tip      sql.Null[centsText]
 	Count    pgtype.Int8
-	Total    decimal.Decimal `db:",jsonb"`
+	Total    decimaltest.Decimal `db:",jsonb"`
 }
 
 func ascendingAt(n int64) ascending {
 	at, valid := time.Unix(n, 0).In(time.FixedZone("", -int(n%12)*3600)), n != 1000
 	row := ascending{
-		centsText(n * 100), naiveCents(n*100 + 2000), wrappedPrice{decimal.New(n, 0)}, wrappedTime{at}, nil,
+		centsText(n * 100), naiveCents(n*100 + 2000), wrappedPrice{decimaltest.New(n, 0)}, wrappedTime{at}, nil,
 		sql.NullInt64{Int64: n % 1000, Valid: valid}, sql.NullTime{Time: at, Valid: valid}, sql.Null[centsText]{V: centsText(n * 100), Valid: valid},
-		pgtype.Int8{Int64: n % 1000, Valid: valid}, decimal.New(n, 0),
+		pgtype.Int8{Int64: n % 1000, Valid: valid}, decimaltest.New(n, 0),
 	}
 	if valid {
 		row.Optional = &row.Cents
@@ -232,7 +235,7 @@ func TestFindSortsOtherColumnsByTheirStoredForm(t *testing.T) {
 		Address netip.Addr
 		Ratio   big.Rat
 		Release releaseNumber
-		Money   struct{ Amount decimal.Decimal }
+		Money   struct{ Amount decimaltest.Decimal }
 		Numbers []int
 
 		Label  slog.Level `db:",text"`

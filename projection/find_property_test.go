@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/shopspring/decimal"
 
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -28,7 +28,7 @@ type (
 		Issued time.Time
 		Closed *time.Time
 		Area   float64
-		Cost   decimal.Decimal
+		Cost   decimaltest.Decimal
 		Fee    centsText
 		Due    wrappedTime
 		Owner  uuid.UUID
@@ -117,7 +117,7 @@ func TestFindMatchesAModel(t *testing.T) {
 	dues := []wrappedTime{{times[0]}, {times[3]}, {times[3].UTC()}, {times[3].UTC().Add(time.Hour)}}
 	floors, units, fees := []int16{math.MinInt16, 0, 2, 10}, []int64{-3, 9, 10}, []centsText{-250, 900, 1000, 10_000}
 	areas := []float64{math.Inf(-1), -0.5, 0, 0.1, math.Inf(1), math.NaN()}
-	costs := []decimal.Decimal{decimal.New(-1, 0), decimal.New(95, -1), decimal.New(950, -2), decimal.New(1, 30)}
+	costs := []decimaltest.Decimal{decimaltest.New(-1, 0), decimaltest.New(95, -1), decimaltest.New(950, -2), decimaltest.New(1, 30)}
 	owners := []uuid.UUID{{}, {0x0a}, {0xa0}, uuid.Max}
 
 	rows := make([]permitRow, 60)
@@ -146,7 +146,7 @@ func TestFindMatchesAModel(t *testing.T) {
 			return *cmp.Or(r.State.Closed, new(time.Time)), r.State.Closed != nil
 		}),
 		newModelColumn("area", cmp.Compare, areas, func(r permitRow) (float64, bool) { return r.State.Area, true }),
-		newModelColumn("cost", decimal.Decimal.Cmp, costs, func(r permitRow) (decimal.Decimal, bool) { return r.State.Cost, true }),
+		newModelColumn("cost", decimaltest.Decimal.Cmp, costs, func(r permitRow) (decimaltest.Decimal, bool) { return r.State.Cost, true }),
 		newModelColumn("fee", cmp.Compare, fees, func(r permitRow) (centsText, bool) { return r.State.Fee, true }),
 		newModelColumn("due", func(a, b wrappedTime) int { return a.Compare(b.Time) }, dues, func(r permitRow) (wrappedTime, bool) { return r.State.Due, true }),
 		newModelColumn("owner", func(a, b uuid.UUID) int { return slices.Compare(a[:], b[:]) }, owners, func(r permitRow) (uuid.UUID, bool) { return r.State.Owner, true }),

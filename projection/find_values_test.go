@@ -16,9 +16,9 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -26,20 +26,20 @@ import (
 func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
 	t.Parallel()
 	type row struct {
-		Price decimal.Decimal
-		Tax   decimal.NullDecimal
+		Price decimaltest.Decimal
+		Tax   decimaltest.NullDecimal
 		Owner uuid.NullUUID
 		Stock sql.NullInt64
 	}
 	v := successor(1, func(n int64) row {
-		return row{decimal.New(-n, 0), decimal.NewNullDecimal(decimal.New(n, -1)),
+		return row{decimaltest.New(-n, 0), decimaltest.NullDecimal{Decimal: decimaltest.New(n, -1), Valid: true},
 			uuid.NullUUID{UUID: uuid.UUID{byte(n)}, Valid: true}, sql.NullInt64{Int64: n, Valid: true}}
 	})
 	w := newFixture(t, v)
 	w.append("a", added{2})
 	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("b", added{3})))
 	for _, where := range []map[string]any{
-		{"price": -2}, {"tax": decimal.New(2, -1)}, {"tax": 0.2}, {"tax": float32(0.2)}, {"owner": uuid.UUID{2}}, {"stock": 2},
+		{"price": -2}, {"tax": decimaltest.New(2, -1)}, {"tax": 0.2}, {"tax": float32(0.2)}, {"owner": uuid.UUID{2}}, {"stock": 2},
 	} {
 		if page, err := v.Find(t.Context(), w.pool, Query{Where: where}); err != nil || len(page.Rows) != 1 || page.Rows[0].Key != "a" {
 			t.Errorf("where %v: got %+v, %v; want only row a", where, page, err)
@@ -52,14 +52,14 @@ func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
 }
 
 // wrappedAmount is stored as text, and sorted as a number.
-type wrappedAmount struct{ decimal.Decimal }
+type wrappedAmount struct{ decimaltest.Decimal }
 
 type extremeRow struct {
-	Price  decimal.Decimal
-	Tax    decimal.NullDecimal
-	Fee    sql.Null[decimal.Decimal]
+	Price  decimaltest.Decimal
+	Tax    decimaltest.NullDecimal
+	Fee    sql.Null[decimaltest.Decimal]
 	Amount wrappedAmount
-	Parts  []decimal.Decimal
+	Parts  []decimaltest.Decimal
 	Big    *big.Int
 	Note   string
 	Raw    json.RawMessage `db:",jsonb"`
@@ -84,13 +84,13 @@ func wantInvalid(t *testing.T, err error, field string) *eventstore.InvalidError
 
 func TestValuesThatPostgreSQLCannotHoldAreInvalid(t *testing.T) {
 	v := successor(1, func(int64) extremeRow { return extremeRow{} })
-	huge, long := decimal.New(1, 2_000_000_000), strings.Repeat("1", 8<<20) // encoding or parsing them would take minutes
+	huge, long := decimaltest.New(1, 2_000_000_000), strings.Repeat("1", 8<<20) // encoding or parsing them would take minutes
 	for column, values := range map[string][]any{
 		"price":  {"1e2000000000", Range{Min: "1e200000"}, "1e-20000", "1e131072", huge, &huge, In(huge), long},
 		"tax":    {"1e2000000000", huge},
-		"fee":    {huge, decimal.New(1, 131072)},
+		"fee":    {huge, decimaltest.New(1, 131072)},
 		"amount": {Range{Max: "1e2000000000"}, Range{Max: "1e200000"}},
-		"parts":  {[]decimal.Decimal{huge}},
+		"parts":  {[]decimaltest.Decimal{huge}},
 		"big":    {long, long[:131073], new(big.Int).Lsh(big.NewInt(1), 1<<28)},
 		"note":   {Prefix(long), "a\x00", "\xff", In(strings.Fields(strings.Repeat(long[:200_000]+" ", 30))...)},
 		"raw":    {json.RawMessage(`[1e200000]`), json.RawMessage(`"\ud800"`), json.RawMessage(`"\u0000"`), json.RawMessage(`{`)},

@@ -12,8 +12,8 @@ import (
 
 	short "github.com/govalues/decimal"
 	"github.com/jackc/pgx/v5/pgtype"
-	"github.com/shopspring/decimal"
 
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -21,9 +21,9 @@ type summedRow struct {
 	Small    int8
 	Huge     int64
 	Unsigned uint64
-	Price    decimal.Decimal
-	Fine     decimal.Decimal
-	Tax      decimal.NullDecimal
+	Price    decimaltest.Decimal
+	Fine     decimaltest.Decimal
+	Tax      decimaltest.NullDecimal
 	Tagged   centsText `db:",numeric"`
 	Stock    sql.NullInt64
 	Exact    pgtype.Numeric
@@ -40,8 +40,8 @@ func TestCountAndSum(t *testing.T) {
 	t.Parallel()
 	v := successor(1, func(n int64) summedRow {
 		return summedRow{
-			Small: 100, Huge: math.MaxInt64, Unsigned: math.MaxUint64, Price: decimal.New(n, -1),
-			Fine: decimal.RequireFromString("1.00000000000000000000001"), Tax: decimal.NullDecimal{Decimal: decimal.New(n, 0), Valid: n > 1},
+			Small: 100, Huge: math.MaxInt64, Unsigned: math.MaxUint64, Price: decimaltest.New(n, -1),
+			Fine: decimaltest.MustParse("1.00000000000000000000001"), Tax: decimaltest.NullDecimal{Decimal: decimaltest.New(n, 0), Valid: n > 1},
 			Tagged: centsText(n * 25), Stock: sql.NullInt64{Int64: n, Valid: n < 3}, Exact: pgtype.Numeric{Int: big.NewInt(n), Exp: -2, Valid: true},
 			Ratio: float64(n) / 4, Spent: time.Duration(n) * time.Second,
 		}
@@ -72,18 +72,18 @@ func TestCountAndSum(t *testing.T) {
 			want   string
 		}{
 			{"small", new(int), "300"},
-			{"small", new(decimal.Decimal), "300"},
+			{"small", new(decimaltest.Decimal), "300"},
 			{"huge", new(big.Int), "27670116110564327421"},
 			{"unsigned", new(big.Int), "55340232221128654845"},
-			{"price", new(decimal.Decimal), "0.7"},
+			{"price", new(decimaltest.Decimal), "0.7"},
 			{"price", new(big.Rat), "7/10"},
-			{"fine", new(decimal.Decimal), "3.00000000000000000000003"},
+			{"fine", new(decimaltest.Decimal), "3.00000000000000000000003"},
 			{"tax", new(int64), "6"},
-			{"tax", new(decimal.NullDecimal), "{6 true}"},
+			{"tax", new(decimaltest.NullDecimal), "{6 true}"},
 			{"tagged", new(centsText), "175"},
 			{"stock", new(int64), "3"},
 			{"stock", new(sql.NullInt64), "{3 true}"},
-			{"exact", new(decimal.Decimal), "0.07"},
+			{"exact", new(decimaltest.Decimal), "0.07"},
 			{"missing", new(7), "0"},
 			{"ratio", new(float64), "1.75"},
 			{"spent", new(time.Duration), "7s"},

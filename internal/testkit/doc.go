@@ -12,6 +12,7 @@
 //   - banktest: the workload of the tests of hot accounts.
 //   - trickletest: two Apps at a low rate.
 //   - mirrortest: a target for mirrors.
+//   - decimaltest: a decimal that encodes as shopspring's does.
 //   - kittest: calling a test kit from a testable example.
 //   - cmptest: the comparison rules that the test kits share.
 //   - shapetest: comparing stored types with a golden file.

@@ -8,13 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shopspring/decimal"
-
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -113,7 +112,7 @@ func TestStateViewIsQueriedByTime(t *testing.T) {
 // lossyCrate records in its last three fields what Evolve has seen of the first three.
 type lossyCrate struct {
 	Local      time.Time
-	Price      decimal.Decimal
+	Price      decimaltest.Decimal
 	Label      []byte
 	Hour       int
 	Scale      int32
@@ -122,7 +121,7 @@ type lossyCrate struct {
 
 func (c lossyCrate) evolve(event any) lossyCrate {
 	return lossyCrate{
-		Local: event.(crateScanned).At.In(time.FixedZone("east", 3600)), Price: decimal.New(150, -2),
+		Local: event.(crateScanned).At.In(time.FixedZone("east", 3600)), Price: decimaltest.New(150, -2),
 		Hour: c.Local.Hour(), Scale: c.Price.Exponent(), Unlabelled: c.Label == nil,
 	}
 }

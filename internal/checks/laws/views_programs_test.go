@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/shopspring/decimal"
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -46,7 +46,7 @@ type viewsState struct {
 	Left, Right  map[int]int
 	Due          map[int]time.Time
 	Seen, Local  time.Time
-	Price        decimal.Decimal
+	Price        decimaltest.Decimal
 }
 
 func (s *viewsState) observe(n int) { s.Digest = (31*s.Digest + n) % 1_000_003 }
@@ -115,7 +115,7 @@ var viewsTraits = map[string]viewsTrait{
 	}},
 	"scale": {loses: "Price", apply: func(s *viewsState, n int) {
 		s.observe(-int(s.Price.Exponent()))
-		s.Price = decimal.New(int64(10*n), -2)
+		s.Price = decimaltest.New(int64(10*n), -2)
 	}},
 }
 

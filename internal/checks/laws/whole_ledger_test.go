@@ -15,13 +15,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/shopspring/decimal"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -32,7 +32,7 @@ import (
 // ledgerPosting is a command, its event, and the sum of such events in a row.
 type ledgerPosting struct {
 	Account, Commodity string
-	Amount             decimal.Decimal
+	Amount             decimaltest.Decimal
 }
 
 func (p ledgerPosting) Decide(int) ([]ledgerPosting, error) { return []ledgerPosting{p}, nil }
@@ -77,18 +77,18 @@ func ledgerRead(t *testing.T, path, amount string) (entries [][]ledgerPosting) {
 			entries = append(entries, nil)
 		}
 		last := &entries[len(entries)-1]
-		*last = append(*last, ledgerPosting{column("account"), column("commodity"), decimal.RequireFromString(column(amount))})
+		*last = append(*last, ledgerPosting{column("account"), column("commodity"), decimaltest.MustParse(column(amount))})
 	}
 	return entries
 }
 
 // ledgerTrialBalance returns the sums by commodity that are not zero.
-func ledgerTrialBalance(postings []ledgerPosting) map[string]decimal.Decimal {
-	sums := map[string]decimal.Decimal{}
+func ledgerTrialBalance(postings []ledgerPosting) map[string]decimaltest.Decimal {
+	sums := map[string]decimaltest.Decimal{}
 	for _, p := range postings {
 		sums[p.Commodity] = sums[p.Commodity].Add(p.Amount)
 	}
-	maps.DeleteFunc(sums, func(_ string, sum decimal.Decimal) bool { return sum.IsZero() })
+	maps.DeleteFunc(sums, func(_ string, sum decimaltest.Decimal) bool { return sum.IsZero() })
 	return sums
 }
 
@@ -131,19 +131,19 @@ func TestTrialBalanceIsZeroWhileEntriesArePosted(t *testing.T) {
 				}
 			}
 			rows := ledgerRun(t, entries)
-			got := map[string]decimal.Decimal{}
+			got := map[string]decimaltest.Decimal{}
 			for _, row := range rows {
 				if row.Account != ledgerConversion && !row.Amount.IsZero() {
 					got[row.key()] = row.Amount
 				}
 			}
-			want := map[string]decimal.Decimal{}
+			want := map[string]decimaltest.Decimal{}
 			for _, row := range slices.Concat(ledgerRead(t, balances, "balance")...) {
 				if !row.Amount.IsZero() {
 					want[row.key()] = row.Amount
 				}
 			}
-			if !maps.EqualFunc(got, want, decimal.Decimal.Equal) {
+			if !maps.EqualFunc(got, want, decimaltest.Decimal.Equal) {
 				t.Errorf("the balances are\n%v\nwant\n%v", got, want)
 			}
 		})

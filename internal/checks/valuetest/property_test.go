@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/govalues/decimal"
-	shopspring "github.com/shopspring/decimal"
 	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -29,11 +28,11 @@ var commonValues = rapid.Custom(func(t *rapid.T) common {
 		Float: draw[float64](t), Float32: draw[float32](t), Duration: draw[time.Duration](t),
 		Time:   time.UnixMicro(rapid.Int64Range(-6e16, 25e16).Draw(t, "")).UTC(),
 		BigInt: new(big.Int).SetBytes(draw[[]byte](t)), Rat: big.NewRat(draw[int64](t), int64(scale+1)),
-		Decimal: decimal.MustNew(draw[int64](t), scale), Shop: shopspring.New(10*int64(draw[int32](t))+1, -int32(scale)),
+		Decimal: decimal.MustNew(draw[int64](t), scale),
 		NullInt: draw[sql.NullInt64](t), NullUint: draw[sql.Null[uint64]](t), UUID: id, OrderID: orderID(id),
 	}
 	if draw[bool](t) {
-		v.NullUUID, v.NullShop = uuid.NullUUID{UUID: id, Valid: true}, shopspring.NewNullDecimal(v.Shop)
+		v.NullUUID = uuid.NullUUID{UUID: id, Valid: true}
 	}
 	v.Text += rapid.SampledFrom([]string{"", "", "", "", "\x00", "\xc3"}).Draw(t, "")
 	v.Float += rapid.SampledFrom([]float64{0, 0, 0, 0, math.NaN(), math.Inf(1)}).Draw(t, "")
@@ -42,7 +41,7 @@ var commonValues = rapid.Custom(func(t *rapid.T) common {
 
 func TestValuesReadBackOrAreRefused(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
+	f := NewFixture(t)
 	for seed := range max(testscale.N(200), 15) {
 		v := commonValues.Example(seed)
 		var refused places
@@ -55,6 +54,6 @@ func TestValuesReadBackOrAreRefused(t *testing.T) {
 		if math.IsNaN(v.Float) || math.IsInf(v.Float, 0) {
 			refused |= inJSON
 		}
-		check(f, fmt.Sprint("seed ", seed), v, refused, nil)
+		Check(f, fmt.Sprint("seed ", seed), v, refused, nil)
 	}
 }

@@ -8,17 +8,13 @@ import (
 	"math/big"
 	"net/netip"
 	"net/url"
-	"reflect"
-	"regexp"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 	"github.com/govalues/decimal"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/oklog/ulid/v2"
-	shopspring "github.com/shopspring/decimal"
 )
 
 // common has the types that every place accepts.
@@ -44,8 +40,6 @@ type common struct {
 	Rat      *big.Rat
 	Decimal  decimal.Decimal
 	NullDec  decimal.NullDecimal
-	Shop     shopspring.Decimal
-	NullShop shopspring.NullDecimal
 	Price    price
 	NullText sql.NullString
 	NullInt  sql.NullInt64
@@ -91,48 +85,11 @@ type (
 func (c cents) Value() (driver.Value, error) { return c.n.Value() }
 func (c *cents) Scan(v any) error            { return c.n.Scan(v) }
 
-func diff(want, got any) string {
-	return cmp.Diff(want, got, cmp.Exporter(func(reflect.Type) bool { return true }),
-		cmp.Comparer(func(a, b time.Time) bool { return a.Format(time.RFC3339Nano) == b.Format(time.RFC3339Nano) }),
-		cmp.Comparer(func(a, b float64) bool { return a == b || math.IsNaN(a) && math.IsNaN(b) }),
-		cmp.Comparer(func(a, b decimal.Decimal) bool { return a == b }),
-		cmp.Comparer(func(a, b big.Int) bool { return a.Cmp(&b) == 0 }),
-		cmp.Comparer(func(a, b big.Rat) bool { return a.Cmp(&b) == 0 }))
-}
-
-// remedy matches the advice that every rejection must include.
-var remedy = regexp.MustCompile(`: (use|give|export|remove|call|convert|clone|store|replace|limit|leave|hold|return|rename|name) `)
-
-// check stores v in every place and reads it back. The places in refused must reject v with an error that includes a
-// remedy. Every other place must return v unchanged, or the converted value that becomes lists for that place.
-func check[T any](f *fixture, name string, v T, refused places, becomes map[places]T) {
-	f.t.Helper()
-	for place := event; place <= outcome; place <<= 1 {
-		want := v
-		for in, other := range becomes {
-			if in&place != 0 {
-				want = other
-			}
-		}
-		got, err := roundTrip(f, place, v)
-		switch {
-		case (err != nil) != (refused&place != 0):
-			f.t.Errorf("%s, %s: error %v, want refused: %v", name, placeNames[place], err, err == nil)
-		case err == nil:
-			if d := diff(want, got); d != "" {
-				f.t.Errorf("%s, %s (-want +got):\n%s", name, placeNames[place], d)
-			}
-		case !remedy.MatchString(err.Error()):
-			f.t.Errorf("%s, %s: no remedy in %q", name, placeNames[place], err)
-		}
-	}
-}
-
 func TestCommonTypes(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
+	f := NewFixture(t)
 	at, id := time.Date(2024, 2, 29, 12, 0, 0, 123_456_000, time.UTC), uuid.UUID{1, 2, 15: 255}
-	dec, shop := decimal.MustParse("-1234567890123456.780"), shopspring.RequireFromString("123456789012345678901234567890.01")
+	dec := decimal.MustParse("-1234567890123456.780")
 	huge := func() *big.Int { return new(big.Int).Lsh(big.NewInt(-3), 200) }
 	list := []string{"a", "b"}
 	type forms = map[places]common
@@ -149,7 +106,7 @@ func TestCommonTypes(t *testing.T) {
 			Pointer: new(uint64(math.MaxUint64)), Array: [2]int8{-128, 127}, BigInt: huge(), BigValue: *huge(), Rat: big.NewRat(1, 3),
 		}},
 		{name: "money", value: common{
-			Decimal: dec, NullDec: decimal.NullDecimal{Decimal: dec, Valid: true}, Price: price{dec}, Shop: shop, NullShop: shopspring.NewNullDecimal(shop),
+			Decimal: dec, NullDec: decimal.NullDecimal{Decimal: dec, Valid: true}, Price: price{dec},
 		}},
 		{name: "nullable", value: common{
 			NullText: sql.NullString{Valid: true}, NullInt: sql.NullInt64{Int64: math.MaxInt64, Valid: true},
@@ -171,31 +128,30 @@ func TestCommonTypes(t *testing.T) {
 		{name: "year 12024", value: common{Time: at.AddDate(10_000, 0, 0)}, refused: inJSON},
 		{name: "year 402024", value: common{Time: at.AddDate(400_000, 0, 0)}, refused: inJSON | column},
 		{name: "shared memory", value: common{List: list, Other: list[1:]}, refused: stateCopies},
-		{name: "shopspring scale", value: common{Shop: shopspring.New(150, -2)}, refused: jsonSnapshot},
 	} {
-		check(f, c.name, c.value, c.refused, c.becomes)
+		Check(f, c.name, c.value, c.refused, c.becomes)
 	}
 }
 
 func TestTypesThatSomePlacesRefuse(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
-	check(f, "promoted marshaler", field[money]{money{decimal.One, "EUR"}}, everywhere, nil)
-	check(f, "unexported field", field[[]unexported]{[]unexported{{1}}}, everywhere, nil)
-	check(f, "shadowed field", field[[]shadowed]{[]shadowed{{Base{1}, 2}}}, everywhere, nil)
-	check(f, "struct keys", field[map[Base]int]{map[Base]int{{1}: 2}}, everywhere, nil)
-	check(f, "any", field[any]{"text"}, everywhere&^outcome, nil)
-	check(f, "loss inside any", field[any]{unexported{1}}, everywhere, nil)
-	check(f, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome|cache),
+	f := NewFixture(t)
+	Check(f, "promoted marshaler", field[money]{money{decimal.One, "EUR"}}, everywhere, nil)
+	Check(f, "unexported field", field[[]unexported]{[]unexported{{1}}}, everywhere, nil)
+	Check(f, "shadowed field", field[[]shadowed]{[]shadowed{{Base{1}, 2}}}, everywhere, nil)
+	Check(f, "struct keys", field[map[Base]int]{map[Base]int{{1}: 2}}, everywhere, nil)
+	Check(f, "any", field[any]{"text"}, everywhere&^outcome, nil)
+	Check(f, "loss inside any", field[any]{unexported{1}}, everywhere, nil)
+	Check(f, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome|cache),
 		map[places]field[[]skipped]{everywhere &^ cache: {[]skipped{{}}}})
-	check(f, "omitempty", omitted{[]int{}}, stateCopies&^cache, map[places]omitted{everywhere &^ (column | cache): {}})
-	check(f, "Valuer", field[cents]{cents{sql.NullInt64{Int64: 5, Valid: true}}}, everywhere&^column, nil)
-	check(f, "null Valuer", field[cents]{}, everywhere&^(column|outcome), nil)
-	check(f, "URL", field[url.URL]{url.URL{Scheme: "https", User: url.User("ada"), Host: "example.com", Path: "/a b"}}, inJSON, nil)
-	check(f, "pgtype.Numeric", field[pgtype.Numeric]{pgtype.Numeric{Int: big.NewInt(1050), Exp: -2, Valid: true}}, 0, nil)
+	Check(f, "omitempty", omitted{[]int{}}, stateCopies&^cache, map[places]omitted{everywhere &^ (column | cache): {}})
+	Check(f, "Valuer", field[cents]{cents{sql.NullInt64{Int64: 5, Valid: true}}}, everywhere&^column, nil)
+	Check(f, "null Valuer", field[cents]{}, everywhere&^(column|outcome), nil)
+	Check(f, "URL", field[url.URL]{url.URL{Scheme: "https", User: url.User("ada"), Host: "example.com", Path: "/a b"}}, inJSON, nil)
+	Check(f, "pgtype.Numeric", field[pgtype.Numeric]{pgtype.Numeric{Int: big.NewInt(1050), Exp: -2, Valid: true}}, 0, nil)
 	type raw = field[json.RawMessage]
-	check(f, "raw JSON", raw{[]byte(`{"aa":[1.50,"<"],"b":null}`)}, 0, nil)
-	check(f, "raw JSON, respelled", raw{[]byte(`{"b": 1.50e1,"aa":-0}`)}, jsonSnapshot,
+	Check(f, "raw JSON", raw{[]byte(`{"aa":[1.50,"<"],"b":null}`)}, 0, nil)
+	Check(f, "raw JSON, respelled", raw{[]byte(`{"b": 1.50e1,"aa":-0}`)}, JSONSnapshot,
 		map[places]raw{jsonEvent | outcome: {[]byte(`{"b":1.50e1,"aa":-0}`)}, document: {[]byte(`{"aa":0,"b":15.0}`)}})
-	check(f, "raw JSON, nil", raw{}, jsonSnapshot, map[places]raw{inJSON: {[]byte("null")}, column: {[]byte{}}})
+	Check(f, "raw JSON, nil", raw{}, JSONSnapshot, map[places]raw{inJSON: {[]byte("null")}, column: {[]byte{}}})
 }

@@ -13,11 +13,11 @@ import (
 
 	"github.com/google/uuid"
 	govalues "github.com/govalues/decimal"
-	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
@@ -44,8 +44,8 @@ var msgpackValues = []struct {
 	{[]time.Time{{}, time.Unix(1, 0), time.Unix(1, 5)}, `["0001-01-01T00:00:00Z","1970-01-01T00:00:01Z","1970-01-01T00:00:01.000000005Z"]`},
 	{map[uuid.UUID]bool{uuid.MustParse(someID): true}, `{"` + someID + `":true}`},
 	{map[int][]int{1: nil, 2: {}}, `{"1":null,"2":[]}`},
-	{decimal.RequireFromString("-12.50"), `{"$decimal":"-12.50","$hex":"fffffffe0304e2"}`},
-	{decimal.New(12, 2), `{"$decimal":"1200","$hex":"00000002020c"}`},
+	{decimaltest.MustParse("-12.50"), `{"$decimal":"-12.50","$hex":"fffffffe0304e2"}`},
+	{decimaltest.New(12, 2), `{"$decimal":"1200","$hex":"00000002020c"}`},
 	{govalues.MustParse("1234567890123.50"), `"1234567890123.50"`},
 	{big.NewRat(1, 3), `"1/3"`},
 	{[]byte("readable"), `"readable"`},
@@ -123,13 +123,13 @@ func TestStateShowsUnexportedFields(t *testing.T) {
 	}
 	type state struct {
 		day   time.Weekday
-		lines map[uuid.UUID]decimal.Decimal
+		lines map[uuid.UUID]decimaltest.Decimal
 		last  any
 		age   int `privacy:"personal"`
 		tags  []string
 		self  *state
 	}
-	s := &state{time.Monday, map[uuid.UUID]decimal.Decimal{uuid.MustParse(someID): decimal.New(15, -1)}, stamped{by: "x"}, 41, nil, nil}
+	s := &state{time.Monday, map[uuid.UUID]decimaltest.Decimal{uuid.MustParse(someID): decimaltest.New(15, -1)}, stamped{by: "x"}, 41, nil, nil}
 	s.self = s
 	before := writeState(&s, false)
 	wantText(t, string(before.json), `{"day":"Monday","lines":{"`+someID+`":"1.5"},"last":{"Time":"0001-01-01T00:00:00Z","by":"x"},`+
@@ -175,7 +175,7 @@ func TestStateDistinguishesUnsetFromEncrypted(t *testing.T) {
 func TestInvalidNullableValuesAreNull(t *testing.T) {
 	s := struct {
 		A, B uuid.NullUUID
-		C    decimal.NullDecimal
+		C    decimaltest.NullDecimal
 		D    string
 	}{B: uuid.NullUUID{UUID: uuid.MustParse(someID), Valid: true}, D: "null"}
 	wantText(t, string(writeState(&s, false).json), `{"A":null,"B":"`+someID+`","C":null,"D":"null"}`)

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/testkit/decimaltest"
 	"github.com/google/uuid"
-	"github.com/shopspring/decimal"
 )
 
 type (
@@ -51,7 +51,7 @@ func TestStableValuesSurviveJSON(t *testing.T) {
 		[]int(nil), []int{}, make([]int, largeLength), []float64{0, 0.1, -1e300, 5e-324}, []time.Time{{}, first, last},
 		[]string{"", "<é\u2028\ufffd>"}, map[uuid.UUID]bool{uuid.New(): true}, map[int8]*int{-1: nil, 1: new(2)},
 		[]entry{{ID: uuid.New(), At: at, Text: "a", Cents: math.MinInt64, Ratio: 0.1, Next: &entry{Counts: map[string][]int{"a": {1}, "": nil}}}},
-		sparse{}, embedding{Sparse{[]int{1}}}, []decimal.Decimal(nil),
+		sparse{}, embedding{Sparse{[]int{1}}}, []decimaltest.Decimal(nil),
 	}
 	for _, value := range stable {
 		v := addressed(value)
@@ -78,7 +78,7 @@ func TestStableValuesSurviveJSON(t *testing.T) {
 		[]float64{math.NaN()}, []float64{math.Inf(1)}, []float64{math.Copysign(0, -1)},
 		[]time.Time{time.Now()}, []time.Time{at.In(time.FixedZone("", 0))}, []time.Time{last.Add(1)}, []time.Time{first.Add(-1)},
 		sparse{[]int{}}, embedding{Sparse{[]int{}}}, hidden{1, 2}, []*[]int{new([]int)}, []**int{new(*int)},
-		[]decimal.Decimal{decimal.New(150, -2)}, []json.Number{"1e2"}, []json.RawMessage{[]byte("{ }")}, [][1]string{{"\x00"}},
+		[]decimaltest.Decimal{decimaltest.New(150, -2)}, []json.Number{"1e2"}, []json.RawMessage{[]byte("{ }")}, [][1]string{{"\x00"}},
 	}
 	for i, value := range others {
 		v := addressed(value)

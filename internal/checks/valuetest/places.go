@@ -34,7 +34,8 @@ const (
 	event places = 1 << iota
 	jsonEvent
 	msgpackSnapshot
-	jsonSnapshot
+	// JSONSnapshot is a snapshot with the JSON codec.
+	JSONSnapshot
 	cache
 	column   // a column of a view
 	document // a value inside a view's jsonb column
@@ -43,13 +44,13 @@ const (
 	outcome
 
 	everywhere  = outcome<<1 - 1
-	stateCopies = msgpackSnapshot | jsonSnapshot | cache
-	inJSON      = jsonEvent | jsonSnapshot | document | outcome
+	stateCopies = msgpackSnapshot | JSONSnapshot | cache
+	inJSON      = jsonEvent | JSONSnapshot | document | outcome
 	inMsgpack   = event | sagaState | command
 )
 
 var placeNames = map[places]string{
-	event: "event", jsonEvent: "JSON event", msgpackSnapshot: "snapshot", jsonSnapshot: "JSON snapshot", cache: "cache", column: "view column",
+	event: "event", jsonEvent: "JSON event", msgpackSnapshot: "snapshot", JSONSnapshot: "JSON snapshot", cache: "cache", column: "view column",
 	document: "view document", sagaState: "saga state", command: "command", outcome: "outcome",
 }
 
@@ -57,8 +58,8 @@ type tick struct{}
 
 var ticks = eventstore.NewCatalog(eventstore.TypeOf[tick]("tick"))
 
-// fixture is a database with a running command dispatcher. Its only command handler returns the result field.
-type fixture struct {
+// Fixture is a database with a running command dispatcher. Its only command handler returns the result field.
+type Fixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
 	bus   *bus.Bus
@@ -69,8 +70,9 @@ type fixture struct {
 	result any
 }
 
-func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, pool: pgtest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
+// NewFixture returns a Fixture that ends with the test.
+func NewFixture(t *testing.T) *Fixture {
+	f := &Fixture{t: t, pool: pgtest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
 	store, err := postgres.New(t.Context(), f.pool, postgres.Config{})
 	f.must(err)
 	t.Cleanup(store.Close)
@@ -87,7 +89,7 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-func (f *fixture) must(err error) {
+func (f *Fixture) must(err error) {
 	f.t.Helper()
 	if err != nil {
 		f.t.Fatal(err)
@@ -96,7 +98,7 @@ func (f *fixture) must(err error) {
 
 // roundTrip stores v in one place and reads it back. It returns an error if Daybook rejected the value, or logged a
 // warning instead of storing it. If a stored value cannot be read, the test fails.
-func roundTrip[T any](f *fixture, place places, v T) (got T, err error) {
+func roundTrip[T any](f *Fixture, place places, v T) (got T, err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -113,7 +115,7 @@ func roundTrip[T any](f *fixture, place places, v T) (got T, err error) {
 	switch place {
 	case event, jsonEvent:
 		return roundTripEvent(f, codec, v)
-	case msgpackSnapshot, jsonSnapshot, cache:
+	case msgpackSnapshot, JSONSnapshot, cache:
 		return roundTripAggregate(f, codec, place == cache, v)
 	case column:
 		return roundTripView(f, v)
@@ -133,7 +135,7 @@ func roundTrip[T any](f *fixture, place places, v T) (got T, err error) {
 	}
 }
 
-func roundTripEvent[T any](f *fixture, codec eventstore.Codec, v T) (got T, err error) {
+func roundTripEvent[T any](f *Fixture, codec eventstore.Codec, v T) (got T, err error) {
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[T]("value", eventstore.EncodedAs(codec)))
 	data, err := catalog.Encode(v)
 	if err != nil {
@@ -144,7 +146,7 @@ func roundTripEvent[T any](f *fixture, codec eventstore.Codec, v T) (got T, err 
 	return e.Payload, nil
 }
 
-func roundTripAggregate[T any](f *fixture, codec eventstore.Codec, cached bool, v T) (got T, err error) {
+func roundTripAggregate[T any](f *Fixture, codec eventstore.Codec, cached bool, v T) (got T, err error) {
 	var log bytes.Buffer
 	policy, cacheBytes := snapshot.Every(1), 0
 	if cached {
@@ -168,7 +170,7 @@ func roundTripAggregate[T any](f *fixture, codec eventstore.Codec, cached bool, 
 	return got, nil
 }
 
-func roundTripView[T any](f *fixture, v T) (got T, err error) {
+func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	ctx, typ := f.t.Context(), fmt.Sprintf("%T", v)
 	if f.views[typ] == "" {
 		f.views[typ] = fmt.Sprint("view", len(f.views))
@@ -196,7 +198,7 @@ func roundTripView[T any](f *fixture, v T) (got T, err error) {
 	return got, nil
 }
 
-func roundTripSaga[T any](f *fixture, v T) (got T, err error) {
+func roundTripSaga[T any](f *Fixture, v T) (got T, err error) {
 	//lint:ignore SA1019 Parts is deprecated only for applications.
 	parts, err := saga.Define(saga.Process[T]{
 		Name: "value", Version: 1, Events: ticks, Start: saga.StartOn(func(saga.Event[tick]) T { return v }),
@@ -214,7 +216,7 @@ func roundTripSaga[T any](f *fixture, v T) (got T, err error) {
 	return restored.Data.(T), nil
 }
 
-func roundTripCommand[T any](f *fixture, v T) (got T, err error) {
+func roundTripCommand[T any](f *Fixture, v T) (got T, err error) {
 	b := bus.New(bus.Config{})
 	bus.Handle(b, bus.TypeOf[T]("value"), func(_ context.Context, c T) (bus.Reply, error) { got = c; return bus.Reply{}, nil })
 	c, err := b.Prepare(f.t.Context(), v)
@@ -227,7 +229,7 @@ func roundTripCommand[T any](f *fixture, v T) (got T, err error) {
 	return got, nil
 }
 
-func (f *fixture) roundTripOutcome(v, got any) error {
+func (f *Fixture) roundTripOutcome(v, got any) error {
 	f.mu.Lock()
 	f.result = v
 	f.mu.Unlock()
