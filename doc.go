@@ -30,7 +30,7 @@
 //		}
 //		defer pool.Close()
 //
-//		app := daybook.New(pool, daybook.Config{Strict: true})
+//		app := daybook.New(pool, daybook.Config{})
 //		defer app.Close()
 //		accounts := daybook.Aggregate(app, AccountType)
 //		daybook.Command(app, "account.deposit", accounts, Deposit.Decide)

@@ -110,7 +110,7 @@ func runShop(ctx context.Context, pool *pgxpool.Pool) error {
 	defer broker.Close()
 
 	// region wiring
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	orders := daybook.Aggregate(app, OrderType, app.Snapshots(snapshot.Every(100)))
 	daybook.Command(app, "order.place", orders, Place.Decide)
 	daybook.Command(app, "order.pay", orders, Pay.Decide)

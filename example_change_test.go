@@ -21,7 +21,7 @@ import (
 func ExampleApp_Rehearse() {
 	// newRelease returns an App whose view adds a fee to orders below 10 euros.
 	newRelease := func(pool *pgxpool.Pool, fee int64) *daybook.App {
-		app := daybook.New(pool, daybook.Config{Strict: true})
+		app := daybook.New(pool, daybook.Config{})
 		daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 		app.Project(projection.View[string, int64]{
 			Name: "totals", Version: 1, Events: OrderEvents,
@@ -97,7 +97,7 @@ func ExampleApp_Project_rebuild() {
 
 	// deploy runs one release of the application. It places an order, waits for the view, and prints the amount of order 1.
 	deploy := func(ctx context.Context, pool *pgxpool.Pool, invoices projection.View[string, int64], order string) error {
-		app := daybook.New(pool, daybook.Config{Strict: true})
+		app := daybook.New(pool, daybook.Config{})
 		daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 		app.Project(invoices)
 		if err := app.Migrate(ctx); err != nil {
@@ -159,7 +159,7 @@ func ExampleAggregate_upcaster() {
 	defer drop()
 
 	// The first release appends an event.
-	oldApp := daybook.New(pool, daybook.Config{Strict: true})
+	oldApp := daybook.New(pool, daybook.Config{})
 	oldDrivers := daybook.Aggregate(oldApp, driverTypeV1)
 	if err := oldApp.Migrate(ctx); err != nil {
 		log.Fatal(err)
@@ -171,7 +171,7 @@ func ExampleAggregate_upcaster() {
 	oldApp.Close()
 
 	// The second release reads it.
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	drivers := daybook.Aggregate(app, driverType)
 	if err := app.Migrate(ctx); err != nil {
@@ -185,27 +185,29 @@ func ExampleAggregate_upcaster() {
 	// Output: ada owes 3000 cents
 }
 
-// A finding is a risk of wrong or lost data. A strict App refuses to start until each finding is fixed or accepted.
+// A finding is a risk of wrong or lost data. An App refuses to start until each finding is fixed or accepted.
 func ExampleApp_Findings() {
-	// SignedIn has a mistake. The default codec is not JSON, so it stores Token despite the tag.
-	type SignedIn struct {
-		Token string `json:"-"`
-	}
+	type Registered struct{ Email string }
+	type Invited struct{ Email string }
 
+	// Invited has the field of the unique key, but does not claim it. That may be a mistake.
+	emails := eventstore.UniqueKey{Name: "email"}
 	userType := aggregate.Define("user",
-		func(signIns int, _ SignedIn) int { return signIns + 1 },
-		eventstore.NewCatalog(eventstore.TypeOf[SignedIn]("user.signed-in")))
+		func(events int, _ any) int { return events + 1 },
+		eventstore.NewCatalog(
+			eventstore.TypeOf[Registered]("user.registered", eventstore.Claims(emails, func(e Registered) string { return e.Email })),
+			eventstore.TypeOf[Invited]("user.invited")))
 
 	ctx := context.Background()
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	strict := daybook.New(pool, daybook.Config{Strict: true})
-	defer strict.Close()
-	daybook.Aggregate(strict, userType)
-	fmt.Println("refused:", errors.Is(strict.Migrate(ctx), daybook.ErrFinding))
+	refused := daybook.New(pool, daybook.Config{})
+	defer refused.Close()
+	daybook.Aggregate(refused, userType)
+	fmt.Println("refused:", errors.Is(refused.Migrate(ctx), daybook.ErrFinding))
 
-	app := daybook.New(pool, daybook.Config{Strict: true, Accept: []string{"json-hidden-field:user.signed-in"}})
+	app := daybook.New(pool, daybook.Config{Accept: []string{"tag-omitted:email:user.invited"}})
 	defer app.Close()
 	daybook.Aggregate(app, userType)
 	if err := app.Migrate(ctx); err != nil {
@@ -216,10 +218,9 @@ func ExampleApp_Findings() {
 		log.Fatal(err)
 	}
 	for _, f := range findings {
-		fmt.Printf("%s (accepted: %t)\n%s\n", f.Code, f.Accepted, f.Cause)
+		fmt.Printf("%s (accepted: %t)\n", f.ID(), f.Accepted)
 	}
 	// Output:
 	// refused: true
-	// json-hidden-field (accepted: true)
-	// the fields [Token] of event "user.signed-in" are tagged json:"-", but are written to the log
+	// tag-omitted:email:user.invited (accepted: true)
 }

@@ -75,7 +75,7 @@ func ExampleApp_Sagas() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	resources := daybook.Aggregate(app, resourceType)
 	daybook.Command(app, "resource.reserve", resources, reserve)
 	daybook.Command(app, "resource.release", resources, release)
@@ -124,7 +124,7 @@ func ExampleApp_Sagas_delayedCommand() {
 	var minutes atomic.Int64
 	clock := func() time.Time { return time.Date(2030, 1, 1, 12, int(minutes.Load()), 0, 0, time.UTC) }
 
-	app := daybook.New(pool, daybook.Config{Strict: true, Clock: clock, Sagas: saga.Config{Poll: 20 * time.Millisecond}})
+	app := daybook.New(pool, daybook.Config{Clock: clock, Sagas: saga.Config{Poll: 20 * time.Millisecond}})
 	orders := daybook.Aggregate(app, OrderType)
 	daybook.Command(app, "order.place", orders, Place.Decide)
 	daybook.Command(app, "order.pay", orders, Pay.Decide)
@@ -192,7 +192,7 @@ func ExampleApp_Sagas_functions() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Sagas(saga.Define(saga.Process[Sale]{
 		Name: "sale", Version: 1, Events: OrderEvents,
@@ -251,7 +251,7 @@ func ExampleApp_Publish() {
 		log.Fatal(err)
 	}
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Publish("orders", broker)
 	if err := app.Migrate(ctx); err != nil {
@@ -292,7 +292,7 @@ func ExampleApp_Project_deadLetter() {
 
 	var fixed atomic.Bool
 	booked := make(chan string, 1)
-	app := daybook.New(pool, daybook.Config{Strict: true, Projections: projection.Config{Attempts: 1}}) // no retries
+	app := daybook.New(pool, daybook.Config{Projections: projection.Config{Attempts: 1}}) // no retries
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Project(newLedger(&fixed, booked))
 	if err := app.Migrate(ctx); err != nil {

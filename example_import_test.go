@@ -21,7 +21,7 @@ func ExampleApp_Import() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	if err := app.Migrate(ctx); err != nil {

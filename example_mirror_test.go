@@ -22,7 +22,7 @@ func ExampleApp_Mirror() {
 	ctx := context.Background()
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 
 	var index sync.Map

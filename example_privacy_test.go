@@ -48,7 +48,7 @@ func ExampleApp_Forget() {
 		log.Fatal(err)
 	}
 
-	app := daybook.New(pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
+	app := daybook.New(pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
 	customers := daybook.Aggregate(app, customerType)
 	if err := app.Migrate(ctx); err != nil {
 		log.Fatal(err)
@@ -96,7 +96,7 @@ func ExampleWithTenant() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true, Tenants: true, ConfineReads: true})
+	app := daybook.New(pool, daybook.Config{Tenants: true, ConfineReads: true})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Project(invoices)
 	if err := app.Migrate(ctx); err != nil {

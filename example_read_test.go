@@ -39,7 +39,7 @@ func ExampleApp_Project() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Project(salesTotals)
 	if err := app.Migrate(ctx); err != nil {
@@ -90,7 +90,7 @@ func ExampleApp_Project_watch() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	app.Project(salesTotals)
 	if err := app.Migrate(ctx); err != nil {
@@ -137,7 +137,7 @@ func ExampleApp_EventTable() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	// region register
 	events := app.EventTable("events", 1) // name, version
 	// endregion

@@ -46,7 +46,7 @@ func Example() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	accounts := daybook.Aggregate(app, AccountType)
 	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
 	app.Project(Balances)

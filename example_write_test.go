@@ -50,7 +50,7 @@ func ExampleApp_Send() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	daybook.Command(app, "ticket.sell", daybook.Aggregate(app, ticketType), decide)
 	if err := app.Migrate(ctx); err != nil {
@@ -100,7 +100,7 @@ func ExampleApp_Bus() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)
 	if err := app.Migrate(ctx); err != nil {
@@ -152,7 +152,7 @@ func ExampleAggregate_uniqueKey() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	daybook.Command(app, "team.rename", daybook.Aggregate(app, TeamType), Rename.Decide)
 	if err := app.Migrate(ctx); err != nil {
@@ -192,7 +192,7 @@ func ExampleApp_Store_boundary() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	carts := daybook.Aggregate(app, cartType)
 	if err := app.Migrate(ctx); err != nil {
@@ -236,7 +236,7 @@ func ExampleApp_Store_invoiceNumbers() {
 	pool, drop := newDatabase() // in an application: pgxpool.New
 	defer drop()
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	counters, bills := daybook.Aggregate(app, counterType, aggregate.WithCache(1<<20)), daybook.Aggregate(app, billType)
 
@@ -319,7 +319,7 @@ func ExampleApp_WithSQLTx() {
 		log.Fatal(err)
 	}
 
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	defer app.Close()
 	daybook.Command(app, "ticket.sell", daybook.Aggregate(app, ticketType), decide)
 	if err := app.Migrate(ctx); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/app/idle"
 	"github.com/daybook-go/daybook/internal/instrument/appview"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -32,6 +33,9 @@ const startTime = 5 * time.Second
 // warnings of `daybook status` about work that is held up, such as dead workers, at most 15 s after they appear.
 // Health does not wait for a locked table: Reason names the holder of the lock.
 //
+// State is "critical" while the database has a fault that would stop a new release, such as missing history or an open
+// grant. The App stays ready.
+//
 // State is "starting" until Run has started every worker.
 func (a *App) Health(ctx context.Context) eventstore.Health {
 	r := a.opened.Load()
@@ -44,10 +48,14 @@ func (a *App) Health(ctx context.Context) eventstore.Health {
 		return h
 	}
 	p := r.status.Problem(ctx, a.healthDB(r), a.cfg.Schema, &a.latency)
-	if p == nil || h.State != string(running) && !r.status.HeldUp() {
+	if p == nil {
 		return h
 	}
-	if h.State == string(running) {
+	outranks := h.State == string(running) || h.Ready && p.State == overview.StateCritical
+	if !outranks && !r.status.HeldUp() {
+		return h
+	}
+	if outranks {
 		h.State = p.State
 	}
 	h.Reason = p.Component + ": " + p.Reason

@@ -26,7 +26,8 @@ import (
 // Traffic continues meanwhile. If another transaction holds a lock that Migrate needs, Migrate logs that transaction and
 // waits until ctx ends. A migration of the schema waits for at most a minute if ctx has no deadline.
 //
-// It installs no projection or saga if the code would lose stored data; see [CheckShapes].
+// It installs no projection or saga if the code would lose stored data, or has a [Finding] that is not accepted. Its error
+// lists all such problems. A finding does not stop a release that has started on this store before.
 //
 // On a development database, which only `daybook dev` can make, Migrate follows the edits of the program. It rebuilds the
 // projections for each new build without a new version, enforces new unique keys, starts new sagas from now, and retires
@@ -99,6 +100,9 @@ func (a *App) install(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	if err := preflight.ListMistakes(recordShapes()); err != nil {
+		return err
+	}
+	if err := a.checks.AfterMigrate(ctx, pool); err != nil {
 		return err
 	}
 	return pgsql.AwaitStandbys(ctx, pool)

@@ -19,7 +19,7 @@ import (
 // erasure that was interrupted. Calling Forget again repeats an outdated erasure; see [erasure.Erasures.Forget].
 //
 // The status lists any values that remain and any places that could not be checked. Both are also logged as findings.
-// With Config.Strict, they cause an error that matches [ErrFinding], unless Config.Accept lists them or they are a guess.
+// They cause an error that matches [ErrFinding], unless Config.Accept lists them or they are a guess.
 func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasure.Status, error) {
 	tenant, err := a.erasingTenant(ctx)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/app/preflight"
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/ops/mover"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -193,7 +194,9 @@ func (s *Shards) health(ctx context.Context, check func(*App, context.Context) e
 		s.wasReady.Store(true)
 	}
 	for _, part := range h.Parts {
-		if part.Reason != "" && h.Reason == "" {
+		if part.State == overview.StateCritical && h.State != part.State {
+			h.State, h.Reason, h.Since = part.State, part.Component+": "+part.Reason, part.Since
+		} else if part.Reason != "" && h.Reason == "" {
 			h.State, h.Reason, h.Since = "degraded", part.Component+": "+part.Reason, part.Since
 		} else if part.State == string(starting) && h.Reason == "" {
 			h.State = part.State

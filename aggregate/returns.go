@@ -71,7 +71,7 @@ func checkResultType(t reflect.Type) error {
 		return fmt.Errorf("the result %s cannot be stored: %w", t, err)
 	}
 	if excluded := roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack); len(excluded) > 0 {
-		return fmt.Errorf("field %s of the result is not stored, so it would be lost: remove its tag `msgpack:\"-\"`", excluded[0].Path)
+		return fmt.Errorf("field %s of the result is not stored, so it would be lost: remove its tag `msgpack:\"-\"`", excluded[0])
 	}
 	return nil
 }

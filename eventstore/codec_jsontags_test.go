@@ -1,6 +1,7 @@
 package eventstore_test
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -113,4 +114,29 @@ func TestIgnoredJSONTags(t *testing.T) {
 	if hidden, renamed := eventstore.MsgpackJSONTags.(*codec.Msgpack).IgnoredJSONTags(signup); hidden != nil || renamed != nil {
 		t.Errorf("with json tags: got hidden %q and renamed %q, want none", hidden, renamed)
 	}
+}
+
+func TestFieldHiddenFromJSONMustSayWhetherItIsStored(t *testing.T) {
+	type card struct {
+		Number string `json:"-"`
+	}
+	type added struct{ Cards []card }
+	func() {
+		defer func() {
+			if got := fmt.Sprint(recover()); !strings.Contains(got, "[Cards.Number]") || !strings.Contains(got, `msgpack:"Number"`) {
+				t.Errorf("NewCatalog panicked with %q, want the field and its tag", got)
+			}
+		}()
+		eventstore.NewCatalog(eventstore.TypeOf[added]("card.added"))
+	}()
+
+	type declared struct {
+		Number string `json:"-" msgpack:"-"`
+		Holder string `json:"-" msgpack:"Holder"`
+	}
+	e, err := eventstore.NewCatalog(eventstore.TypeOf[declared]("card.added")).Encode(declared{Number: "4111", Holder: "Ada"})
+	if stored := string(e.Data); err != nil || strings.Contains(stored, "4111") || !strings.Contains(stored, "Ada") {
+		t.Errorf("stored %q (error %v), want only the holder", stored, err)
+	}
+	eventstore.NewCatalog(eventstore.TypeOf[added]("card.added", eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
 }

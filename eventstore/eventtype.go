@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
@@ -107,6 +108,13 @@ func (r *registration) compile() (err error) {
 	}
 	if err := codec.CheckType(r.codec, r.goType); err != nil {
 		return fmt.Errorf("%s: %w", label, err)
+	}
+	if c, ok := r.codec.(*codec.Msgpack); ok && r.parts == nil { // a split type is never written
+		if hidden, _ := c.IgnoredJSONTags(r.goType); len(hidden) > 0 {
+			return fmt.Errorf("%s: the fields %v are tagged `json:\"-\"`, but the default codec would write them to the log: "+
+				"add `msgpack:\"-\"` to leave a field out, or its own name, as in `msgpack:\"%s\"`, to store it",
+				label, hidden, hidden[0][strings.LastIndex(hidden[0], ".")+1:])
+		}
 	}
 	if r.Chain, err = upcast.NewChainWith(r.reader, r.goType, r.codec, r.steps, Msgpack, JSON, MsgpackJSONTags); err != nil {
 		return fmt.Errorf("%s: %w", label, err)

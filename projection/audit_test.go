@@ -138,19 +138,20 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 	wantAudit(t, "with a row of two streams", w.auditor(changed, 0), "1 of 1")
 }
 
-func TestRunnerWarnsWhenByStreamMergesCategories(t *testing.T) {
+func TestByStreamMergesCategoriesOnlyIfDeclared(t *testing.T) {
 	t.Parallel()
-	merged, apart, log := scaledSums("merged", ByStream, 1), scaledSums("apart", ByStreamName, 1), new(livetest.LogBuffer)
-	w := newFixture(t, merged, apart)
+	held, merged, apart := scaledSums("held", ByStream, 1), scaledSums("merged", ByStream, 1), scaledSums("apart", ByStreamName, 1)
+	merged.SharedIDs = true
+	w := newFixture(t, held, merged, apart)
 	w.append("1", added{5})
 	result, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, encode(t, added{30}, added{40})...))
 	livetest.Check(t, err)
-	livetest.Check(t, w.runner(Config{Logger: log.Logger()}, merged, apart).CatchUp(t.Context(), result.Token))
-	if got := fmt.Sprint(rowsOf(w, merged), rowsOf(w, apart)); got != "map[1:75] map[invoice-1:70 test-1:5]" {
-		t.Errorf("got rows %s, want one merged row and two separate rows", got)
+	livetest.Check(t, w.runner(Config{}, merged, apart).CatchUp(t.Context(), result.Token))
+	if err := w.runner(Config{Attempts: 1}, held).CatchUp(t.Context(), result.Token); err == nil {
+		t.Error("the view that declares nothing has applied the invoice")
 	}
-	if text := log.String(); strings.Count(text, "ByStream merges") != 1 || !strings.Contains(text, `consumer=merged categories="[test invoice]"`) {
-		t.Errorf("want one warning that names the view and both categories, got:\n%s", text)
+	if got := fmt.Sprint(rowsOf(w, held), rowsOf(w, merged), rowsOf(w, apart)); got != "map[1:5] map[1:75] map[invoice-1:70 test-1:5]" {
+		t.Errorf("got rows %s, want no invoice, one merged row and two separate rows", got)
 	}
 }
 

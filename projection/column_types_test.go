@@ -42,7 +42,7 @@ type (
 		Bytes     []byte
 		ID        uuid.UUID
 		Balance   decimal.Decimal
-		Address   netip.Addr
+		Address   netip.Addr      `db:",unsorted"`
 		Plain     decimal.Decimal `db:"as_json,jsonb"`
 		Lines     []line
 		ByName    map[string]int64

@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -30,8 +32,8 @@ func putRow[K, S comparable](w *fixture, name string, key K, state S) error {
 	if err := Install(ctx, w.pool, v); err != nil {
 		return err
 	}
-	events := []eventstore.RecordedEvent{{EventData: encode(w.t, added{})[0]}}
-	if err := pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return Inline(v)(ctx, tx, events) }); err != nil {
+	store := livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{Inline(v)}})
+	if _, err := store.Append(ctx, eventstore.To(stream("a"), eventstore.AnyVersion, encode(w.t, added{})...)); err != nil {
 		return err
 	}
 	if got, err := v.Get(ctx, w.pool, key); err != nil || got != state || rowsOf(w, v)[key] != state {

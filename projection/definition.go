@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"slices"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -64,10 +66,10 @@ type definition struct {
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
 	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
 
-	subject func() viewcheck.Subject // nil for handlers
-	merges  *viewcheck.MergeWatch    // nil except for a View
-	losses  *viewcheck.LossWatch     // nil except for a View that follows an aggregate
-	panics  *panicLog                // shared by copies; used only if inline is set
+	subject func() viewcheck.Subject     // nil for handlers
+	logger  *atomic.Pointer[slog.Logger] // nil except for a View
+	losses  *viewcheck.LossWatch         // nil except for a View that follows an aggregate
+	panics  *panicLog                    // shared by copies; used only if inline is set
 
 	// shape and ordered are set only for a window projection. shape is extension.Spec.Shape. ordered means that all
 	// events are applied in log order, so that a failed event stops the projection, or blocks its tenant.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/big"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -226,10 +225,8 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	}
 }
 
-func TestFindSortsOtherColumnsByTheirStoredForm(t *testing.T) {
-	var log livetest.LogBuffer
-	defer slog.SetDefault(slog.Default())
-	slog.SetDefault(log.Logger())
+func TestColumnWithoutAnOrderIsDeclaredOrRefused(t *testing.T) {
+	t.Parallel()
 	type row struct {
 		Level   slog.Level
 		Address netip.Addr
@@ -239,24 +236,24 @@ func TestFindSortsOtherColumnsByTheirStoredForm(t *testing.T) {
 		Numbers []int
 
 		Label  slog.Level `db:",text"`
+		Note   slog.Level `db:",unsorted"`
 		Stream eventstore.StreamID
 	}
-	table, err := View[slog.Level, row]{Name: fmt.Sprint("levels", rand.Uint32())}.table()
-	livetest.Check(t, err)
-	for order, findings := range map[string]int{
-		"key": 1, "level": 1, "address": 1, "release": 1, "money": 1, "numbers": 1,
-		"": 0, "label": 0, "stream": 0,
-	} {
-		for range 2 {
-			_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
-			livetest.Check(t, err)
-		}
-		if got := strings.Count(log.String(), "subject="+table.Name+"."+order+" "); got != findings {
-			t.Errorf("by %q: %d findings, want %d in %s", order, got, findings, log.String())
-		}
+	v := successor(1, func(int64) row { return row{} })
+	_, err := v.untyped().compile()
+	if got := fmt.Sprint(err); strings.Count(got, "is stored as text") != 2 || !strings.Contains(got, `db:"level,unsorted"`) || !strings.Contains(got, `db:"address,text"`) {
+		t.Errorf("got %v, want the tags for Level and Address", err)
 	}
-	_, err = mapping.NewSearch(table, mapping.Query{OrderBy: []string{"ratio"}})
-	if invalid, ok := errors.AsType[*eventstore.InvalidError](err); !ok || invalid.Value != "ratio" {
-		t.Errorf("by a number that is stored as a fraction: got %v, want a refusal", err)
+
+	table, err := View[slog.Level, row]{Name: "levels"}.table()
+	livetest.Check(t, err)
+	for order, refused := range map[string]bool{
+		"key": true, "level": true, "address": true, "ratio": true, "release": true, "money": true, "numbers": true, "note": true,
+		"": false, "label": false, "stream": false,
+	} {
+		_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"note": slog.LevelWarn}})
+		if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok != refused || ok && invalid.Value != order || !ok && err != nil {
+			t.Errorf("by %q: got %v, want a refusal: %t", order, err, refused)
+		}
 	}
 }

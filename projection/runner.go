@@ -152,9 +152,9 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	}
 	var defined, inline []*definition
 	for _, d := range all {
-		if d.merges != nil {
-			d.merges.Logger = cmp.Or(cfg.Logger, slog.Default())
-			d.losses.LogTo(d.merges.Logger)
+		if d.logger != nil {
+			d.logger.Store(cfg.Logger)
+			d.losses.LogTo(cmp.Or(cfg.Logger, slog.Default()))
 		}
 		listed := slices.ContainsFunc(cfg.Inline, func(p Definition) bool { return p != nil && p.ConsumerRef() == d.ref })
 		switch {

@@ -207,7 +207,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled) subject() viewcheck.Subject {
-	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds(), Lossy: c.table.Lossy()}
+	s := viewcheck.Subject{Table: c.table.Quoted, Keys: c.keyKinds(), SharedIDs: c.view.sharedIDs, Lossy: c.table.Lossy()}
 	s.Fold.Start = c.startReplay
 	s.NewWorker = func(b versions.Build) viewcheck.Worker { return c.checker(nil, nil, b) }
 	s.NewSample = func() viewcheck.Sample {

@@ -45,7 +45,8 @@ import (
 //	a pointer                         as its element type, NULL for nil
 //
 // Tag options override the mapping, as in `db:"balance,numeric"` and `db:"lines,jsonb"`. The option in
-// `db:"state,text"` declares that the stored text is the order for [View.Find].
+// `db:"state,text"` declares that the stored text is the order for [View.Find], and `db:"state,unsorted"` that no query
+// sorts by the field. A field that is stored as text needs one of the two if its values sort differently, as an enum's do.
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
 // nanoseconds, except with [StateOf] and [OnAll]. Only the changed elements of lists and maps are encoded for this, and
@@ -77,6 +78,9 @@ type View[K comparable, S any] struct {
 	// stored stream IDs, so [ByStream] gives "acme/42"; other equal keys of two tenants name the same row. Changing it
 	// needs a new Version.
 	Global bool
+	// SharedIDs declares that streams of different categories with the same ID belong in one row, or never occur. Without
+	// it, a view whose key is the stream's ID may read only one category. Setting it needs no new Version.
+	SharedIDs bool
 	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index. For
 	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. [Install] adds missing indexes
 	// without a new Version, and blocks writes to the view meanwhile. An index entry is limited to about 2,700 bytes.
@@ -122,7 +126,7 @@ func (v View[K, S]) define() (*definition, error) {
 func (v View[K, S]) untyped() *untypedView {
 	u := &untypedView{
 		name: v.Name, version: v.Version, events: v.Events, inline: v.Inline, global: v.Global, indexes: v.Indexes,
-		segments: v.Segments, fromLog: v.FromLog, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
+		sharedIDs: v.SharedIDs, segments: v.Segments, fromLog: v.FromLog, manual: v.ManualSwitch, schema: v.Schema, storeSchema: v.StoreSchema,
 		nilRow: (*Row[K, S])(nil), folds: make([]*untypedFold, len(v.Folds)),
 	}
 	for i, f := range v.Folds {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"reflect"
 	"slices"
 	"sync/atomic"
@@ -35,6 +36,7 @@ type untypedView struct {
 	folds                  []*untypedFold       // nil for a zero Fold
 	gone                   func(state any) bool // may be nil
 	inline, global, manual bool
+	sharedIDs              bool
 	indexes                [][]string
 	search                 []string // nil for a read without Query.Search
 	schema, storeSchema    string
@@ -84,7 +86,7 @@ func (v *untypedView) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, merges: c.merges, losses: c.losses, panics: new(panicLog),
+		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, logger: c.logger, losses: c.losses, panics: new(panicLog),
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return indexingBulk{c.bound(b, background).newBulk()}
@@ -101,7 +103,9 @@ type compiled struct {
 	decoder
 	folds  map[reflect.Type][]*untypedFold
 	filter categoryFilter
-	merges *viewcheck.MergeWatch
+	merges *viewcheck.MergeGuard
+	// logger is shared by all copies. A Runner sets it before the view runs.
+	logger *atomic.Pointer[slog.Logger]
 	losses *viewcheck.LossWatch // nil unless the view follows an aggregate
 	// warnedOfSlowRow is shared by all copies.
 	warnedOfSlowRow *atomic.Bool
@@ -133,7 +137,8 @@ func (c *compiled) in(tenants bool) *compiled {
 
 func (v *untypedView) compile() (*compiled, error) {
 	c := &compiled{
-		view: v, folds: map[reflect.Type][]*untypedFold{}, merges: &viewcheck.MergeWatch{View: v.name}, warnedOfSlowRow: new(atomic.Bool),
+		view: v, folds: map[reflect.Type][]*untypedFold{}, merges: new(viewcheck.MergeGuard),
+		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool),
 		keySlice: reflect.SliceOf(mapping.KeyType(v.keyType())), stateSlice: reflect.SliceOf(v.stateType()),
 	}
 	errs := []error{checkName(v.name, v.version)}
@@ -162,6 +167,7 @@ func (v *untypedView) compile() (*compiled, error) {
 		err = v.explainState(c.table.Lossy())
 	}
 	if err == nil {
+		errs = append(errs, c.table.CheckOrders())
 		_, err = c.table.Indexes(v.indexes)
 		c.storedIDs = v.global
 		c.withTenants = new(*c)

@@ -217,7 +217,7 @@ func TestSlowFoldsOfALargeRowAreLoggedOnce(t *testing.T) {
 		c, err := v.compile()
 		livetest.Check(t, err)
 		var lines livetest.LogBuffer
-		c.merges.Logger = lines.Logger()
+		c.logger.Store(lines.Logger())
 		log := slices.Repeat([]eventstore.RecordedEvent{{EventData: encode(t, added{1})[0], Stream: stream("a")}}, slowSteps)
 		for range 2 {
 			livetest.Check(t, c.replay(log, map[rowKey]any{}, nil))

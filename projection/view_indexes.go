@@ -41,7 +41,7 @@ func (b indexingBulk) Flush(ctx context.Context, tx pgx.Tx) error {
 			if pgsql.IsContention(err) {
 				level = slog.LevelInfo
 			}
-			cmp.Or(c.merges.Logger, slog.Default()).Log(ctx, level, "projection: a view is loaded with its indexes in place, which is slower",
+			cmp.Or(c.logger.Load(), slog.Default()).Log(ctx, level, "projection: a view is loaded with its indexes in place, which is slower",
 				"view", c.view.name, "version", c.view.version, "error", err)
 		}
 	}

@@ -163,7 +163,11 @@ func (p *viewPlan) visit(d *decoded, part, streamRow int, scratch *keyBuffer) (e
 			continue
 		}
 		if f.kind == viewcheck.StreamID {
-			p.c.merges.See(d.event.Stream.Category)
+			if !p.c.view.sharedIDs {
+				if err := p.c.merges.Admit(d.event.Stream.Category); err != nil {
+					return err
+				}
+			}
 			if streamRow >= 0 {
 				p.steps = append(p.steps, step{decoded: *d, part: part, fold: f, key: streamRow})
 				continue

@@ -25,7 +25,7 @@ func (p *viewPlan) warnIfSlow(took time.Duration) {
 	}
 	isLarge := func(r row) bool { return r.lastEvent > 0 && wire.HeapSize(valueAt(r.state)) > slowRow }
 	if slices.ContainsFunc(p.rows, isLarge) && !c.warnedOfSlowRow.Swap(true) {
-		cmp.Or(c.merges.Logger, slog.Default()).Warn("projection: the folds of a large row are slow, and may get slower as it grows",
+		cmp.Or(c.logger.Load(), slog.Default()).Warn("projection: the folds of a large row are slow, and may get slower as it grows",
 			"view", c.view.name, "per_event", took/time.Duration(len(p.steps)), "remedy", "give the elements of its lists and maps rows of their own")
 	}
 }

@@ -141,11 +141,8 @@ func (c *validator) checkStorable(step, role string, t reflect.Type) {
 	if err := personal.Check(eventstore.Msgpack, t); err != nil {
 		c.addError(step, "correct its privacy tags", "%s %s: %v", role, t, err)
 	}
-	// Earlier releases accepted an excluded embedded struct in a state, so App only reports it as a finding.
 	for _, field := range roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack) {
-		if !field.Embedded || step != "" {
-			c.addError(step, "give it a name in the tag, or remove it from "+role, "%s would lose field %s, whose tag is `msgpack:\"-\"`", role, field.Path)
-		}
+		c.addError(step, "give it a name in the tag, or remove it from "+role, "%s would lose field %s, whose tag is `msgpack:\"-\"`", role, field)
 	}
 }
 

@@ -24,7 +24,7 @@ groups:
       - alert: DaybookProblemCritical
         expr: |
           max by (job, daybook_schema, daybook_problem_kind) (
-            daybook_problems{daybook_problem_severity="critical", daybook_problem_kind=~"disk_full|standby_missing|table_locked|history_missing|tenants_unchecked|shard_unread|writes_failing|crash_loop|worker_failing|work_failing"}
+            daybook_problems{daybook_problem_severity="critical", daybook_problem_kind=~"disk_full|standby_missing|table_locked|history_missing|store_unsafe|tenants_unchecked|shard_unread|writes_failing|crash_loop|worker_failing|work_failing"}
           ) > 0
         for: 1m
         labels: {severity: page}

@@ -229,7 +229,7 @@ func checkExcluded(goType reflect.Type, tag string, marshalers roundtrip.Methods
 		remedy = "name the field in the tag, or remove EncodedAs (HTTP bodies are JSON without it too)"
 	}
 	return fmt.Errorf("field %s: its tag `%s:\"-\"` excludes it from storage and from the comparison of repeated requests: %s",
-		excluded[0].Path, tag, remedy)
+		excluded[0], tag, remedy)
 }
 
 // Upcasters migrates commands that were stored before the type changed. The steps are [eventstore.RenameField],

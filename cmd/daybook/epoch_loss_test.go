@@ -55,7 +55,7 @@ func TestNewEpochIsASuspectedLossThatNamesTheMirrors(t *testing.T) {
 	ctx, pool := t.Context(), pgtest.New(t)
 	db := " --database '" + pgtest.URL(pool) + "'"
 	newApp := func(accept ...string) *daybook.App {
-		app := daybook.New(pool, daybook.Config{Strict: true, Accept: accept, Logger: new(livetest.LogBuffer).Logger()})
+		app := daybook.New(pool, daybook.Config{Accept: accept, Logger: new(livetest.LogBuffer).Logger()})
 		t.Cleanup(app.Close)
 		app.Project(apptest.OrderStatus)
 		app.Mirror(projection.NewMirror("search", apptest.OrderStatus, new(mirrortest.Target[string, apptest.Order]).Apply))

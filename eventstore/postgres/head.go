@@ -133,8 +133,8 @@ func (s *Store) lostCommitsError(known int64) error {
 // SafeHead returns the position at or below which no more events can appear. It never decreases during the life of a
 // Store, unless a failover loses commits.
 //
-// The guarantee depends on the sequence log_position. Never restart that sequence, and keep its cache at 1. An App
-// reports a larger cache.
+// The guarantee depends on the sequence log_position. Never restart that sequence. The safe head stands still while its
+// cache is above 1, or the trigger register is disabled.
 func (s *Store) SafeHead(ctx context.Context) (eventstore.Position, error) {
 	known := s.head.highest.Load()
 	var got headReading

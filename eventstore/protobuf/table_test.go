@@ -29,7 +29,7 @@ func TestEventTableRendersMessages(t *testing.T) {
 		eventstore.TypeOf[*finepb.PaidRenamed]("noted", asMessage,
 			eventstore.Upcast(1, func(e noted) (*finepb.PaidRenamed, error) { return &finepb.PaidRenamed{Note: e.Name}, nil })))
 	var fines *aggregate.Repository[int, proto.Message]
-	app := daybooktest.Start(t, daybook.Config{Strict: true}, func(app *daybook.App) {
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
 		fines = daybook.Aggregate(app, aggregate.Define("fine", func(n int, _ proto.Message) int { return n + 1 }, events))
 		app.EventTable("events", 1)
 	})

@@ -58,7 +58,7 @@ func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool, accountID string, out io.Writer) error {
-	app := daybook.New(pool, daybook.Config{Strict: true, Schema: storeSchema})
+	app := daybook.New(pool, daybook.Config{Schema: storeSchema})
 	defer app.Close()
 	accounts := daybook.Aggregate(app, Type)
 	if err := app.Migrate(ctx); err != nil {

@@ -47,7 +47,7 @@ type service struct {
 
 func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, cfg settings, logger *slog.Logger, refusals io.Writer) *service {
 	app := daybook.New(pool, daybook.Config{
-		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
+		Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
 	s.shop = shop.Register(app)

@@ -60,7 +60,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, out io.Writer) (err error) {
 		_, dropErr := pool.Exec(context.WithoutCancel(ctx), "DROP SCHEMA IF EXISTS "+schema+" CASCADE")
 		err = errors.Join(err, dropErr, os.Remove(keyset))
 	}()
-	app := daybook.New(pool, daybook.Config{Strict: true, Schema: schema, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
+	app := daybook.New(pool, daybook.Config{Schema: schema, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
 	defer app.Close()
 	school := School{daybook.Aggregate(app, StudentType), daybook.Aggregate(app, CourseType), daybook.Aggregate(app, SubscriptionType)}
 	handle(app, "student.register", school.Register)

@@ -92,7 +92,7 @@ func runApp(ctx context.Context, pool *pgxpool.Pool, schema string, listener net
 		return err
 	}
 	config := daybook.Config{
-		Strict: true, Schema: schema, Lease: *lease,
+		Schema: schema, Lease: *lease,
 		Telemetry:   telemetry.New(telemetry.Config{MeterProvider: metric.NewMeterProvider(metric.WithReader(exporter))}),
 		Logger:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 		Projections: projection.Config{Classify: classify},

@@ -77,7 +77,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, out io.Writer) (err error) {
 		_, dropErr := pool.Exec(context.WithoutCancel(ctx), "DROP SCHEMA IF EXISTS "+schema+", "+schema+"_views CASCADE")
 		err = errors.Join(err, dropErr, os.Remove(keyset))
 	}()
-	d := demo{pool, daybook.Config{Strict: true, Schema: schema, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}}, out}
+	d := demo{pool, daybook.Config{Schema: schema, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}}, out}
 	for _, release := range []func(context.Context, *daybook.App) error{d.storeV1, d.renameUnsafely, d.upcastAndForget} {
 		if err := release(ctx, daybook.New(pool, d.cfg)); err != nil {
 			return err

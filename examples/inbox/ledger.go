@@ -31,7 +31,7 @@ type Posting struct {
 }
 
 func openLedger(ctx context.Context, pool *pgxpool.Pool, publisher message.Publisher) (*ledger, error) {
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	app.PublishRoute(eventstore.Route{Topic: topic, Categories: []string{"account"}, Types: []string{"account.posted"}, Map: toPublicPosting}, publisher)
 	return &ledger{app: app, book: book.New(app.Store(), app.Store(), slog.New(slog.DiscardHandler))}, app.Migrate(ctx)
 }

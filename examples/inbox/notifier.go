@@ -30,7 +30,7 @@ type notifier struct {
 }
 
 func newNotifier(ctx context.Context, pool *pgxpool.Pool, subscriber message.Subscriber) (*notifier, error) {
-	n := &notifier{pool: pool, app: daybook.New(pool, daybook.Config{Strict: true, Schema: schema})}
+	n := &notifier{pool: pool, app: daybook.New(pool, daybook.Config{Schema: schema})}
 	n.inbox = n.app.Inbox(subscriber, inbox.Config{Name: "notices", Topic: topic}, n.handlePosting)
 	if err := n.app.Migrate(ctx); err != nil {
 		return nil, err

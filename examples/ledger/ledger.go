@@ -101,7 +101,7 @@ func (p *program) newLedger(pool *pgxpool.Pool, m mode, channel broker) *ledger 
 	l.level.Set(slog.LevelWarn)
 	l.logger = slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: l.level}))
 	config := daybook.Config{
-		Strict: true, Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.storeConfig,
+		Roles: m.roles(), Lease: lease, Logger: l.logger, Observer: p.observer, Store: p.storeConfig,
 		MaxConns:   max(16, pool.Config().MaxConns+1), // set pool_max_conns in the URL to raise the limit
 		Middleware: []bus.Middleware{bus.Log(l.logger)},
 	}

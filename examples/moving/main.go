@@ -43,7 +43,6 @@ type shop struct {
 }
 
 func newShop(pool *pgxpool.Pool, cfg daybook.Config, out io.Writer) *shop {
-	cfg.Strict = true
 	app := daybook.New(pool, cfg)
 	customers := daybook.Aggregate(app, CustomerType)
 	daybook.Command(app, "customer.sign-up", customers, SignUp.Decide)

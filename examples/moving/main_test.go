@@ -251,7 +251,7 @@ func TestLaterReleaseNeedsNoTable(t *testing.T) {
 	f.request("1", "POST /customers/ada/credit cents=5", http.StatusOK)
 
 	exampletest.Exec(t, f.pool, "ALTER TABLE customers DROP CONSTRAINT customers_email_key, DROP CONSTRAINT customers_credit_check")
-	app := daybook.New(f.pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(f.keyset)}})
+	app := daybook.New(f.pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(f.keyset)}})
 	defer app.Close()
 	daybook.Command(app, "customer.add-credit", daybook.Aggregate(app, CustomerType), AddCredit.Decide)
 	app.Project(Customers, projection.Projection{

@@ -35,7 +35,6 @@ func newShop(pool *pgxpool.Pool, cfg daybook.Config) *shop {
 	if cfg.Schema != defaultSchema {
 		viewSchema = cfg.Schema + "_readmodels"
 	}
-	cfg.Strict = true
 	app := daybook.New(pool, cfg)
 	s := &shop{
 		app: app, pool: pool,

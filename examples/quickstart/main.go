@@ -53,7 +53,7 @@ func register(app *daybook.App) {
 }
 
 func run(ctx context.Context, pool *pgxpool.Pool) error {
-	app := daybook.New(pool, daybook.Config{Strict: true})
+	app := daybook.New(pool, daybook.Config{})
 	register(app)
 	if err := app.Migrate(ctx); err != nil { // in production, a deployment step
 		return err

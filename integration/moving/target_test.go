@@ -63,7 +63,7 @@ func newTarget(t *testing.T) target {
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	pool := pgtest.New(t)
-	app := daybook.New(pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
+	app := daybook.New(pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
 	t.Cleanup(app.Close)
 	accounts := daybook.Aggregate(app, accountType)
 	daybook.Command(app, "account.withdraw", accounts, func(c Withdraw, _ Account) ([]any, error) { return []any{Withdrawn(c)}, nil })

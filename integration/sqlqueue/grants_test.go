@@ -23,7 +23,7 @@ ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon, authentic
 ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO analyst;
 CREATE TABLE own ()`)
 	run := func(schema string, register func(*daybook.App)) *daybook.App {
-		app := daybook.New(c.pool, daybook.Config{Schema: schema, Strict: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		app := daybook.New(c.pool, daybook.Config{Schema: schema, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		t.Cleanup(app.Close)
 		register(app)
 		return apptest.Start(t, app)

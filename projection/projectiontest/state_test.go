@@ -58,6 +58,7 @@ func TestStateViewCombinesFolds(t *testing.T) {
 		"the same event":   {view: viewOfFolds(nil, append(state, mark)), row: "a..", merged: "letter memo", decodesAll: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			c.view.SharedIDs = c.merged != ""
 			given := slices.Clone(events)
 			if !c.decodesAll {
 				given = append(given, undecodable)

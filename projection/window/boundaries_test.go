@@ -27,7 +27,7 @@ func TestAlignedBounds(t *testing.T) {
 		{Weeks(time.UTC), "1970-01-01 00:00", 96 * h},
 		{Weeks(berlin), "2024-03-24 23:00", 167 * h},
 		{Weeks(berlin).Offset(-24 * h), "2024-10-26 22:00", 169 * h},
-		{Tumbling(oneWeek), "2024-01-04 00:00", 168 * h}, // a Thursday, as in stored rows
+		{Tumbling(oneWeek).Offset(0), "2024-01-04 00:00", 168 * h}, // a Thursday, as in stored rows
 		{Tumbling(oneWeek).Offset(96 * h), "2024-01-01 00:00", 168 * h},
 		{Tumbling(h).Offset(-15 * time.Minute), "2024-01-01 00:45", h},
 		{Tumbling(h).Offset(15 * time.Minute), "1970-01-01 00:00", h / 4},
@@ -109,6 +109,7 @@ func TestAlignmentIsPartOfTheShape(t *testing.T) {
 func TestInvalidAlignments(t *testing.T) {
 	for want, w := range map[string]Windows{
 		"cannot be aligned": Sessions(time.Hour).Offset(time.Minute),
+		"on Thursdays":      Sliding(4*oneWeek, oneWeek),
 		"zone is nil":       Tumbling(time.Hour).In(nil),
 		"time.Local":        Weeks(time.Local),
 		"offset 1ns":        Days(time.UTC).Offset(1),

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
@@ -116,7 +115,7 @@ func (p *recountPass[S]) lowerCeiling() {
 func (v *View[S]) subject() viewcheck.Subject {
 	schema := versions.Build{Ref: registry.Ref(v.ConsumerRef())}.Storage()
 	s := viewcheck.Subject{
-		Table: v.rows.in(schema).Quoted, Keys: viewcheck.Keys{},
+		Table: v.rows.in(schema).Quoted, Keys: viewcheck.Keys{}, SharedIDs: v.spec.SharedIDs,
 		NewSample: func() viewcheck.Sample { return &sample[S]{view: v, schema: schema} },
 	}
 	s.Fold.Start = v.startReplay
@@ -124,13 +123,6 @@ func (v *View[S]) subject() viewcheck.Subject {
 		if name, _ := v.spec.Events.TypeName(event); viewcheck.ReturnsID(fold.keyOf) {
 			s.Keys.Add(viewcheck.LikelyID, v.spec.Events.StoredTypes(name)...)
 		}
-	}
-	if v.spec.Windows.startsOnThursday() {
-		s.Findings = append(s.Findings, finding.Finding{
-			Code: "window-starts-on-thursday", Subject: v.spec.Name,
-			Cause:  fmt.Sprintf("the weekly windows of projection %q start on Thursday, like the Unix epoch", v.spec.Name),
-			Remedy: "for calendar weeks use window.Weeks or Offset(4 * 24 * time.Hour) in a new Version; to keep Thursday add Offset(0)",
-		})
 	}
 	return s
 }

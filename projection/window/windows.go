@@ -104,12 +104,11 @@ func (w Windows) validate() error {
 	if n := w.perEvent(); n > maxPerEvent {
 		return fmt.Errorf("size %v and step %v put an event in %d windows, above the limit of %d: use a longer step", w.size, w.step, n, maxPerEvent)
 	}
+	if w.kind == kindSliding && w.step%oneWeek == 0 && !w.shifted {
+		return fmt.Errorf("step %v would start the windows on Thursdays, like the Unix epoch: use `window.Weeks` for calendar weeks, "+
+			"add `.Offset(4 * 24 * time.Hour)` for Mondays, or add `.Offset(0)` to keep Thursdays", w.step)
+	}
 	return nil
-}
-
-// startsOnThursday reports whether weekly windows have the epoch's weekday by default.
-func (w Windows) startsOnThursday() bool {
-	return w.kind == kindSliding && w.step%oneWeek == 0 && !w.shifted
 }
 
 func validateDuration(name string, d time.Duration) error {

@@ -72,7 +72,7 @@ func TestUndeclaredMeaningsAreSuspicions(t *testing.T) {
 		}
 	})
 	var log livetest.LogBuffer
-	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns, Strict: true, Accept: []string{"saga-refusal-undeclared:accepted"}}
+	cfg := daybook.Config{Logger: log.Logger(), MaxConns: apptest.FewConns, Accept: []string{"saga-refusal-undeclared:accepted"}}
 	app := daybooktest.Start(t, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		daybook.Aggregate(app, aggregate.Define("wallet", apptest.Order.Evolve, apptest.Events, aggregate.Refuses("cover", errNoCover)))

@@ -36,16 +36,16 @@ var scenarios = map[string]struct {
 	run  func(*fixture)
 	rows []string
 }{
-	"definitions":   {testDefinitions, []string{"field tags", "view definitions", "source of keys", "shared limits"}},
+	"definitions":   {testDefinitions, []string{"source of keys", "shared limits"}},
 	"stored events": {testStoredEvents, []string{"stored data", "stored data at start", "imported data", "unreadable events", "unclaimed names", "renames", "privacy tags"}},
-	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "access to read models"}},
+	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "exposed read models", "access to read models"}},
 	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit"}},
-	"database":      {testDatabase, []string{"history", "restore detection", "privileges", "tenancy to rehearse"}},
-	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role"}},
+	"database":      {testDatabase, []string{"history", "restore detection", "excess privileges", "privileges", "tenancy to rehearse"}},
+	"grants":        {testGrants, []string{"open tables", "open queues", "grants of the role", "lost grants"}},
 	"tags":          {testTags, []string{"new tags", "declared tags", "duplicate keys"}},
 	"snapshots":     {testSnapshots, []string{"snapshots", "stale snapshots"}},
 	"brokers":       {testBrokers, []string{"broker settings"}},
-	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "tables of tenants", "backup roles"}},
+	"tenants":       {testTenants, []string{"tenancy", "tenancy to migrate", "security of tenants", "tables of tenants", "backup roles"}},
 	"erasures":      {testErasures, []string{"erasures"}},
 	"reads":         {testPresentReads, []string{"reads of handlers"}},
 	"mirrors":       {testMirrors, []string{"mirrors"}},
@@ -70,20 +70,14 @@ func TestEveryCheckIsRaisedAndPassed(t *testing.T) {
 		})
 	}
 	for _, row := range table {
-		if !slices.Contains(covered, row.name) {
+		if !slices.Contains(covered, row.name) && row.name != "field names" { // that row only logs
 			t.Errorf("no scenario tests the row %q", row.name)
 		}
 	}
 }
 
 func testDefinitions(f *fixture) {
-	f.passes(f.release(orders, totals), "field tags", "view definitions", "source of keys")
-
-	type hidden struct {
-		Card string `json:"-"`
-	}
-	f.raises(f.release(withAggregate("order", placedAs[hidden]())), "field tags", "json-hidden-field:order.placed")
-	f.raises(f.release(orders, withAggregate("quote", events), totals), "view definitions", "key-merges-aggregates:totals")
+	f.passes(f.release(orders, totals), "source of keys")
 	f.raises(f.release(func(r *Release) { r.Program.NeedsKeys = true }), "source of keys", "Config.Privacy.KMS")
 
 	shard := func(concurrency int) *bus.Bus {
@@ -137,7 +131,7 @@ func testViews(f *fixture) {
 	same := f.install(orders, totals)
 	f.open(same.release.Program.Inline...)
 	f.place("order", "1")
-	f.passes(same, "installed", "projection shapes", "consumers of appends", "view rows", "merged keys", "access to read models")
+	f.passes(same, "installed", "projection shapes", "consumers of appends", "view rows", "merged keys", "exposed read models", "access to read models")
 
 	f.raises(f.release(withView(totalsView("other", sum))), "installed", "other")
 	f.raises(f.release(withCheckout(1, "pay")), "installed", `saga "checkout" is not installed`)
@@ -158,11 +152,14 @@ func testViews(f *fixture) {
 	f.passes(same, "replays")
 	f.raises(impure, "replays", "fold-not-pure:totals")
 
+	f.open()
 	f.place("quote", "1")
-	f.raises(same, "merged keys", "key-merges-aggregates:totals")
+	f.raises(same, "merged keys", `categories ["order" "quote"]`)
 
 	f.exec("ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")
-	f.raises(same, "access to read models", "row-security-bypassed:readmodels.totals")
+	f.raises(same, "exposed read models", "row-security-bypassed:readmodels.totals")
+	f.exec("ALTER VIEW readmodels.totals SET (security_invoker = true); GRANT SELECT (key) ON readmodels.totals TO PUBLIC")
+	f.raises(same, "access to read models", "sql-view-denied:readmodels.totals")
 }
 
 func testMirrors(f *fixture) {
@@ -208,7 +205,7 @@ func testSagas(f *fixture) {
 func testDatabase(f *fixture) {
 	f.Pool = pgtest.New(f)
 	c := f.release(tenants)
-	f.passes(c, "history", "restore detection", "privileges", "tenancy to rehearse")
+	f.passes(c, "history", "restore detection", "excess privileges", "privileges", "tenancy to rehearse")
 
 	f.open()
 	f.place("order", "1")
@@ -220,7 +217,9 @@ func testDatabase(f *fixture) {
 	f.exec("CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint RETURN 0")
 	f.raises(c, "restore detection", "restore-undetected")
 	f.exec("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook TO PUBLIC")
-	f.raises(c, "privileges", "privilege-excess:PUBLIC")
+	f.raises(c, "excess privileges", "privilege-excess:PUBLIC")
+	f.exec("REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook FROM PUBLIC")
+	f.raises(c, "privileges", "privilege-missing:PUBLIC")
 }
 
 func testLosses(f *fixture) {
@@ -295,11 +294,12 @@ func testTenants(f *fixture) {
 	f.raises(f.release(), "tenancy to migrate", "daybook reset")
 
 	c := f.install(tenants, orders, totals)
-	f.passes(c, "tables of tenants", "backup roles")
+	f.passes(c, "security of tenants", "tables of tenants", "backup roles")
+	f.raises(f.release(tenants, orders, totals, func(r *Release) { r.ConfineReads = true }), "tables of tenants", "tenant-reads-unconfined")
 	f.exec("CREATE ROLE backup LOGIN IN ROLE pg_read_all_data")
 	f.raises(c, "backup roles", "backup-denied:backup")
 	f.exec("ALTER TABLE readmodels.totals_v1 DISABLE ROW LEVEL SECURITY")
-	f.raises(c, "tables of tenants", "tenant-security-missing")
+	f.raises(c, "security of tenants", "tenant-security-missing")
 }
 
 func testErasures(f *fixture) {

@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/losses"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
@@ -15,34 +14,12 @@ import (
 
 // historyFindings reports a missing table partition, and the settings under which readers skip events.
 func historyFindings(ctx context.Context, in input) ([]Finding, error) {
-	found, err := findingstore.CheckHistory(ctx, in.Pool, in.Schema)
-	if err != nil {
-		return nil, err
-	}
-	var subject, cause, remedy string
-	rows, _ := in.Pool.Query(ctx, pgsql.Expand(unsafeLogSQL, in.Schema))
-	_, err = pgx.ForEachRow(rows, []any{&subject, &cause, &remedy}, func() error {
-		found = append(found, Finding{Code: "log-unsafe", Subject: subject, Cause: cause + ", so readers can skip events", Remedy: remedy})
-		return nil
-	})
-	return found, err
+	return findingstore.CheckLog(ctx, in.Pool, in.Schema)
 }
-
-// unsafeLogSQL checks the two conditions that the safe head relies on: the sequence hands out positions in order, and a
-// trigger registers every writer before it inserts.
-const unsafeLogSQL = `
-SELECT 'log_position', format('the sequence log_position caches %s values', seqcache), 'run ALTER SEQUENCE {schema}.log_position CACHE 1'
-  FROM pg_sequence WHERE seqrelid = '{schema}.log_position'::regclass AND seqcache <> 1
-UNION ALL
-SELECT log, format('the trigger register on %s does not fire', log),
-       format('run ALTER TABLE {schema}.%s ENABLE TRIGGER register, and leave session_replication_role at its default', log)
-  FROM unnest(ARRAY['events', 'outbox']) log
- WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.' || log) AND tgname = 'register'
-                      AND tgenabled::text IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END))`
 
 // restoreFindings reports a database service that hides its timeline, so that the store cannot detect a restore.
 func restoreFindings(ctx context.Context, in input) ([]Finding, error) {
-	const sql = `SELECT {schema}.wal_timeline() = 0 OR coalesce(current_setting('neon.timeline_id', true), '') <> ''`
+	const sql = `SELECT ` + eventlog.TimelineSQL + ` = 0 OR coalesce(current_setting('neon.timeline_id', true), '') <> ''`
 	var hidden bool
 	if err := in.Pool.QueryRow(ctx, pgsql.Expand(sql, in.Schema)).Scan(&hidden); err != nil || !hidden {
 		return nil, err
@@ -86,7 +63,10 @@ func accessFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	}
 	exposures, err := versions.ListExposures(ctx, in.Pool, in.Schema, names)
 	for _, e := range exposures {
-		f := Finding{Subject: e.Relation}
+		if e.Kind == versions.Bypassed && in.installs {
+			continue
+		}
+		f := Finding{Subject: e.Relation, Incident: e.Kind != versions.Denied}
 		switch e.Kind {
 		case versions.Bypassed:
 			f.Code, f.Remedy = "row-security-bypassed", "call App.Migrate with the role that owns the SQL view"

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/app/wiring"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/privileges"
@@ -17,27 +17,43 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/broker"
 )
 
-// checkGrants refuses an App that appends, if its role lacks a privilege of `daybook grants`. An App that only reads needs
-// fewer of them.
+// checkGrants refuses the first start of a release whose role lacks a privilege. It precedes the other checks, whose
+// statements could fail for that reason.
 func checkGrants(ctx context.Context, in input, _ *outcome) error {
+	found, err := grantFindings(ctx, in)
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	if started, _ := in.findingStore(in.Pool).HasStarted(ctx); started { // the role may be unable to ask
+		return nil
+	}
+	return fmt.Errorf("daybook: %s: %s", found[0].Cause, found[0].Remedy)
+}
+
+// grantFindings reports an App that appends, if its role lacks a privilege of `daybook grants`. An App that only reads needs
+// fewer of them.
+func grantFindings(ctx context.Context, in input) ([]Finding, error) {
+	if in.installs { // the App may run as another role
+		return nil, nil
+	}
 	access, err := schema.ReadAccess(ctx, in.Pool, in.Schema)
 	if err != nil {
-		return fmt.Errorf("daybook: check the privileges of the database role: %w", err)
+		return nil, fmt.Errorf("daybook: check the privileges of the database role: %w", err)
 	}
 	appends := access.Appends || in.RunsSagas || in.RunsMessaging
 	if !appends || len(access.Missing) == 0 {
-		return nil
+		return nil, nil
 	}
 	command := safetext.Command("daybook grants --role %s", access.Role)
 	if in.Schema != pgsql.DefaultSchema {
 		command = safetext.Command("daybook grants --role %s --schema %s", access.Role, in.Schema)
 	}
-	return fmt.Errorf("daybook: the database role %q lacks privileges on the store: as the store's owner, apply the output of `%s`, or run:\n  %s",
-		access.Role, command, strings.Join(access.Missing, "\n  "))
+	return []Finding{{
+		Code: "grants-missing", Subject: access.Role, Incident: true,
+		Cause:  fmt.Sprintf("the database role %q lacks privileges on the store", access.Role),
+		Remedy: fmt.Sprintf("as the store's owner, apply the output of `%s`, or run:\n  %s", command, strings.Join(access.Missing, "\n  ")),
+	}}, nil
 }
-
-// grantPoll is how often an App checks whether an open grant has been revoked.
-const grantPoll = 10 * time.Second
 
 // openTableFindings reports the open grants on the tables of the store and of the projections.
 func openTableFindings(ctx context.Context, in input) ([]Finding, error) {
@@ -59,6 +75,14 @@ func openTableFindings(ctx context.Context, in input) ([]Finding, error) {
 			return nil, err
 		}
 		relations = append(relations, more...)
+	}
+	if in.installs && !in.Tenants { // Migrate fills an inline view; with tenants, row-level security protects it
+		inline, _ := wiring.InspectAll(in.Program.Inline) // the definitions were validated with the wiring
+		for _, s := range inline {
+			if !slices.ContainsFunc(relations, func(r privileges.Relation) bool { return r.Subject == s.Ref.Name }) {
+				relations = append(relations, privileges.Relation{Subject: s.Ref.Name, Schema: s.Declared(false).Home})
+			}
+		}
 	}
 	return privileges.FindOpenGrants(ctx, in.Pool, relations)
 }
@@ -82,28 +106,4 @@ func openQueueFindings(ctx context.Context, in input) ([]Finding, error) {
 		topics = append(topics, route.Topic)
 	}
 	return auditor.OpenGrants(ctx, topics)
-}
-
-// grantFollower notices the remedy of an open grant, so that its warning does not last until the next hourly review.
-type grantFollower struct {
-	open      []Finding
-	checkedAt time.Time
-}
-
-func newGrantFollower(found []Finding, now time.Time) *grantFollower {
-	return &grantFollower{open: openGrants(found), checkedAt: now}
-}
-
-func openGrants(found []Finding) []Finding {
-	return slices.DeleteFunc(found, func(f Finding) bool { return f.Code != privileges.OpenGrant || f.Accepted })
-}
-
-// grantsChanged sends no statement unless the last review has found an open grant.
-func (c *Checker) grantsChanged(ctx context.Context, in input, follower *grantFollower, now time.Time) bool {
-	if len(follower.open) == 0 || now.Sub(follower.checkedAt) < grantPoll {
-		return false
-	}
-	follower.checkedAt = now
-	found, err := runChecks(ctx, in, c.due(onOpenGrant))
-	return err == nil && !slices.Equal(openGrants(found), follower.open)
 }

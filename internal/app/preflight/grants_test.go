@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"strings"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -31,15 +30,7 @@ func testGrants(f *fixture) {
 	in := c.input(f.Target)
 	found, err := openTableFindings(f.Context(), in)
 	livetest.Check(f, err)
-	now := time.Now()
-	follower := newGrantFollower(found, now)
-	if c.grantsChanged(f.Context(), in, follower, now.Add(grantPoll)) {
-		f.Error("the grants count as changed before the remedy")
-	}
 	f.exec(strings.TrimPrefix(found[0].Remedy, "as the owner, run "))
-	if !c.grantsChanged(f.Context(), in, follower, now.Add(2*grantPoll)) {
-		f.Error("the remedy is not noticed")
-	}
 	f.exec("GRANT SELECT ON readmodels.totals TO PUBLIC") // on purpose
 	f.passes(c, "open tables")
 
@@ -55,7 +46,7 @@ func testRoleGrants(f *fixture, c *Checker) {
 	const row = "grants of the role"
 	api := f.release(func(r *Release) { r.RunsSagas, r.RunsMessaging = false, false })
 	owner := f.Pool
-	f.passes(c, row)
+	f.passes(c, row, "lost grants")
 	f.Pool = livetest.RuntimeRole(f, owner, "daybook")
 	role := livetest.QueryValue[string](f, f.Pool, "SELECT quote_ident(current_user)")
 	f.passes(c, row)
@@ -63,6 +54,10 @@ func testRoleGrants(f *fixture, c *Checker) {
 	livetest.Exec(f, owner, "REVOKE ALL ON daybook.discards FROM "+role)
 	f.raises(c, row, "daybook grants --role 'Run-time")
 	f.raises(api, row, "discards")
+	livetest.Check(f, c.release.findingStore(owner).RecordStart(f.Context()))
+	f.passes(c, row) // it has started before
+	f.raises(c, "lost grants", "grants-missing:Run-time")
+	c = f.release(totals)
 
 	livetest.Exec(f, owner, "REVOKE INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA daybook FROM "+role)
 	f.raises(c, row, "GRANT INSERT ON TABLE \"daybook\".events")

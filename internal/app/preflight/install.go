@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -24,7 +23,7 @@ func checkAllStored(ctx context.Context, in input, out *outcome) (err error) {
 // checkStoredAtStart is checkAllStored within the budget of a start.
 func checkStoredAtStart(ctx context.Context, in input, out *outcome) (err error) {
 	out.record, err = checkStored(ctx, in, shapeCheck{budget: shapecheck.StartBudget()})
-	return ListMistakes(err)
+	return err
 }
 
 // checkSagaInstall refuses the sagas that cannot be installed.
@@ -54,7 +53,7 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 func checkInstalled(ctx context.Context, in input, _ *outcome) error {
 	errs := []error{projection.Check(ctx, in.Pool, in.Program.Projections()...), in.Program.Tags(in.Pool, in.Schema).CheckInstalled(ctx), missingMirrors(ctx, in)}
 	if len(in.Program.Sagas) == 0 {
-		return ListMistakes(errs...)
+		return errors.Join(errs...)
 	}
 	status, err := in.Store.Status(ctx)
 	if err != nil {
@@ -65,30 +64,5 @@ func checkInstalled(ctx context.Context, in input, _ *outcome) error {
 			errs = append(errs, fmt.Errorf("saga %q is not installed: call App.Migrate first", d.Name()))
 		}
 	}
-	return ListMistakes(errs...)
-}
-
-// appendFindings reports a relay or inline projection that is installed but not registered. Both get their input during
-// an append, so they can never catch up on this App's events. They do not prevent the start, because they may be
-// retired, or belong to a newer release or another application.
-func appendFindings(ctx context.Context, in input) (found []Finding, _ error) {
-	consumers, err := registry.FedByAppends(ctx, in.Pool, in.Schema)
-	for _, c := range consumers {
-		sameName := func(p projection.Definition) bool { return p.ConsumerRef().Name == c.Name }
-		switch {
-		case c.Kind == registry.Relay && !in.Program.Publishes:
-			found = append(found, Finding{
-				Code: "events-not-published", AfterRollback: true,
-				Cause:  "the store has a relay, but this App's events will never be published",
-				Remedy: "call App.Publish, or run `daybook retire outbox-relay` if no topic is needed any more",
-			})
-		case c.Kind == registry.Inline && !slices.ContainsFunc(in.Program.Projections(), sameName):
-			found = append(found, Finding{
-				Code: "inline-projection-unregistered", Subject: c.Name, AfterRollback: true,
-				Cause:  fmt.Sprintf("the installed inline projection %q will miss this App's events", c.Name),
-				Remedy: "pass it to App.Project in every process that appends",
-			})
-		}
-	}
-	return found, err
+	return errors.Join(errs...)
 }

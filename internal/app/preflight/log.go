@@ -41,8 +41,7 @@ func (c *Checker) ReportUncheckedDuplicate(operation string) {
 	c.log.once(found)
 }
 
-// ReportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not
-// accepted, a guess or a suspicion.
+// ReportRemains logs the findings of a completed erasure, and returns those that are not accepted, a guess or a suspicion.
 func (c *Checker) ReportRemains(status erasure.Status, result string) error {
 	return c.reportRemains(status.Findings(), result)
 }
@@ -51,8 +50,8 @@ func (c *Checker) reportRemains(found []Finding, result string) (err error) {
 	finding.Accept(found, c.release.Accept)
 	c.log.once(found)
 	for _, f := range found {
-		if c.release.Strict && finding.Counts(f) && !f.Guess {
-			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
+		if finding.Stops(f) {
+			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w", result, refusal(f)))
 		}
 	}
 	return err

@@ -27,9 +27,11 @@ type comparedNames struct {
 	renames []Finding
 }
 
+func (in input) hasComparedNames() bool { return in.names != nil && in.names.checker.Shapes.DB != nil }
+
 // nameChecker returns the checker that this occasion has already used, or a new one.
 func (in input) nameChecker(ctx context.Context) (names.Checker, error) {
-	if in.names != nil {
+	if in.hasComparedNames() {
 		return in.names.checker, nil
 	}
 	return in.NameChecker(ctx, in.Pool)
@@ -111,14 +113,17 @@ func renameFindings(ctx context.Context, in input) ([]Finding, error) {
 		return nil, err
 	}
 	var found []Finding
-	if in.names != nil {
-		found = in.names.renames
+	if in.hasComparedNames() {
+		found = slices.Clone(in.names.renames)
 	} else if found, err = checker.Renames(ctx); err != nil {
 		return nil, err
 	}
 	found, err = outsideDevelopment(ctx, in.Pool, found, func(f Finding) bool { return f.Guess })
 	if err != nil {
 		return nil, err
+	}
+	for i := range found {
+		found[i].Guess = false // only the program can say that this is no rename
 	}
 	bypassed, err := pauseFindings(ctx, in, checker)
 	return append(found, bypassed...), err

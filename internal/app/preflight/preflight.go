@@ -28,7 +28,6 @@ type Settings struct {
 	// These fields are as in daybook.Config, with its defaults.
 	Schema        string
 	Logger        *slog.Logger
-	Strict        bool
 	Accept        []string
 	AllowDataLoss []string
 	Tenants       bool
@@ -70,6 +69,7 @@ type Checker struct {
 	table   []check
 
 	log           findingLog
+	incident      atomic.Bool // the latest start-up checks have found one
 	viewAudits    viewcheck.Audits
 	present       presentReads
 	migratedNames atomic.Pointer[comparedNames]
@@ -91,7 +91,9 @@ type input struct {
 
 	isGone     func(names.Name) bool // onEdit: the edit has removed the name
 	migrated   bool                  // onMigrate: the schema is up to date
-	names      *comparedNames        // onMigrate and onStart: filled by the check of stored data, which must pass before the others run
+	installs   bool                  // onMigrate and onRehearsal: the installation follows, and repairs some faults
+	refused    bool                  // a check has refused the release, which must not be reported again as a finding
+	names      *comparedNames        // onMigrate and onStart: filled by the check of stored data, unless its statements fail
 	hasTenants bool                  // onRehearsal: the store has tenants
 	workers    *service.Pool         // onAudit: the pool of which Target.Pool is a part
 

@@ -23,6 +23,9 @@ func checkKMS(_ context.Context, in input, _ *outcome) error {
 
 // lostTagFindings reports the fields that another release encrypts and this one does not.
 func lostTagFindings(ctx context.Context, in input) ([]Finding, error) {
+	if in.refused { // the check of stored data names them, unless this is a rollback
+		return nil, nil
+	}
 	scopes, err := in.Shapes().Scopes()
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/app/wiring"
@@ -14,6 +15,8 @@ const (
 	reviewInterval = time.Hour
 	// rebuildPoll is how often an App checks whether a view with a finding has been rebuilt, and follows erasures.
 	rebuildPoll = 2 * time.Second
+	// incidentPoll is how often an App repeats the start-up checks during an incident, so that its repair shows soon.
+	incidentPoll = 10 * time.Second
 )
 
 // Findings runs all checks that report findings, and logs and stores the results.
@@ -36,31 +39,40 @@ func (c *Checker) Watch(ctx context.Context, target Target, workers *service.Poo
 	views, _ := wiring.InspectAll(in.Program.Projections()) // the definitions were validated at start
 	var erasures erasureFollower
 	for ctx.Err() == nil {
-		found, err := c.review(ctx, in, checks)
-		if err != nil && ctx.Err() == nil {
-			in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
-		}
+		c.review(ctx, in, checks)
 		checks = hourly
-		grants := newGrantFollower(found, time.Now())
+		reviewed := time.Now()
 		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
 		due := time.Now().Add(backoff.Jitter(reviewInterval))
 		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !c.viewAudits.Rebuilt(ctx, in.Pool, views) {
 			c.followPresent(ctx, in)
 			c.followErasures(ctx, in, &erasures, time.Now())
-			if c.grantsChanged(ctx, in, grants, time.Now()) {
-				break
+			if c.incident.Load() && time.Since(reviewed) >= incidentPoll {
+				c.review(ctx, in, c.due(onReview))
+				reviewed = time.Now()
 			}
 		}
 	}
 	return nil
 }
 
-// review is refresh with a deadline on the application's pool, which has no watchdog.
-func (c *Checker) review(ctx context.Context, in input, checks []check) ([]Finding, error) {
+// review is refresh for a running App. It sets a deadline on the application's pool, which has no watchdog.
+func (c *Checker) review(ctx context.Context, in input, checks []check) {
+	bounded := ctx
 	if in.workers == nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, reviewInterval)
+		bounded, cancel = context.WithTimeout(ctx, reviewInterval)
 		defer cancel()
 	}
-	return c.refresh(ctx, in, checks)
+	found, err := c.refresh(bounded, in, checks)
+	if err != nil && ctx.Err() == nil {
+		in.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
+	}
+	if slices.ContainsFunc(checks, func(row check) bool { return row.when&onReview != 0 }) {
+		c.incident.Store(hasIncident(found) || err != nil && c.incident.Load())
+	}
+}
+
+func hasIncident(found []Finding) bool {
+	return slices.ContainsFunc(found, func(f Finding) bool { return f.Incident && !f.Accepted })
 }

@@ -1,9 +1,9 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/evolution/names"
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -35,13 +34,17 @@ func (c *Checker) Fit(ctx context.Context, pool *pgxpool.Pool, isGone func(names
 func (c *Checker) Migrate(ctx context.Context, pool *pgxpool.Pool) (record func() error, _ error) {
 	in := c.input(Target{Pool: pool})
 	in.migrated = true
+	in.installs = true
 	in.names = new(comparedNames)
-	out, refusals := c.allRefusals(ctx, in, onMigrate)
-	if err := ListMistakes(refusals...); err != nil {
-		return nil, err
-	}
+	out, err := c.admit(ctx, in, onMigrate)
 	c.migratedNames.Store(in.names)
-	return out.record, c.checkFindings(ctx, in, onMigrate)
+	return out.record, err
+}
+
+// AfterMigrate returns the faults that the installation has not repaired, or has caused.
+func (c *Checker) AfterMigrate(ctx context.Context, pool *pgxpool.Pool) error {
+	j, err := c.judge(ctx, c.input(Target{Pool: pool}), afterMigrate)
+	return cmp.Or(err, ListMistakes(j.refusals...))
 }
 
 // BeforeStart runs the checks that come before an App opens the keys.
@@ -54,14 +57,18 @@ func (c *Checker) BeforeStart(ctx context.Context, pool *pgxpool.Pool) error {
 func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 	in := c.input(Target{Pool: pool, Store: store})
 	in.names = new(comparedNames)
-	out, err := c.firstRefusal(ctx, in, onStart)
+	out, err := c.admit(ctx, in, onStart)
 	if err != nil {
 		return err
 	}
-	if err := c.checkFindings(ctx, in, onStart); err != nil {
-		return err
+	if err := out.record(); err != nil {
+		return ListMistakes(err)
 	}
-	return ListMistakes(out.record())
+	return recordStart(ctx, in)
+}
+
+func recordStart(ctx context.Context, in input) error {
+	return unlessReadOnly(in.findingStore(in.Pool).RecordStart(ctx))
 }
 
 // StartAfterMigrate is [Checker.Start] for a store that nobody has changed since this release's Migrate succeeded. Migrate
@@ -69,7 +76,10 @@ func (c *Checker) Start(ctx context.Context, pool *pgxpool.Pool, store *postgres
 func (c *Checker) StartAfterMigrate(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 	in := c.input(Target{Pool: pool, Store: store})
 	in.names = c.migratedNames.Load()
-	return c.checkFindings(ctx, in, onStart)
+	if err := c.checkFindings(ctx, in, onStart, nil); err != nil {
+		return err
+	}
+	return recordStart(ctx, in)
 }
 
 // Rerun repeats the checks whose result may have changed since [Checker.Start].
@@ -81,7 +91,7 @@ func (c *Checker) Rerun(ctx context.Context, pool *pgxpool.Pool) error {
 // Verdict is what the checks of Migrate and of a start would say.
 type Verdict struct {
 	Refusals []error
-	// Findings are those that would only be logged.
+	// Findings are those that would stop nothing, and are not accepted.
 	Findings []Finding
 	// NewKeys are the tags and unique keys that would be installed.
 	NewKeys []string
@@ -91,30 +101,34 @@ type Verdict struct {
 func (c *Checker) Rehearse(ctx context.Context, pool *pgxpool.Pool, hasTenants bool) (verdict Verdict, _ error) {
 	in := c.input(Target{Pool: pool})
 	in.hasTenants = hasTenants
+	in.installs = true
+	in.names = new(comparedNames)
 	out, refusals := c.allRefusals(ctx, in, onRehearsal)
 	verdict.NewKeys = out.newKeys
-	for _, err := range refusals {
-		if _, inDatabase := errors.AsType[*pgconn.PgError](err); inDatabase || ctx.Err() != nil || service.Unavailable(err) {
-			return verdict, err
-		}
-		verdict.Refusals = append(verdict.Refusals, err)
+	if i := slices.IndexFunc(refusals, isFailure); i >= 0 {
+		return verdict, refusals[i]
 	}
-	found, err := runChecks(ctx, in, c.stopping(onRehearsal, ifStrict))
-	if err != nil {
-		return verdict, err
+	in.refused = len(refusals) > 0
+	j, err := c.judge(ctx, in, onRehearsal)
+	verdict.Refusals = append(refusals, j.refusals...)
+	verdict.Findings = j.tolerated
+	return verdict, err
+}
+
+// isFailure reports whether a refusing check has failed, and so says nothing about the release.
+func isFailure(err error) bool {
+	_, inDatabase := errors.AsType[*pgconn.PgError](err)
+	return inDatabase || service.Unavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// admit runs all checks of Migrate or of a start, and returns one error that lists every reason to stop.
+func (c *Checker) admit(ctx context.Context, in input, now occasion) (outcome, error) {
+	out, refusals := c.allRefusals(ctx, in, now)
+	if slices.ContainsFunc(refusals, isFailure) {
+		return out, ListMistakes(refusals...)
 	}
-	for _, f := range slices.DeleteFunc(found, func(f Finding) bool { return f.Accepted }) {
-		refused, err := refusedFindings(ctx, in, []Finding{f})
-		if err != nil {
-			return verdict, err
-		}
-		if in.Strict && len(refused) > 0 {
-			verdict.Refusals = append(verdict.Refusals, refused...)
-		} else {
-			verdict.Findings = append(verdict.Findings, f)
-		}
-	}
-	return verdict, nil
+	in.refused = len(refusals) > 0
+	return out, c.checkFindings(ctx, in, now, refusals)
 }
 
 // firstRefusal runs the refusing checks of an occasion until one refuses.
@@ -138,46 +152,4 @@ func (c *Checker) allRefusals(ctx context.Context, in input, now occasion) (out 
 		}
 	}
 	return out, refusals
-}
-
-// checkFindings runs the start-up checks, and logs and stores their findings. With Config.Strict, it fails on any
-// finding that is not accepted, a guess, or explained by a rollback.
-func (c *Checker) checkFindings(ctx context.Context, in input, now occasion) error {
-	checks := c.stopping(now, ifStrict)
-	if !in.Strict {
-		if _, err := c.refresh(ctx, in, checks); err != nil && ctx.Err() == nil {
-			in.Logger.Warn("daybook: checking for findings failed", "error", ExplainDenied(err).Error())
-		}
-		return ctx.Err()
-	}
-	found, err := runChecks(ctx, in, checks)
-	if err != nil {
-		return err
-	}
-	refused, err := refusedFindings(ctx, in, found)
-	if err != nil {
-		return err
-	}
-	if len(refused) > 0 {
-		return ListMistakes(refused...)
-	}
-	c.log.once(found)
-	return storeFindings(ctx, in, findingstore.Start, found)
-}
-
-// refusedFindings returns an error for each finding that Config.Strict refuses. It writes nothing.
-func refusedFindings(ctx context.Context, in input, found []Finding) (refused []error, err error) {
-	for _, f := range found {
-		allowed := f.Accepted || f.Guess || f.Suspicion
-		if !allowed && f.AfterRollback {
-			allowed, err = in.findingStore(in.Pool).StartedWithout(ctx, f)
-			if err != nil {
-				return nil, err
-			}
-		}
-		if !allowed {
-			refused = append(refused, fmt.Errorf("%w: %s: %s; to accept the risk, add %q to Config.Accept", ErrFinding, f.Cause, f.Remedy, f.ID()))
-		}
-	}
-	return refused, nil
 }

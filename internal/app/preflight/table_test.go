@@ -37,13 +37,13 @@ func TestEveryRowIsComplete(t *testing.T) {
 			continue
 		}
 		require(row.refuse == nil && row.find != nil && row.list != "", "set find and list, and not refuse")
-		if row.stops == ifStrict {
-			require(row.when == startUp && row.list == findingstore.Start, "use startUp and findingstore.Start")
+		if row.stops == firstStart {
+			require(row.when&^afterMigrate == startUp, "use startUp")
 		} else {
 			require(row.when&gates == 0, "an audit does not run before the start")
 		}
 		if first, ok := firstOfList[row.list]; ok && row.list != unlisted {
-			require(row.when&^(onErasure|onOpenGrant) == first.when && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
+			require(row.when&^(onErasure|afterMigrate) == first.when && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
 		} else {
 			firstOfList[row.list] = row
 		}
@@ -84,15 +84,17 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	_, err := c.Fit(ctx, f.Pool, nil)
 	want(err, "fit of an edit")
 	_, err = c.Migrate(ctx, f.Pool)
-	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "list start")
+	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "list start", "list queue")
+	want(c.AfterMigrate(ctx, f.Pool), "list start")
 	want(c.BeforeStart(ctx, f.Pool), "tenancy")
-	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "list start", "record")
+	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "list start", "list queue", "record")
 	want(c.Rerun(ctx, f.Pool), "imported data")
 	_, err = c.Rehearse(ctx, f.Pool, false)
-	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "new tags", "tenancy to rehearse", "source of keys", "list start")
+	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "new tags", "tenancy to rehearse", "source of keys",
+		"list start", "list queue")
 	want(c.reportStale(ctx, f.Pool, "order"), "list snapshots")
 	_, err = c.Findings(ctx, f.Target)
-	want(err, "list start", "list audit", "list snapshots", "list reads", "list broker", "list unlisted")
+	want(err, "list start", "list queue", "list audit", "list snapshots", "list reads", "list broker", "list unlisted")
 	c.release.RunsMessaging = false
 	_, err = c.Findings(ctx, f.Target)
 	want(err, "list start", "list audit", "list snapshots", "list reads", "list unlisted")
@@ -108,7 +110,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 
 func startUpRow(err error, found ...Finding) check {
 	find := func(context.Context, input) ([]Finding, error) { return found, err }
-	return check{when: startUp, stops: ifStrict, list: findingstore.Start, find: find}
+	return check{when: startUp, stops: firstStart, list: findingstore.Start, find: find}
 }
 
 func refusingRow(err error) check {
@@ -118,56 +120,96 @@ func refusingRow(err error) check {
 	}}
 }
 
+// admission runs a rehearsal, Migrate and a start, and requires the same result of each.
+func (f *fixture) admission(name string, c *Checker, row check, want error) {
+	f.Helper()
+	c.table = []check{refusingRow(nil), row}
+	verdict, err := c.Rehearse(f.Context(), f.Pool, false)
+	rehearsed := errors.Join(append(verdict.Refusals, err)...)
+	_, migrated := c.Migrate(f.Context(), f.Pool)
+	started := c.Start(f.Context(), f.Pool, nil)
+	if !errors.Is(rehearsed, want) || !errors.Is(migrated, want) || !errors.Is(started, want) {
+		f.Errorf("%s: rehearsal %v, Migrate %v, start %v; want %v", name, rehearsed, migrated, started, want)
+	}
+}
+
 func TestWhatStopsAStart(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, pgtest.New(t))
 	risk := Finding{Code: "risk", Subject: "a"}
-	ofNewerRelease := startUpRow(nil, Finding{Code: "newer", AfterRollback: true})
 	audit := startUpRow(nil, risk)
 	audit.stops = never
 	errBroken := errors.New("broken")
-	for _, tc := range []struct {
+	for i, tc := range []struct {
 		name   string
 		row    check
-		strict bool
 		accept []string
 		want   error
 	}{
-		{"a first start is no rollback", ofNewerRelease, true, nil, ErrFinding},
-		{"finding", startUpRow(nil, risk), false, nil, nil},
-		{"rollback", ofNewerRelease, true, nil, nil}, // the previous case has started without it
-		{"strict", startUpRow(nil, risk), true, nil, ErrFinding},
-		{"accepted code", startUpRow(nil, risk), true, []string{"risk"}, nil},
-		{"accepted subject", startUpRow(nil, risk), true, []string{"risk:a"}, nil},
-		{"another accepted subject", startUpRow(nil, risk), true, []string{"risk:b"}, ErrFinding},
-		{"suspicion", startUpRow(nil, Finding{Code: "risk", Suspicion: true}), true, nil, nil},
-		{"guess", startUpRow(nil, Finding{Code: "risk", Guess: true}), true, nil, nil},
-		{"audit", audit, true, nil, nil},
-		{"failed check", startUpRow(errBroken), true, nil, errBroken},
-		{"refusal", refusingRow(errBroken), false, nil, errBroken},
+		{"a first start is no rollback", startUpRow(nil, Finding{Code: "newer", AfterRollback: true}), nil, ErrFinding},
+		{"finding", startUpRow(nil, risk), nil, ErrFinding},
+		{"incident", startUpRow(nil, Finding{Code: "risk", Incident: true}), nil, ErrFinding},
+		{"accepted code", startUpRow(nil, risk), []string{"risk"}, nil},
+		{"accepted subject", startUpRow(nil, risk), []string{"risk:a"}, nil},
+		{"another accepted subject", startUpRow(nil, risk), []string{"risk:b"}, ErrFinding},
+		{"suspicion", startUpRow(nil, Finding{Code: "risk", Suspicion: true}), nil, nil},
+		{"guess", startUpRow(nil, Finding{Code: "risk", Guess: true}), nil, nil},
+		{"audit", audit, nil, nil},
+		{"failed check", startUpRow(errBroken), nil, errBroken},
+		{"accepted failure", startUpRow(errBroken), []string{"check-failed"}, nil},
+		{"refusal", refusingRow(errBroken), nil, errBroken},
 	} {
-		c := f.release()
-		c.release.Strict = tc.strict
+		c := f.release(withAggregate(fmt.Sprint("release", i), events))
 		c.release.Accept = tc.accept
-		c.table = []check{refusingRow(nil), tc.row}
-		verdict, err := c.Rehearse(t.Context(), f.Pool, false)
-		rehearsed := errors.Join(append(verdict.Refusals, err)...)
-		_, migrated := c.Migrate(t.Context(), f.Pool)
-		started := c.Start(t.Context(), f.Pool, nil)
-		if !errors.Is(rehearsed, tc.want) || !errors.Is(migrated, tc.want) || !errors.Is(started, tc.want) {
-			t.Errorf("%s: rehearsal %v, Migrate %v, start %v; want %v", tc.name, rehearsed, migrated, started, tc.want)
-		}
+		f.admission(tc.name, c, tc.row, tc.want)
 	}
+}
+
+func TestOnlyAReleaseThatHasStartedStartsAgain(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, pgtest.New(t))
+	incident := startUpRow(nil, Finding{Code: "fault", Incident: true})
+	ofNewerRelease := startUpRow(nil, Finding{Code: "newer", AfterRollback: true})
+	rebuild := func() { f.exec("UPDATE daybook.findings SET wiring = 'other ' || wiring WHERE kind = 'started'") }
+
+	migrated := f.release(orders)
+	migrated.table = []check{refusingRow(nil), startUpRow(nil)}
+	_, err := migrated.Migrate(t.Context(), f.Pool)
+	livetest.Check(t, err)
+	f.admission("Migrate is no start", f.release(orders), incident, ErrFinding)
+
+	f.admission("first start", f.release(orders), startUpRow(nil), nil)
+	f.admission("restart in an incident", f.release(orders), incident, nil)
+	f.admission("restart with a failing check", f.release(orders), startUpRow(errors.New("broken")), nil)
+	f.wantStored("check-failed")
+	f.admission("restart beside a newer release", f.release(orders), ofNewerRelease, nil)
+	f.admission("other registrations", f.release(orders, totals), incident, ErrFinding)
+
+	rebuild()
+	f.admission("another executable in an incident", f.release(orders), incident, ErrFinding)
+	f.admission("another executable that lacks something", f.release(orders), ofNewerRelease, ErrFinding)
+
+	f.admission("next release", f.release(orders, totals), startUpRow(nil), nil)
+	f.admission("a revert in an incident", f.release(orders), incident, ErrFinding)
+	f.admission("a revert", f.release(orders), ofNewerRelease, nil)
 }
 
 func TestRefusalsAreReportedTogether(t *testing.T) {
 	t.Parallel()
-	c := newFixture(t, nil).release()
-	c.table = []check{refusingRow(errors.New("a")), refusingRow(nil), refusingRow(several{errors.New("b"), errors.New("c")})}
-	if _, err := c.Migrate(t.Context(), nil); fmt.Sprint(err) != "daybook: cannot start:\n  - a\n  - b\n  - c" {
-		t.Errorf("Migrate: %v", err)
+	f := newFixture(t, pgtest.New(t))
+	c := f.release()
+	c.table = []check{
+		refusingRow(errors.New("a")), refusingRow(nil), refusingRow(several{errors.New("b"), errors.New("c")}),
+		startUpRow(nil, Finding{Code: "risk", Cause: "d", Remedy: "e"}),
 	}
-	if verdict, err := c.Rehearse(t.Context(), nil, false); err != nil || fmt.Sprint(verdict.Refusals) != "[a b c]" {
+	const last = `a finding is not accepted: d: e; to accept the risk, add "risk" to Config.Accept`
+	_, migrated := c.Migrate(t.Context(), f.Pool)
+	for _, err := range []error{migrated, c.Start(t.Context(), f.Pool, nil)} {
+		if fmt.Sprint(err) != "daybook: cannot start:\n  - a\n  - b\n  - c\n  - "+last {
+			t.Errorf("got %v", err)
+		}
+	}
+	if verdict, err := c.Rehearse(t.Context(), f.Pool, false); err != nil || fmt.Sprint(verdict.Refusals) != "[a b c "+last+"]" {
 		t.Errorf("the rehearsal has the refusals %q and the error %v", verdict.Refusals, err)
 	}
 
@@ -182,17 +224,12 @@ func TestFailedCheckHidesNoFinding(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, pgtest.New(t))
 	c := f.release()
-	migrate := func(rows ...check) {
-		t.Helper()
-		c.table = rows
-		_, err := c.Migrate(t.Context(), f.Pool)
-		livetest.Check(t, err)
-	}
+	review := func(rows ...check) { c.review(t.Context(), c.input(f.Target), rows) }
 	second := startUpRow(nil, Finding{Code: "second"})
-	migrate(startUpRow(nil, Finding{Code: "first"}))
-	migrate(startUpRow(errors.New("broken")), second)
+	review(startUpRow(nil, Finding{Code: "first"}))
+	review(startUpRow(errors.New("broken")), second)
 	f.wantStored("first second")
-	migrate(startUpRow(nil), second)
+	review(startUpRow(nil), second)
 	f.wantStored("second")
 	for _, line := range []string{"code=first", "code=second", "error=broken"} {
 		if strings.Count(f.log.String(), line) != 1 {

@@ -59,20 +59,23 @@ func tenantFindings(ctx context.Context, in input) (found []Finding, _ error) {
 }
 
 // tableFindings reports what a table with the column tenant lacks.
-func (rel Release) tableFindings(b versions.Build, t versions.TenantTable) (found []Finding) {
+func (in input) tableFindings(b versions.Build, t versions.TenantTable) (found []Finding) {
 	switch {
+	case in.installs && !t.Disabled: // the installation adds what is missing
 	case !t.Restricted:
 		found = append(found, Finding{
-			Code: "tenant-security-missing", Subject: t.Name, Cause: t.Name + " lets SQL for one tenant reach the rows of others",
+			Code: "tenant-security-missing", Subject: t.Name, Incident: true,
+			Cause:  t.Name + " lets SQL for one tenant reach the rows of others",
 			Remedy: fmt.Sprintf("as its owner, run ALTER TABLE %s ENABLE ROW LEVEL SECURITY, and call App.Migrate", t.Name),
 		})
-	case rel.ConfineReads && !t.ConfinesReads:
+	case in.ConfineReads && !t.ConfinesReads:
 		found = append(found, Finding{
-			Code: "tenant-security-missing", Subject: t.Name, Cause: "Config.ConfineReads is not in effect on " + t.Name,
+			Code: "tenant-security-missing", Subject: t.Name, Incident: true,
+			Cause:  "Config.ConfineReads is not in effect on " + t.Name,
 			Remedy: "call App.Migrate with that setting, as the table's owner",
 		})
 	}
-	if !t.Indexed && b.Role == versions.Active && slices.Contains(rel.Program.EventTables, b.Name) {
+	if !t.Indexed && b.Role == versions.Active && slices.Contains(in.Program.EventTables, b.Name) {
 		found = append(found, Finding{
 			Code: "tenant-index-missing", Subject: t.Name,
 			Cause:  fmt.Sprintf("event table %s has no index by tenant, so a query or deletion of one tenant reads the rows of all", t.Name),

@@ -140,16 +140,9 @@ func IsUUID(t reflect.Type) bool {
 	return (t.PkgPath() == "github.com/google/uuid" || t.PkgPath() == "uuid") && t.Name() == "UUID"
 }
 
-// Exclusion is a field that other packages can set, but that a codec skips because it is tagged "-".
-type Exclusion struct {
-	Path string
-	// Embedded is set if the field is an embedded struct of an unexported type that has exported fields.
-	Embedded bool
-}
-
-// Excluded returns the fields of t, at any depth, whose struct tag with the given key is "-". It skips types that have
-// one of the methods in own.
-func Excluded(t reflect.Type, tag string, own Methods) (found []Exclusion) {
+// Excluded returns the paths of the fields of t, at any depth, that other packages can set, and whose struct tag with the
+// given key is "-". It skips types that have one of the methods in own.
+func Excluded(t reflect.Type, tag string, own Methods) (paths []string) {
 	seen := map[reflect.Type]bool{}
 	var walk func(t reflect.Type, path string)
 	walk = func(t reflect.Type, path string) {
@@ -170,13 +163,13 @@ func Excluded(t reflect.Type, tag string, own Methods) (found []Exclusion) {
 				if f.Tag.Get(tag) != "-" {
 					walk(f.Type, path+"."+f.Name)
 				} else if f.IsExported() || f.Anonymous && hasExportedFields(f.Type) {
-					found = append(found, Exclusion{Path: path + "." + f.Name, Embedded: !f.IsExported()})
+					paths = append(paths, path+"."+f.Name)
 				}
 			}
 		}
 	}
 	walk(t, t.Name())
-	return found
+	return paths
 }
 
 func hasExportedFields(t reflect.Type) bool {

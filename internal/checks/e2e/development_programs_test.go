@@ -45,7 +45,6 @@ func TestDevelopmentKeepsWhatAnotherProgramRunsOn(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorkbench(t)
-	w.cfg.Strict = false
 	w.restart(withOrders)
 	w.place("1")
 	w.app.Close()

@@ -50,7 +50,7 @@ type workbench struct {
 
 func newWorkbench(t *testing.T) *workbench {
 	w := &workbench{t: t, pool: pgtest.New(t, pgtest.WithShortCaches())}
-	w.cfg = daybook.Config{Strict: true, MaxConns: 8, Logger: w.log.Logger()}
+	w.cfg = daybook.Config{MaxConns: 8, Logger: w.log.Logger()}
 	livetest.Check(t, development.Mark(t.Context(), w.pool))
 	return w
 }
@@ -407,9 +407,7 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 	const setProgram = `UPDATE daybook.shapes SET record = jsonb_build_array(jsonb_set(record -> 0, '{program}', to_jsonb($1::text))) WHERE scope = 'development'`
 	program := livetest.QueryValue[string](t, w.pool, "SELECT record -> 0 ->> 'program' FROM daybook.shapes WHERE scope = 'development'")
 	livetest.Exec(t, w.pool, setProgram, "example.com/service")
-	w.cfg.Strict = false
 	livetest.Check(t, w.build(withOrders).Migrate(t.Context()))
-	w.cfg.Strict = true
 	w.want("SELECT key FROM readmodels.amounts", "1")
 	livetest.Exec(t, w.pool, setProgram, program)
 

@@ -119,10 +119,10 @@ func readThrough(read func(context.Context, pgx.Tx, eventstore.StreamID) (stored
 	}
 }
 
-// newStrictApp returns an App with Config.Strict, and without registrations.
-func (fx privacyFixture) newStrictApp(tenants bool) *daybook.App {
+// newBareApp returns an App without registrations.
+func (fx privacyFixture) newBareApp(tenants bool) *daybook.App {
 	app := daybook.New(fx.pool, daybook.Config{
-		Strict: true, Tenants: tenants, MaxConns: 12,
+		Tenants: tenants, MaxConns: 12,
 		Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}, Logger: slog.New(slog.NewTextHandler(fx, nil)),
 	})
 	fx.Cleanup(app.Close)
@@ -153,7 +153,7 @@ func TestErasuresReachWhatHandlersReadThroughAnyStore(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	app := withCards(fx.newStrictApp(false))
+	app := withCards(fx.newBareApp(false))
 	var opened *postgres.Store
 	var copies string
 	for name, lookUp := range map[string]emailLookup{
@@ -247,7 +247,7 @@ func TestErasuresNameTheReadersThatNoRebuildCleans(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	app := withCards(fx.newStrictApp(false))
+	app := withCards(fx.newBareApp(false))
 	daybook.Command(app.App, "visit.record", daybook.Aggregate(app.App, visitType), func(v Visited, _ int) ([]Visited, error) { return []Visited{v}, nil })
 	load := loadThrough(func(pgx.Tx) aggregate.Store { return app.Store() })
 	inline := copyingLog("inline", true, load)
@@ -324,7 +324,7 @@ func TestTenantDeletionReachesWhatHandlersReadForAnotherTenant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
-	app := withCards(fx.newStrictApp(true))
+	app := withCards(fx.newBareApp(true))
 	ofAcme := func(lookUp emailLookup) emailLookup {
 		return func(ctx context.Context, tx pgx.Tx, card string) (string, error) {
 			address, err := lookUp(daybook.WithTenant(ctx, "acme"), tx, card)

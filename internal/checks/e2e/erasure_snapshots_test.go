@@ -69,7 +69,7 @@ func TestErasuresCleanTheApplicationsSnapshotStore(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
-	strict := fx.newStrictApp(true)
+	strict := fx.newBareApp(true)
 	own := &shelf{events: strict.Store()}
 	app := withCards(strict, aggregate.WithSnapshots(own, snapshot.Every(1)))
 	daybook.Aggregate(strict, visitType, aggregate.WithSnapshots(struct{ snapshot.Store }{strict.Store()}, snapshot.Every(1)))
@@ -154,7 +154,7 @@ func TestSnapshotInFlightDoesNotOutliveAnErasure(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	strict := fx.newStrictApp(false)
+	strict := fx.newBareApp(false)
 	own := &shelf{events: strict.Store()}
 	app := withCards(strict, aggregate.WithSnapshots(own, snapshot.Every(1)))
 	tills := daybook.Aggregate(strict, plainTill, aggregate.WithSnapshots(own, snapshot.Every(1)))
@@ -183,7 +183,7 @@ func TestErasuresNameTheSnapshotStoresThatNoAppCleans(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	app := withCards(fx.newStrictApp(false))
+	app := withCards(fx.newBareApp(false))
 	livetest.Check(t, app.Migrate(ctx))
 	for _, person := range []string{"ann", "bob"} {
 		_, err := app.Send(ctx, person, Enrol{person, emailOf(person)})
@@ -192,7 +192,7 @@ func TestErasuresNameTheSnapshotStoresThatNoAppCleans(t *testing.T) {
 	wantListed := func(want string) func(erasure.Status, error) {
 		return func(status erasure.Status, err error) {
 			t.Helper()
-			livetest.Check(t, err) // a guess causes no error, even with Strict
+			livetest.Check(t, err) // a guess causes no error
 			wantFindings(t, status.Findings(), want)
 		}
 	}
@@ -221,7 +221,7 @@ func TestStoreRefusesASnapshotThatAnErasureHasOvertaken(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
-	app := withCards(fx.newStrictApp(true))
+	app := withCards(fx.newBareApp(true))
 	livetest.Check(t, app.Migrate(t.Context()))
 	tenants := map[string]context.Context{"acme": apptest.AddTenant(t, app.App, "acme"), "acme-2": apptest.AddTenant(t, app.App, "acme-2")}
 	_, err := app.Forget(tenants["acme"], "ann", "support", "test")

@@ -36,7 +36,7 @@ type tableSite struct {
 
 func newTableSite(t *testing.T) *tableSite {
 	s := &tableSite{t: t, pool: pgtest.New(t), cfg: configWithKeyset(t)}
-	s.cfg.Strict, s.cfg.Logger, s.cfg.Projections.Lease = true, s.log.Logger(), time.Second
+	s.cfg.Logger, s.cfg.Projections.Lease = s.log.Logger(), time.Second
 	return s
 }
 

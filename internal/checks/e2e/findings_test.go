@@ -19,15 +19,20 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-type cardAdded struct {
-	Number string `json:"-"`
-}
+type (
+	userJoined     struct{ Email string }
+	addressChanged struct{ Email string }
+)
 
-// registerCards registers an aggregate whose event causes the finding json-hidden-field, unless opts fix the cause.
-func registerCards(opts ...eventstore.TypeOption) func(*daybook.App) {
-	events := eventstore.NewCatalog(eventstore.TypeOf[cardAdded]("card.added", opts...))
+var uniqueEmail = eventstore.UniqueKey{Name: "email"}
+
+// registerUsers registers an aggregate whose second event lacks its claim, unless opts add it.
+func registerUsers(opts ...eventstore.TypeOption) func(*daybook.App) {
+	events := eventstore.NewCatalog(
+		eventstore.TypeOf[userJoined]("user.joined", eventstore.Claims(uniqueEmail, func(e userJoined) string { return e.Email })),
+		eventstore.TypeOf[addressChanged]("user.email-changed", opts...))
 	return func(app *daybook.App) {
-		daybook.Aggregate(app, aggregate.Define("card", func(n int, _ cardAdded) int { return n + 1 }, events))
+		daybook.Aggregate(app, aggregate.Define("user", func(n int, _ any) int { return n + 1 }, events))
 	}
 }
 
@@ -58,65 +63,83 @@ func wantStoredFindings(t *testing.T, pool *pgxpool.Pool, want ...string) {
 	}
 }
 
-func TestFindingsAreLoggedStoredRefusedAndAccepted(t *testing.T) {
+func TestFindingsAreRefusedStoredAndAccepted(t *testing.T) {
 	t.Parallel()
-	const id = "json-hidden-field:card.added"
+	const id = "tag-omitted:email:user.email-changed"
 	pool := pgtest.New(t)
 
-	log, err := migrateAndOpen(t, pool, daybook.Config{}, registerCards())
-	if err != nil || strings.Count(log, "code=json-hidden-field subject=card.added") != 1 {
-		t.Errorf("error %v, log:\n%s", err, log)
-	}
-	wantStoredFindings(t, pool, id)
-
-	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true, Accept: []string{"json-hidden-field:other"}}, registerCards())
-	if apptest.WantError(t, err, "[Number]", "MsgpackJSONTags", `add "`+id+`" to Config.Accept`); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("the error does not match ErrFinding: %v", err)
+	for _, accept := range [][]string{nil, {"tag-omitted:other"}} {
+		_, err := migrateAndOpen(t, pool, daybook.Config{Accept: accept}, registerUsers())
+		if apptest.WantError(t, err, "Claims", `add "`+id+`" to Config.Accept`); !errors.Is(err, daybook.ErrFinding) {
+			t.Errorf("the error does not match ErrFinding: %v", err)
+		}
+		wantStoredFindings(t, pool)
 	}
 
-	for _, accepted := range []string{"json-hidden-field", id} {
-		log, err := migrateAndOpen(t, pool, daybook.Config{Strict: true, Accept: []string{accepted}}, registerCards())
+	for _, accepted := range []string{"tag-omitted", id} {
+		log, err := migrateAndOpen(t, pool, daybook.Config{Accept: []string{accepted}}, registerUsers())
 		if err != nil || strings.Contains(log, "finding") {
 			t.Errorf("accepting %s: error %v, log:\n%s", accepted, err, log)
 		}
 		wantStoredFindings(t, pool, id+" accepted")
 	}
+	if _, err := migrateAndOpen(t, pool, daybook.Config{}, registerUsers()); !errors.Is(err, daybook.ErrFinding) {
+		t.Errorf("without the acceptance: got %v, want ErrFinding", err)
+	}
 
-	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true}, registerCards(eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
+	claim := eventstore.Claims(uniqueEmail, func(e addressChanged) string { return e.Email })
+	_, err := migrateAndOpen(t, pool, daybook.Config{}, registerUsers(claim))
 	livetest.Check(t, err)
 	wantStoredFindings(t, pool)
 }
 
-func TestStrictAllowsARollback(t *testing.T) {
+func TestStartAllowsARollback(t *testing.T) {
 	t.Parallel()
-	pool, strict := pgtest.New(t), daybook.Config{Strict: true}
+	pool := pgtest.New(t)
 	inline := apptest.StatusView("inline_status")
 	inline.Inline = true
 	old := func(app *daybook.App) { apptest.RegisterOrders(app) }
 	next := func(app *daybook.App) { old(app); app.Project(inline) }
 	withoutInline := func(app *daybook.App) { old(app); app.Project(apptest.OrderStatus) }
 
+	var log string
 	for _, release := range []func(*daybook.App){old, next, old} {
-		_, err := migrateAndOpen(t, pool, strict, release)
+		var err error
+		log, err = migrateAndOpen(t, pool, daybook.Config{}, release)
 		livetest.Check(t, err)
+	}
+	if strings.Count(log, "code=inline-projection-unregistered subject=inline_status") != 1 {
+		t.Errorf("want the finding once in the log:\n%s", log)
 	}
 	wantStoredFindings(t, pool, "inline-projection-unregistered:inline_status")
 
-	app := daybook.New(pool, strict)
-	defer app.Close()
-	withoutInline(app)
-	apptest.WantError(t, app.Migrate(t.Context()), "Config.Strict", `"inline_status" will miss`)
+	_, err := migrateAndOpen(t, pool, daybook.Config{}, withoutInline)
+	apptest.WantError(t, err, `inline projection "inline_status"`, "App.Project")
 	if livetest.QueryValue[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
 		t.Error("the refused release was installed")
 	}
+}
 
-	_, err := migrateAndOpen(t, pool, daybook.Config{}, withoutInline)
-	livetest.Check(t, err)
-	if _, err := migrateAndOpen(t, pool, strict, withoutInline); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("enabling Strict was treated as a rollback: got %v, want ErrFinding", err)
+func TestMigrateListsEveryProblemAtOnce(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	first := func(app *daybook.App) {
+		apptest.RegisterOrders(app)
+		app.Publish("orders", apptest.NewRecorder())
 	}
-	_, err = migrateAndOpen(t, pool, strict, old) // the old release restarts after the rollback
-	livetest.Check(t, err)
+	app := apptest.New(t, pool, first)
+	livetest.Check(t, app.Migrate(t.Context()))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Exec(t, pool, "ALTER SEQUENCE daybook.log_position CACHE 10")
+
+	next := daybook.New(pool, daybook.Config{Logger: slog.New(slog.DiscardHandler)})
+	defer next.Close()
+	apptest.RegisterShop(next)
+	registerUsers()(next)
+	problems := []string{`app.Publish("orders", broker)`, `"tag-omitted:email:user.email-changed"`, `log_position CACHE 1`}
+	apptest.WantError(t, next.Migrate(t.Context()), append(problems, "saga.FromNow")...)
+	_, err := next.Open(t.Context())
+	apptest.WantError(t, err, append(problems, "call App.Migrate first")...)
 }
 
 func TestFindingsReflectCurrentState(t *testing.T) {

@@ -51,7 +51,7 @@ func TestForgetReportsAnEmptyOnForget(t *testing.T) {
 	}
 	for _, f := range status.Findings() {
 		if !f.Guess || !f.Suspicion {
-			t.Errorf("got %+v, want a guess and a suspicion, which Strict allows", f)
+			t.Errorf("got %+v, want a guess and a suspicion", f)
 		}
 	}
 }

@@ -253,7 +253,6 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 			}
 			first.Close()
 
-			cfg.Strict = true
 			app := daybook.New(fx.pool, cfg)
 			t.Cleanup(app.Close)
 			renamed := map[bool]string{true: "number", false: "Phone"}[codec == eventstore.JSON]

@@ -134,7 +134,7 @@ func TestRenamedTypeOutdatesErasuresOnlyWithANewTag(t *testing.T) {
 
 // deployMembers starts a strict App with an aggregate and a view of the event E.
 func deployMembers[E any](fx privacyFixture, card func(E) Card) (cardApp, *aggregate.Repository[Card, E]) {
-	app := daybook.New(fx.pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}})
+	app := daybook.New(fx.pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}})
 	fx.Cleanup(app.Close)
 	events := eventstore.NewCatalog(eventstore.TypeOf[E]("member.joined"))
 	members := daybook.Aggregate(app, aggregate.Define("member", func(_ Card, e E) Card { return card(e) }, events), app.Snapshots(snapshot.Every(1)))

@@ -43,7 +43,6 @@ type lakeSite struct {
 
 func newLakeSite(t *testing.T) *lakeSite {
 	s := &lakeSite{newTableSite(t), filepath.Join(t.TempDir(), "lake")}
-	s.cfg.Strict = false
 	return s
 }
 

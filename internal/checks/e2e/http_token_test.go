@@ -54,7 +54,7 @@ func TestReadsTakeTheTokenOfTheirRequest(t *testing.T) {
 		)},
 	})
 	var log livetest.LogBuffer
-	app := daybook.New(pool, daybook.Config{Strict: true, Logger: log.Logger(), Accept: []string{"token-ignored:GET /accepted"}})
+	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Accept: []string{"token-ignored:GET /accepted"}})
 	t.Cleanup(app.Close)
 	orders := apptest.RegisterOrders(app)
 	app.Sagas(apptest.Checkout)

@@ -149,7 +149,7 @@ func TestErasureReachesWhatHandlersLoadAtAPosition(t *testing.T) {
 	t.Parallel()
 	fx := newShortPrivacyFixture(t)
 	ctx := fx.longContext()
-	app := withCards(fx.newStrictApp(false))
+	app := withCards(fx.newBareApp(false))
 	log := visitLog("visits", true, "")
 	log.Handlers[0] = projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Visited]) error {
 		card, err := app.cards.Load(ctx, e.Payload.Card, aggregate.AtPosition(e.Position))
@@ -218,7 +218,7 @@ func TestHandlersThatReadThePresentAreReported(t *testing.T) {
 	pool := pgtest.New(t)
 	var log livetest.LogBuffer
 	app := daybook.New(pool, daybook.Config{
-		Strict: true, MaxConns: apptest.FewConns, Logger: log.Logger(), Accept: []string{"handler-reads-current:accepted"},
+		MaxConns: apptest.FewConns, Logger: log.Logger(), Accept: []string{"handler-reads-current:accepted"},
 	})
 	t.Cleanup(app.Close)
 	count := func(name string, inline bool) saleHandler {

@@ -224,13 +224,9 @@ func TestRehearseChanges(t *testing.T) {
 			t.Errorf("got %v, want a ShapeError", report.Err())
 		}
 	})
-	t.Run("Strict", func(t *testing.T) {
-		change := func(r *tillRelease) { r.views = slices.Delete(r.views, 1, 2) }
-		wantInReport(t, next(t, change), "finding inline-projection-unregistered:instant")
-		report := next(t, func(r *tillRelease) {
-			change(r)
-			r.cfg.Strict = true
-		}, "start-refused")
+	t.Run("a finding", func(t *testing.T) {
+		report := next(t, func(r *tillRelease) { r.views = slices.Delete(r.views, 1, 2) }, "start-refused")
+		wantInReport(t, report, "inline-projection-unregistered:instant")
 		if !errors.Is(report.Err(), daybook.ErrFinding) {
 			t.Errorf("got %v, want ErrFinding", report.Err())
 		}

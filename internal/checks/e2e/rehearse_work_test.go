@@ -275,7 +275,6 @@ func TestAnotherAwaitedEventIsReported(t *testing.T) {
 	pool := deployed.fill(t)
 	changed := deployed
 	changed.onlySigns = true
-	changed.cfg.Strict = true
 	added := deployed
 	added.signs = true
 	renamed := deployed

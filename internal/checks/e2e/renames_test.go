@@ -104,7 +104,7 @@ func TestRenamedCategoryIsRefused(t *testing.T) {
 	_, err := f.newApp(daybook.Config{}, penalties).Open(t.Context())
 	apptest.WantError(t, err, remedy, `"renamed-aggregate:fine"`)
 
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true, Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
 }
 
 func TestAnotherProgramMayUseTheSameEvents(t *testing.T) {
@@ -114,7 +114,7 @@ func TestAnotherProgramMayUseTheSameEvents(t *testing.T) {
 	f.write(finePaid[paidAmount](), paidAmount{1})
 	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate fine,programs}', '["example.com/fines"]') WHERE scope = 'names'`)
 	penalties := withAggregate[paidAmount]("penalty", "fine.paid")
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, penalties).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{}, penalties).Migrate(t.Context()))
 	f.wantFindings("renamed-aggregate:fine", penalties)
 }
 
@@ -127,11 +127,11 @@ func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	f.category = "note" // a category that is written without an aggregate
 	f.write(apptest.Events, apptest.Shipped{})
 
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, tolls).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{}, withOrders, tolls).Migrate(t.Context()))
 	f.wantFindings("renamed-aggregate:fine", withOrders, tolls)
 	f.category = "toll"
 	f.write(eventstore.NewCatalog(eventstore.TypeOf[paidNoted]("toll.paid")), paidNoted{})
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, fines).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{}, withOrders, fines).Migrate(t.Context()))
 	f.wantFindings("unclaimed-aggregate:toll", withOrders, fines)
 	f.wantFindings("", withOrders, fines, tolls)
 }
@@ -157,8 +157,8 @@ func newChannelBroker(t *testing.T) *gochannel.GoChannel {
 	return broker
 }
 
-// Unrelated workers can have the same schedule, topic or events, so even Strict lets one replace another.
-func TestReplacedWorkersAreFindings(t *testing.T) {
+// Unrelated workers can have the same schedule, topic or events, so the program must say that they are.
+func TestReplacedWorkersAreRefused(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
 	broker := newChannelBroker(t)
@@ -174,20 +174,15 @@ func TestReplacedWorkersAreFindings(t *testing.T) {
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
 	for _, suffix := range []string{"1", "2"} { // first while the old release runs, then with no recorded names
 		replaced := []registration{withOrders, withMailer("letters" + suffix), withNightlyJob("summary" + suffix), stock("inventory" + suffix)}
-		app := f.newApp(daybook.Config{Strict: true}, replaced...)
-		livetest.Check(t, app.Migrate(t.Context()))
-		found, err := app.Findings(t.Context())
-		livetest.Check(t, err)
-		for _, id := range []string{"renamed-inbox:stock", "renamed-job:report", "renamed-projection:mail"} {
-			if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == id && f.Guess }) {
-				t.Errorf("findings %v, want the guess %s", found, id)
-			}
-		}
+		ids := []string{"renamed-inbox:stock", "renamed-job:report", "renamed-projection:mail"}
+		apptest.WantError(t, f.newApp(daybook.Config{}, replaced...).Migrate(t.Context()), ids...)
+		accept := append(ids, "renamed-projection:letters1")
+		livetest.Check(t, f.newApp(daybook.Config{Accept: accept}, replaced...).Migrate(t.Context()))
 		old.Close()
 		f.deleteRecordedNames()
 		livetest.Exec(t, f.pool, "UPDATE daybook.schedules SET seen_at = seen_at - interval '10 minutes'")
 	}
-	apptest.Start(t, f.newApp(daybook.Config{Strict: true, Roles: []daybook.Role{daybook.API}}, withOrders, withNightlyJob("backup"))).Close()
+	apptest.Start(t, f.newApp(daybook.Config{Roles: []daybook.Role{daybook.API}, Accept: []string{"renamed-job"}}, withOrders, withNightlyJob("backup"))).Close()
 
 	mailers := func(app *daybook.App) {
 		for _, name := range []string{"mail", "letters1", "letters2"} {
@@ -257,7 +252,7 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 
 	f.deleteRecordedNames() // the store no longer knows which program is running
 	both := []registration{program("audit"), withMailer("billing"), withMailer("invoices")}
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, both...).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{}, both...).Migrate(t.Context()))
 	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
 	recordAsAnotherProgram()
 	f.wantFindings("", both...)
@@ -280,12 +275,12 @@ func TestRenamedCommandIsDetected(t *testing.T) {
 	_, err = old.Enqueue(ctx, "1", paidAmount{500})
 	livetest.Check(t, err)
 	f.wantMigrateRefused("`daybook.Command(app, \"fine.pay\", ...)`", withOrders, withCommand[settle]("fine.settle"))
-	apptest.WantError(t, f.newApp(daybook.Config{Strict: true}, withOrders, withCommand[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
+	apptest.WantError(t, f.newApp(daybook.Config{}, withOrders, withCommand[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
 	f.wantFindings("unclaimed-command:fine.pay", withOrders)
 
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
 	old.Close()
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, withCommand[settle]("fine.settle")).Migrate(ctx))
+	livetest.Check(t, f.newApp(daybook.Config{}, withOrders, withCommand[settle]("fine.settle")).Migrate(ctx))
 	f.wantFindings("renamed-command:fine.pay", withOrders, withCommand[settle]("fine.settle"))
 	apptest.WantError(t, errors.New(f.log.String()), "idempotency key")
 	livetest.Exec(t, f.pool, "UPDATE daybook.outcome_turn SET turn = turn + 2")
@@ -297,7 +292,7 @@ func TestAuditsNeedOnlyTheRuntimeGrants(t *testing.T) {
 	f := newDeployFixture(t)
 	f.wantFindings("", apptest.RegisterShop, withMailer("mail"))
 	f.pool = livetest.RuntimeRole(t, f.pool, "daybook")
-	app := f.newApp(daybook.Config{Strict: true}, apptest.RegisterShop)
+	app := f.newApp(daybook.Config{}, apptest.RegisterShop)
 	apptest.PlaceOrder(t, app, "1")
 	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unclaimed-projection:mail" {
 		t.Errorf("findings %v, error %v", found, err)

@@ -123,7 +123,7 @@ func TestVersionWithUnfinishedInstancesIsAFinding(t *testing.T) {
 	f := newDeployFixture(t)
 	v1, v2 := payUntilShippedIn(1, "pay"), payUntilShippedIn(2, "pay")
 	strict := func(versions ...saga.Definition) *daybook.App {
-		return f.newApp(daybook.Config{Strict: true}, apptest.WithSagas(versions...))
+		return f.newApp(daybook.Config{}, apptest.WithSagas(versions...))
 	}
 	old := apptest.Start(t, strict(v1))
 	apptest.PlaceOrder(t, old, "1")

@@ -59,7 +59,6 @@ func (r tenderRelease) app(t *testing.T, pool *pgxpool.Pool) *daybook.App {
 	}
 	cfg := oneAttempt()
 	cfg.MaxConns = apptest.FewConns
-	cfg.Strict = r.closesInside
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
 	app.Sagas(saga.Define(saga.Process[tenderOpened]{

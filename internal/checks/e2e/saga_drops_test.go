@@ -94,7 +94,7 @@ func TestDroppedStartsWarnUntilAcceptedOrCorrected(t *testing.T) {
 		}
 	}
 	place := func(n int, accept string, definitions ...saga.Definition) {
-		app, stop := runSagaRelease(t, pool, daybook.Config{Strict: true, Accept: strings.Fields(accept), Logger: log.Logger()}, definitions...)
+		app, stop := runSagaRelease(t, pool, daybook.Config{Accept: strings.Fields(accept), Logger: log.Logger()}, definitions...)
 		sendEach(t, t.Context(), app, "1", slices.Repeat([]any{apptest.Place{Cents: 5}}, n)...)
 		livetest.Check(t, apptest.WaitIdle(t, app))
 		stop()

@@ -161,7 +161,7 @@ func TestRollbackPastAnEnumMemberStartsWithAFinding(t *testing.T) {
 
 	*known = []string{"card"}
 	f.wantFindings("unreadable-events:fine.paid", old)
-	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, old).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{}, old).Migrate(t.Context()))
 	f.wantRefused(next, "unmarshal method")
 }
 
@@ -199,19 +199,13 @@ func TestEnumMemberThatDecodesToZeroIsAFinding(t *testing.T) {
 	apptest.WantError(t, errors.New(f.log.String()), "zero value", "position 3")
 }
 
-func TestExcludedEmbeddedStructIsRefusedOrReported(t *testing.T) {
+func TestExcludedEmbeddedStructIsRefused(t *testing.T) {
 	testscale.Long(t)
 	type state struct {
 		paidAmount `msgpack:"-"`
 		Order      string
 	}
-	type worse struct {
-		paidAmount `msgpack:"-"`
-		Note       string `msgpack:"-"`
-	}
 	f := newDeployFixture(t)
 	apptest.WantError(t, f.migrate(withCommand[state]("fine.pay")), "state.paidAmount")
-	apptest.WantError(t, f.migrate(withRefundSaga[worse]()), "worse.Note")
-	apptest.WantError(t, f.newApp(daybook.Config{Strict: true}, withRefundSaga[state]()).Migrate(t.Context()), "saga-state-excluded-field:refund", "state.paidAmount")
-	livetest.Check(t, f.migrate(withRefundSaga[state]()))
+	apptest.WantError(t, f.migrate(withRefundSaga[state]()), "state.paidAmount")
 }

@@ -232,7 +232,6 @@ func TestStatusHasTheSpeedupsOfLiveProcesses(t *testing.T) {
 			pool := pgtest.New(t)
 			choices := defaultChoices(pool)
 			choices.Roles = []daybook.Role{tc.role}
-			choices.Strict = true
 			choices.Store.DisableGroupCommit = true
 			app, _ := choices.open(t)
 			livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })

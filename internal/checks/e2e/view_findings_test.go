@@ -2,7 +2,7 @@ package e2e_test
 
 import (
 	"context"
-	"slices"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -23,40 +23,66 @@ type amountSet struct{ Cents int }
 
 var amountEvents = eventstore.NewCatalog(eventstore.TypeOf[amountSet]("amount.set"))
 
-func amountView(name string, key func(projection.Event[amountSet]) string) projection.Definition {
+func amountView(name string, key func(projection.Event[amountSet]) string) projection.View[string, int] {
 	return projection.View[string, int]{Name: name, Version: 1, Events: amountEvents, Folds: []projection.Fold[string, int]{
 		projection.On(key, func(sum int, e projection.Event[amountSet]) int { return sum + e.Payload.Cents }),
 	}}
 }
 
-func amountWindow(name string, windows window.Windows, key func(projection.Event[amountSet]) string) projection.Definition {
-	return window.New(window.Config[int]{Name: name, Version: 1, Events: amountEvents, Windows: windows, Folds: []window.Fold[int]{window.On(
-		func(e projection.Event[amountSet]) (string, time.Time) { return key(e), e.RecordedAt },
-		func(n int, _ projection.Event[amountSet]) (int, error) { return n + 1, nil })}})
+func amountWindow(name string, sharedIDs bool, key func(projection.Event[amountSet]) string) projection.Definition {
+	return window.New(window.Config[int]{
+		Name: name, Version: 1, Events: amountEvents, Windows: window.Tumbling(time.Hour), SharedIDs: sharedIDs,
+		Folds: []window.Fold[int]{window.On(
+			func(e projection.Event[amountSet]) (string, time.Time) { return key(e), e.RecordedAt },
+			func(n int, _ projection.Event[amountSet]) (int, error) { return n + 1, nil })},
+	})
 }
 
-func TestKeyCollisionsAndWeekAlignmentAreReportedAtStart(t *testing.T) {
+func TestKeyOfSeveralCategoriesMustBeDeclared(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	byID := func(e projection.Event[amountSet]) string { return e.Stream.ID }
+	start := func(sharedIDs bool) error {
+		merged := amountView("merged", projection.ByStream)
+		merged.SharedIDs = sharedIDs
+		_, err := migrateAndOpen(t, pool, daybook.Config{Accept: []string{"key-merges-aggregates"}}, func(app *daybook.App) {
+			for _, category := range []string{"order", "invoice"} {
+				daybook.Aggregate(app, aggregate.Define(category, func(n int, _ amountSet) int { return n + 1 }, amountEvents))
+			}
+			app.Project(merged, amountWindow("hourly", sharedIDs, byID),
+				amountView("apart", projection.ByStreamName), amountWindow("apart_hourly", false, projection.ByStreamName))
+		})
+		return err
+	}
+	err := start(false)
+	apptest.WantError(t, err, `projection "merged"`, `projection "hourly"`, `["invoice" "order"]`, "ByStreamName", "SharedIDs: true")
+	if strings.Contains(fmt.Sprint(err), `"apart`) {
+		t.Errorf("a key with the category is refused: %v", err)
+	}
+	livetest.Check(t, start(true))
+}
+
+func TestUnregisteredCategoryIsHeldAndStopsTheNextRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const week = 7 * 24 * time.Hour
 	pool := pgtest.New(t)
-	register := func(app *daybook.App) {
-		for _, category := range []string{"order", "invoice"} {
-			daybook.Aggregate(app, aggregate.Define(category, func(n int, _ amountSet) int { return n + 1 }, amountEvents))
-		}
-		app.Project(
-			amountView("merged", projection.ByStream), amountView("apart", projection.ByStreamName),
-			amountWindow("weekly", window.Tumbling(week), func(e projection.Event[amountSet]) string { return e.Stream.ID }),
-			amountWindow("thursdays", window.Tumbling(week).Offset(0), projection.ByStreamName))
-	}
-	_, err := migrateAndOpen(t, pool, daybook.Config{}, register)
+	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Check(t, apptest.WaitIdle(t, app))
+
+	placed, err := apptest.Events.Encode(apptest.Placed{})
 	livetest.Check(t, err)
-	wantStoredFindings(t, pool, "key-merges-aggregates:merged", "key-merges-aggregates:weekly", "window-starts-on-thursday:weekly")
-	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true}, register)
-	apptest.WantError(t, err, `projection "merged"`, `["invoice" "order"]`, "ByStreamName")
+	_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, placed))
+	livetest.Check(t, err)
+	livetest.Until(t, pool, "the invoice is a dead letter", "SELECT EXISTS (SELECT FROM daybook.letters l WHERE l::text LIKE '%SharedIDs%')")
+	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "shipped")
+
+	next := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterShop(app); withNightlyJob("report")(app) })
+	apptest.WantError(t, next.Migrate(t.Context()), `projection "order_status"`, `saga "checkout"`, `no aggregate of this program loads ["invoice"]`)
+	livetest.Check(t, apptest.New(t, pool, apptest.RegisterShop).Migrate(t.Context()))
 }
 
-func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
+func TestAuditFindsChangedRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.New(t)
@@ -67,23 +93,6 @@ func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 
 	livetest.Exec(t, pool, "DELETE FROM readmodels."+apptest.OrderStatus.Name+"_v1")
 	wantFindingIDs(t, app, "view-differs-from-replay:"+apptest.OrderStatus.Name)
-
-	placed, err := apptest.Events.Encode(apptest.Placed{})
-	livetest.Check(t, err)
-	_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, placed))
-	livetest.Check(t, err)
-	found, err := app.Findings(t.Context())
-	livetest.Check(t, err)
-	for _, id := range []string{"key-merges-aggregates:" + apptest.OrderStatus.Name, "key-merges-aggregates:checkout"} {
-		if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.ID() == id }) {
-			t.Errorf("findings %v lack %s", found, id)
-		}
-		if !slices.ContainsFunc(found, func(f daybook.Finding) bool {
-			return f.ID() == id && strings.HasPrefix(f.Cause, `no aggregate of this program loads the stored categories ["invoice"]`)
-		}) {
-			t.Errorf("findings %v: %s does not name the category without an aggregate", found, id)
-		}
-	}
 }
 
 func TestRebuildClearsTheFindingOfAView(t *testing.T) {

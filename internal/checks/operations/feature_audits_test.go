@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// acceptedFindings are the risks that the shop takes on purpose. With Config.Strict, any other fails a start or an erasure.
+// acceptedFindings are the risks that the shop takes on purpose. Any other fails a start or an erasure.
 var acceptedFindings = []string{
 	"saga-start-dropped:pickup", "saga-answer-early:pickup",
 	"saga-answer-unmatched", // an export has no instances

@@ -122,7 +122,6 @@ func (w *world) config() daybook.Config {
 	cfg := daybook.Config{
 		MaxConns: apptest.FewConns + keyring.Conns,
 		Clock:    w.outside.now,
-		Strict:   true,
 		Accept:   acceptedFindings,
 		Logger:   slog.New(slog.NewTextHandler(logWriter{w.T}, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}

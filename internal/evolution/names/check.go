@@ -35,7 +35,7 @@ func (c Checker) Check(ctx context.Context) (record func() error, err error) {
 	return record, err
 }
 
-// CheckWithRenames is [Checker.Check], and also returns the findings of [Checker.Renames].
+// CheckWithRenames is [Checker.Check], and also returns the findings of [Checker.Renames] that it does not refuse.
 func (c Checker) CheckWithRenames(ctx context.Context) (found []finding.Finding, record func() error, err error) {
 	state, row, err := c.compare(ctx)
 	if err != nil {
@@ -47,9 +47,10 @@ func (c Checker) CheckWithRenames(ctx context.Context) (found []finding.Finding,
 	}
 	var refusals []error
 	for _, r := range renames {
-		found = append(found, r.Finding)
 		if r.certain && !r.Accepted {
 			refusals = append(refusals, refusal{r.Finding, r.call})
+		} else {
+			found = append(found, r.Finding)
 		}
 	}
 	return found, func() error {

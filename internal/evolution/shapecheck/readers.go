@@ -49,6 +49,12 @@ SELECT n.scope, 1, n.record
 	return fmt.Errorf("record the consumers of event types: %w", err)
 }
 
+// ReaderOf returns the reader that was last recorded under key. Without one, the result selects every event.
+func (c Checker) ReaderOf(ctx context.Context, key string) (r Reader, err error) {
+	_, err = c.Load(ctx, "reader "+key, &r)
+	return r, err
+}
+
 // FormerSagaTypes returns the event types that a saga read before it first dropped one, or else those that it read in the
 // release that started last. They stand in for the routes of instances that have recorded none.
 func FormerSagaTypes(ctx context.Context, db pgsql.DB, schema, saga string) ([]string, error) {

@@ -213,3 +213,11 @@ func (a Admin) safeHead(ctx context.Context) (head int64, err error) {
 	})
 	return head, eventlog.ExplainMissing(err)
 }
+
+// Declarations describes each pair of a name and an event type that the writers declare, in no order.
+func (a Admin) Declarations() (all []string) {
+	for p := range declaredBy(a.Writers...) {
+		all = append(all, "tag "+p.Name+" "+p.Type)
+	}
+	return all
+}

@@ -30,7 +30,7 @@ func privilegeFinding(d privileges.Difference) finding.Finding {
 	if len(d.Objects) > 1 {
 		objects = fmt.Sprintf("%s and %d more", objects, len(d.Objects)-1)
 	}
-	f := finding.Finding{Code: PrivilegeExcess, Subject: d.Role, Remedy: "run `daybook migrate` as the owner"}
+	f := finding.Finding{Code: PrivilegeExcess, Subject: d.Role, Incident: d.Excess, Remedy: "run `daybook migrate` as the owner"}
 	switch {
 	case !d.Excess:
 		f.Code = privilegeMissing

@@ -23,7 +23,7 @@ func TestFindingsAreOneProblem(t *testing.T) {
 		"": {accepted},
 		"info findings The application has 1 finding: it may fail.":                 {risk, accepted},
 		"warning findings The application has 2 findings, among them: rows differ.": {risk, harm},
-		"warning findings The application has 2 findings, among them: rows leak.":   {risk, {Code: "tenant-security-missing", Cause: "rows leak"}},
+		"critical store_unsafe The store is unsafe: rows leak.":                     {{Code: "tenant-security-missing", Cause: "rows leak", Incident: true}},
 		"suspicion findings The application has 1 unproven finding: rows may move.": {{Code: "handler-reads-current", Cause: "rows may move", Guess: true}},
 
 		"suspicion findings The application has 1 unproven finding: rows move.info findings The application has 1 finding: it may fail.": {

@@ -89,12 +89,20 @@ func (c *StatusCache) update(reading Reading, err error, now time.Time) {
 	}
 }
 
+// StateCritical is the state of an App whose database has a fault that would stop a new release.
+const StateCritical = "critical"
+
 // FirstBlockingProblem returns the most urgent problem of reading that degrades health, or nil.
 func FirstBlockingProblem(reading Reading) *eventstore.Health {
 	for _, p := range reading.AllAttention() {
-		if p.Kind.DegradesHealth() {
-			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
+		if !p.Kind.DegradesHealth() {
+			continue
 		}
+		state := "degraded"
+		if p.Kind == HistoryMissing || p.Kind == StoreUnsafe {
+			state = StateCritical
+		}
+		return &eventstore.Health{Component: "status", Ready: true, State: state, Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ type Kind string
 // The kinds of problems.
 const (
 	HistoryMissing   Kind = "history_missing"
+	StoreUnsafe      Kind = "store_unsafe"
 	CheckpointAhead  Kind = "checkpoint_ahead"
 	SafeHeadStalled  Kind = "safe_head_stalled"
 	ConsumerStopped  Kind = "stopped"
@@ -78,6 +79,7 @@ var kindRows = []kindRow{
 	{kind: StandbyMissing, runbook: "commits-wait-for-a-standby"},
 	{kind: TableLocked, runbook: "a-table-is-locked"},
 	{kind: HistoryMissing, runbook: statusRunbook},
+	{kind: StoreUnsafe, runbook: statusRunbook},
 	{kind: CheckpointAhead, runbook: "a-checkpoint-is-ahead-of-the-log"},
 	{kind: TenantsUnchecked, runbook: statusRunbook},
 	{kind: WritesFailing, runbook: statusRunbook},

@@ -163,7 +163,7 @@ func count(n int, noun string) string { return Backlog{Count: int64(n)}.describe
 func (r *reader) readFindings(ctx context.Context) error {
 	all, err := findingstore.List(ctx, r.pool, r.Schema)
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		all, err = findingstore.WithCurrentHistory(ctx, r.pool, r.Schema, nil)
+		all, err = findingstore.WithCurrentLog(ctx, r.pool, r.Schema, nil)
 	}
 	for _, f := range all {
 		if f.Code == findingstore.HistoryMissing {
@@ -181,22 +181,31 @@ func (r *reader) readFindings(ctx context.Context) error {
 	return err
 }
 
+// isLastingIncident reports whether f is an incident that is known to last. A running App checks it every few seconds,
+// and each listing checks the log and the privileges. A program that has ended cannot record a repair.
+func (r *Reading) isLastingIncident(f findingstore.Stored) bool {
+	return f.Incident && r.At.Sub(f.CheckedAt) < time.Minute || f.Code == findingstore.LogUnsafe || f.Code == findingstore.PrivilegeExcess
+}
+
 // isHarmful reports whether readers get wrong results now or can change the store, work was lost, or a cleaning has failed.
 // Other findings are risks.
 func isHarmful(f findingstore.Stored) bool {
-	return f.Code == "view-differs-from-replay" || f.Code == "row-security-bypassed" || f.Code == "tenant-security-missing" ||
-		f.Code == findingstore.PrivilegeExcess || f.Code == flow.CodeStartDropped || f.Code == findingstore.SnapshotsNotErased ||
-		f.Code == findingstore.CommitsLost
+	return f.Incident || f.Code == "view-differs-from-replay" || f.Code == flow.CodeStartDropped ||
+		f.Code == findingstore.SnapshotsNotErased || f.Code == findingstore.CommitsLost
 }
 
 func (r *Reading) checkFindings() {
 	if f := r.missingHistory; f.Code != "" {
 		r.report(Problem{}, Critical, HistoryMissing, "History is missing: "+f.Cause+".", "To repair the log, "+f.Remedy+".")
 	}
+	if i := slices.IndexFunc(r.findings, r.isLastingIncident); i >= 0 {
+		r.report(Problem{}, Critical, StoreUnsafe, "The store is unsafe: "+r.findings[i].Cause+".", "To repair it, "+r.findings[i].Remedy+".")
+	}
+	others := slices.DeleteFunc(slices.Clone(r.findings), r.isLastingIncident)
 	const remedy = "See the remedies with `daybook check --findings`."
-	if len(r.findings) > 0 {
-		first := r.findings[max(slices.IndexFunc(r.findings, isHarmful), 0)]
-		r.report(Problem{}, escalate(isHarmful(first), Info, Warning), Findings, describeFindings(len(r.findings), "finding", first), remedy)
+	if len(others) > 0 {
+		first := others[max(slices.IndexFunc(others, isHarmful), 0)]
+		r.report(Problem{}, escalate(isHarmful(first), Info, Warning), Findings, describeFindings(len(others), "finding", first), remedy)
 	}
 	if len(r.suspected) > 0 {
 		r.suspect(Problem{}, Findings, describeFindings(len(r.suspected), "unproven finding", r.suspected[0]), remedy)

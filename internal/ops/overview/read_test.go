@@ -270,7 +270,7 @@ func TestMissingWorkersNameARoleWithoutGrants(t *testing.T) {
 	}
 	var role string
 	livetest.Check(t, s.reader.QueryRow(t.Context(), "SELECT current_user").Scan(&role))
-	s.exec(fmt.Sprintf("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM %q", role))
+	s.exec(fmt.Sprintf("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM %[1]q; REVOKE ALL ON ALL FUNCTIONS IN SCHEMA daybook FROM %[1]q", role))
 	s.reader = s.owner
 	if got := s.read().Problems[0].Remedy; !strings.HasPrefix(got, "Role "+role+" is connected, but has no permission") {
 		t.Errorf("got remedy %q, want role %s", got, role)

@@ -9,6 +9,27 @@ const (
 	registeredLocks = `l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND l.classid = '{schema}.log_position'::regclass::oid
        AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`
 
+	// UnsafeSQL lists the broken conditions of the safe head, each with its subject, cause and remedy: the sequence must
+	// hand out positions in order, and a trigger must register every writer before it inserts.
+	UnsafeSQL = `
+SELECT 'log_position', format('the sequence log_position caches %s values', seqcache), 'run ALTER SEQUENCE {schema}.log_position CACHE 1'
+  FROM ` + cachingSequence + `
+UNION ALL
+SELECT log, format('the trigger register on %s does not fire', log),
+       format('run ALTER TABLE {schema}.%s ENABLE TRIGGER register, and leave session_replication_role at its default', log)
+  FROM unnest(ARRAY['events', 'outbox']) log
+ WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.' || log) AND ` + registers + `)`
+
+	cachingSequence = `pg_sequence WHERE seqrelid = '{schema}.log_position'::regclass AND seqcache <> 1`
+
+	registers = `tgname = 'register' AND tgenabled::text IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END)`
+
+	// heldIfUnsafe is 0 while a condition of UnsafeSQL is broken, and otherwise NULL. Readers then wait and skip nothing.
+	// The statements that break or restore a condition wait for the open appends.
+	heldIfUnsafe = `CASE WHEN EXISTS (SELECT FROM ` + cachingSequence + `)
+       OR NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.events'::regclass AND ` + registers + `)
+       OR NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.outbox'::regclass AND ` + registers + `) THEN 0 END`
+
 	// SafeHeadSQL reads the highest committed position H at or above $1, and the safe head.
 	// The reference to h.h inside the lateral query makes PostgreSQL read H before the locks; the other order loses
 	// events. The head also stays at or below the sequence, which is read after the statement's snapshot was taken.
@@ -24,7 +45,7 @@ h AS MATERIALIZED (
                   CASE WHEN $1::bigint BETWEEN 1 AND t.start THEN {schema}.log_end(0) END) AS h, t.start, t.drawn
     FROM t),
 s AS MATERIALIZED (
-  SELECT h.h, least(h.h, x.x, CASE WHEN h.drawn < h.h THEN h.drawn END) AS safe, h.start, h.drawn
+  SELECT h.h, least(h.h, x.x, CASE WHEN h.drawn < h.h THEN h.drawn END, ` + heldIfUnsafe + `) AS safe, h.start, h.drawn
     FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x)
 SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
        CASE WHEN $1::bigint BETWEEN 1 AND s.start AND s.h > $1::bigint THEN {schema}.position_lost($1::bigint) ELSE false END,
@@ -36,7 +57,7 @@ SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
 	// the position must be read before the locks.
 	DrawnHeadSQL = `
 WITH h AS MATERIALIZED (SELECT (` + LastDrawnSQL + `) AS h)
-SELECT least(h.h, x.x) FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x`
+SELECT least(h.h, x.x, ` + heldIfUnsafe + `) FROM h, LATERAL (SELECT min(` + registeredX + `) AS x FROM pg_locks l WHERE ` + registeredLocks + `) x`
 
 	// unrecorded is used as the start of a timeline that ensure_timeline has not recorded yet.
 	unrecorded = `9223372036854775807`

@@ -20,8 +20,9 @@ const OpenGrant = "open-grant"
 type Relation struct {
 	// Subject is that of the finding.
 	Subject string
-	// OID is 0 for a table that the current role is going to create in its current schema.
-	OID uint32
+	// OID is 0 for a table that the current role is going to create in Schema, or else in its current schema.
+	OID    uint32
+	Schema string `db:"-"`
 }
 
 // openGrant is a row of openGrantsSQL. All names are quoted.
@@ -45,13 +46,14 @@ SELECT EXISTS (SELECT FROM pg_default_acl)
 
 // FindOpenGrants returns a finding for each subject with an open relation. It reads only the catalog.
 func FindOpenGrants(ctx context.Context, db pgsql.DB, relations []Relation) (found []finding.Finding, _ error) {
-	var subjects []string
+	var subjects, schemas []string
 	var oids []int64
 	for _, r := range relations {
 		subjects = append(subjects, r.Subject)
 		oids = append(oids, int64(r.OID))
+		schemas = append(schemas, r.Schema)
 	}
-	rows, _ := db.Query(ctx, openGrantsSQL, subjects, oids)
+	rows, _ := db.Query(ctx, openGrantsSQL, subjects, oids, schemas)
 	grants, err := pgx.CollectRows(rows, pgx.RowToStructByPos[openGrant])
 	if err != nil {
 		return nil, fmt.Errorf("look for open grants: %w", err)
@@ -95,7 +97,7 @@ func openGrantFinding(grants []openGrant) finding.Finding {
 		grant = "default privileges give"
 	}
 	return finding.Finding{
-		Code: OpenGrant, Subject: grants[0].Subject, Suspicion: true,
+		Code: OpenGrant, Subject: grants[0].Subject, Incident: true,
 		Cause:  fmt.Sprintf("%s is not private, because %s %s access to %s", grants[0].Subject, grant, grantees, objects),
 		Remedy: "as the owner, run " + strings.Join(statements, "; "),
 	}
@@ -113,8 +115,8 @@ WITH outsiders AS (
   UNION ALL SELECT 0, 'PUBLIC'),
 relations AS (
   SELECT r.subject, c.relname, c.relacl, coalesce(c.relowner, to_regrole(quote_ident(current_user))) AS owner, n.oid AS namespace, n.nspname
-    FROM unnest($1::text[], $2::bigint[]) r (subject, oid) LEFT JOIN pg_class c ON c.oid = r.oid::oid
-    JOIN pg_namespace n ON n.oid = coalesce(c.relnamespace, to_regnamespace(quote_ident(current_schema())))
+    FROM unnest($1::text[], $2::bigint[], $3::text[]) r (subject, oid, schema) LEFT JOIN pg_class c ON c.oid = r.oid::oid
+    JOIN pg_namespace n ON n.oid = coalesce(c.relnamespace, to_regnamespace(quote_ident(coalesce(nullif(r.schema, ''), current_schema()))))
    WHERE r.oid = 0 OR NOT c.relrowsecurity AND NOT EXISTS (
            SELECT FROM pg_options_to_table(c.reloptions) o WHERE CASE o.option_name WHEN 'security_invoker' THEN o.option_value::boolean END))
 SELECT r.subject, o.name, quote_ident(r.nspname), coalesce(quote_ident(r.nspname) || '.' || quote_ident(r.relname), ''), defaults.clauses

@@ -81,6 +81,8 @@ type TenantTable struct {
 	Name string
 	// Restricted is set if it has the policies and triggers of [Build.RestrictToTenants].
 	Restricted bool
+	// Disabled is set if someone has turned its row-level security off.
+	Disabled bool
 	// ConfinesReads is set if Config.ConfineReads is in effect on it.
 	ConfinesReads bool
 	// Indexed is set if an index starts with the column.
@@ -100,6 +102,7 @@ func (b Build) CheckTenantTables(ctx context.Context, db pgsql.DB) (separate boo
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT c.oid::regclass::text,
        c.relrowsecurity AND policies @> '{daybook_tenant, daybook_named}' AND (NOT $2 OR triggers @> '{daybook_tenant, daybook_tenant_new}'),
+       NOT c.relrowsecurity AND 'daybook_tenant' = ANY (policies),
        c.relforcerowsecurity AND 'daybook_handlers' = ANY (policies),
        EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[0]
                 WHERE i.indrelid = c.oid AND i.indisvalid AND a.attname = 'tenant'),

@@ -3,7 +3,6 @@ package viewcheck
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
 	"runtime"
@@ -116,14 +115,18 @@ func (k Keys) Merged(sources Sources) []string {
 // These limits bound the search for the event types of each category.
 const maxCategories, categoryEvents = 200, 1000
 
-// Read adds the event types in the first and last streams of each category.
+// Read adds the event types in the first and last streams of each category that s lacks.
 func (s Sources) Read(ctx context.Context, db pgsql.DB, store string) error {
 	log := eventlog.Reader{DB: db, Schema: store}
 	categories, err := log.Categories(ctx, maxCategories)
-	if err != nil || len(categories) < 2 {
+	if err != nil {
 		return err
 	}
+	known := slices.Concat(slices.Collect(maps.Values(s))...)
 	for _, category := range categories {
+		if slices.Contains(known, category) {
+			continue
+		}
 		types, err := log.SampleTypes(ctx, category, categoryEvents)
 		if err != nil {
 			return fmt.Errorf("read the event types of category %q: %w", category, err)
@@ -135,24 +138,21 @@ func (s Sources) Read(ctx context.Context, db pgsql.DB, store string) error {
 	return nil
 }
 
-// MergeWatch warns once when a running view keys the streams of two categories by their IDs. It is safe for
+// MergeRemedy says how a projection declares what it means by a key that several categories share.
+const MergeRemedy = "key it by projection.ByStreamName in a new Version, or set `SharedIDs: true` if equal IDs belong in one row or never occur"
+
+// MergeGuard keeps a running view from keying the streams of two categories by their IDs. The checks of Migrate find the
+// categories that are registered or stored, so it stops those that appear later. The zero value is ready, and safe for
 // concurrent use.
-type MergeWatch struct {
-	View string
-	// Logger is set before the view runs. Without it, there is no warning.
-	Logger *slog.Logger
+type MergeGuard struct{ first atomic.Pointer[string] }
 
-	first  atomic.Pointer[string]
-	warned atomic.Bool
-}
-
-// See records the category of an event with a key of the kind [StreamID].
-func (w *MergeWatch) See(category string) {
-	if w.first.Load() == nil {
-		w.first.CompareAndSwap(nil, new(category))
+// Admit returns an error unless category is that of the first event with a key of the kind [StreamID].
+func (g *MergeGuard) Admit(category string) error {
+	if g.first.Load() == nil {
+		g.first.CompareAndSwap(nil, new(category))
 	}
-	if first := *w.first.Load(); first != category && w.Logger != nil && !w.warned.Swap(true) {
-		w.Logger.Warn("projection: ByStream merges aggregates of different categories that have the same ID: "+
-			"use ByStreamName in a new Version, or add key-merges-aggregates to Config.Accept if they are joined on purpose", "consumer", w.View, "categories", []string{first, category})
+	if first := *g.first.Load(); first != category {
+		return fmt.Errorf("projection: ByStream would merge the streams of the categories %q and %q that have the same ID: %s", first, category, MergeRemedy)
 	}
+	return nil
 }

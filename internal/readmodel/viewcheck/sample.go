@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/base/finding"
 	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -22,8 +21,8 @@ type Subject struct {
 	// Personal is set if those events have personal fields.
 	Personal bool
 	Keys     Keys
-	// Findings follow from the definition alone.
-	Findings  []finding.Finding
+	// SharedIDs is that of the view or window.
+	SharedIDs bool
 	NewSample func() Sample
 	// Fold replays the projection in memory. Its Start is nil for a projection with handlers.
 	Fold replaycheck.Fold

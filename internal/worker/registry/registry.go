@@ -146,16 +146,16 @@ func AllowAnySource(ctx context.Context, db pgsql.DB, ref Ref) error {
 // Fed is a consumer that depends on the appending process, which runs an inline projection and writes the relay's
 // outbox.
 type Fed struct {
-	Name string
-	Kind Kind
+	Name    string
+	Kind    Kind
+	Retired bool
 }
 
-// FedByAppends lists the inline projections, and the relay unless it is retired.
+// FedByAppends lists the inline projections and the relay.
 func FedByAppends(ctx context.Context, db pgsql.DB, store string) ([]Fed, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT DISTINCT c.consumer, c.kind FROM {schema}.consumers c
- WHERE `+KindSQL("c.kind", Kind.IsFedByAppends)+`
-   AND NOT EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = c.consumer AND `+Retired.SQL("g.owner")+`)
- ORDER BY 1`, store))
+SELECT DISTINCT c.consumer, c.kind,
+       EXISTS (SELECT FROM {schema}.segments g WHERE g.consumer = c.consumer AND `+Retired.SQL("g.owner")+`)
+  FROM {schema}.consumers c WHERE `+KindSQL("c.kind", Kind.IsFedByAppends)+` ORDER BY 1`, store))
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Fed])
 }

@@ -60,6 +60,21 @@ func (w *Codec) Order(t reflect.Type) (Order, error) {
 		`or add the tag db:",text" to sort by that text`, t)
 }
 
+// LacksOrder reports whether the values of t have an order in Go that their stored text lacks, and no tag says how the
+// column sorts. No program can have meant to sort a number with a Cmp method by its text, so that needs no tag.
+func (w *Codec) LacksOrder(t reflect.Type) bool {
+	if w.SQL != "text" || w.unsorted || IsNumber(t) || !hasOrder(t) {
+		return false
+	}
+	_, err := w.Order(t)
+	return err != nil
+}
+
+func hasOrder(t reflect.Type) bool {
+	zero := reflect.Zero(t)
+	return zero.CanInt() || zero.CanUint() || zero.CanFloat() || hasOrderMethod(t)
+}
+
 // IsNull returns the condition that a column of type t holds no value.
 func (w *Codec) IsNull(t reflect.Type, column string) string {
 	if w.IsDocument() {

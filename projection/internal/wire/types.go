@@ -60,8 +60,12 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 			err = fmt.Errorf("%s: the option text needs a text column, but %s is stored as %s: remove the option", path, t, w.SQL)
 		}
 		return w, err
+	case "unsorted":
+		w, err := For(t, "", path)
+		w.unsorted = true
+		return w, err
 	default:
-		return Codec{}, fmt.Errorf("%s: option %q is unknown: want uuid, numeric or jsonb, or text to sort by the stored text", path, option)
+		return Codec{}, fmt.Errorf("%s: option %q is unknown: want uuid, numeric or jsonb, text to sort by the stored text, or unsorted", path, option)
 	}
 	switch {
 	case t == timeType:

@@ -33,8 +33,8 @@ type Codec struct {
 	// table for such a type. An existing table stays in use, but normalizing an affected value fails. The exception is
 	// a field tagged json:"-", which is cleared without an error.
 	Lossy error
-	// sortsAsText is set by the option text of the db tag.
-	sortsAsText bool
+	// sortsAsText and unsorted are set by the options text and unsorted of the db tag.
+	sortsAsText, unsorted bool
 	// document returns the plan for normalizing a jsonb value. It is nil for other columns, which use Normalize.
 	document func() *docPlan
 }

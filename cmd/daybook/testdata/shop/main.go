@@ -79,7 +79,7 @@ func run(ctx context.Context, id string) error {
 		return err
 	}
 	defer pool.Close()
-	app := daybook.New(pool, daybook.Config{Strict: true, MaxConns: 6})
+	app := daybook.New(pool, daybook.Config{MaxConns: 6})
 	orders := daybook.Aggregate(app, aggregate.Define("order", func(n int, _ any) int { return n + 1 }, events), app.Snapshots(snapshot.Every(1)))
 	daybook.Command(app, "order.place", orders, place)
 	daybook.Command(app, "order.pay", orders, func(Pay, int) ([]any, error) { return []any{Paid{}}, nil })
