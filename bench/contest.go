@@ -18,11 +18,11 @@ func contestFigures(unit string, measure func(contest.Builds, context.Context, l
 			return nil, err
 		}
 		defer os.RemoveAll(temp)
-		own, released, err := buildTwice(ctx, "./contest/clerk", release.Commit, temp)
+		own, released, err := buildTwice(ctx, "./contest/clerk", temp)
 		if err != nil {
 			return nil, err
 		}
-		builds := contest.Builds{Own: []string{own}, Released: []string{released}, Release: releaseName(release.Commit)}
+		builds := contest.Builds{Own: []string{own}, Released: []string{released}, Release: release.Version}
 		if *cpuProfile != "" {
 			builds.Profile = *cpuProfile + ".clerk"
 		}

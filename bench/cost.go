@@ -14,26 +14,19 @@ type costMeasure func(context.Context, cost.Rig) ([]cost.Result, error)
 
 // costFigures builds the program shopd with this tree and with the latest release, and runs a measurement of package cost.
 func costFigures(group string, measure costMeasure) func(context.Context, *env) ([]figure, error) {
-	return costFiguresAgainst(group, release.Commit, measure)
-}
-
-// addedWaitFigures compares with the last release whose views stored their progress without being asked.
-var addedWaitFigures = costFiguresAgainst("cost", release.Fifth, cost.Reads)
-
-func costFiguresAgainst(group, commit string, measure costMeasure) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, _ *env) (figures []figure, _ error) {
 		temp, err := os.MkdirTemp("", "daybook-release-")
 		if err != nil {
 			return nil, err
 		}
 		defer os.RemoveAll(temp)
-		own, released, err := buildTwice(ctx, "./service/shopd", commit, temp)
+		own, released, err := buildTwice(ctx, "./service/shopd", temp)
 		if err != nil {
 			return nil, err
 		}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()
-		results, err := measure(ctx, cost.Rig{Own: own, Released: released, Release: releaseName(commit), Rounds: rounds})
+		results, err := measure(ctx, cost.Rig{Own: own, Released: released, Release: release.Version, Rounds: rounds})
 		for _, r := range results {
 			figures = append(figures, newFigure(group, r.Name, r.Unit, r.Against, r.Bound, r.AtLeast || r.Bound == 0, r.Rounds))
 		}

@@ -24,7 +24,7 @@ func kitFigure(ctx context.Context, _ *env) (figure, error) {
 		return figure{}, err
 	}
 	defer os.RemoveAll(temp)
-	own, released, err := buildTwice(ctx, "./kit", release.Commit, temp)
+	own, released, err := buildTwice(ctx, "./kit", temp)
 	if err != nil {
 		return figure{}, err
 	}
@@ -35,7 +35,7 @@ func kitFigure(ctx context.Context, _ *env) (figure, error) {
 	defer server.Close()
 
 	var sides []side
-	for _, build := range []struct{ name, binary string }{{"Daybook", own}, {releaseName(release.Commit), released}} {
+	for _, build := range []struct{ name, binary string }{{"Daybook", own}, {release.Version, released}} {
 		if _, err := runKitTests(ctx, server, build.binary, 1); err != nil { // creates the template
 			return figure{}, err
 		}
@@ -49,7 +49,7 @@ func kitFigure(ctx context.Context, _ *env) (figure, error) {
 		return figure{}, err
 	}
 	const name = "processor time of a trivial test, with PostgreSQL's"
-	return newFigure("latest", name, "", "release "+releaseName(release.Commit), maxSlowdown, false, divide(ms[0], ms[1])), nil
+	return newFigure("latest", name, "", "release "+release.Version, maxSlowdown, false, divide(ms[0], ms[1])), nil
 }
 
 // runKitTests returns the processor time that the program and the server spend on count tests.

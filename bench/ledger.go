@@ -15,9 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/checks/release"
 )
 
-// speedBaseline is the release with which the group release compares this tree.
-const speedBaseline = "b93cd91c"
-
 // These bound the rates and the times of this tree, divided by those of the latest release.
 const (
 	minKeptRate = 0.95
@@ -58,30 +55,22 @@ func compareLedgers(title string, sides ...ledger.Side) ([][]float64, error) {
 	return compare(title, all...)
 }
 
-// buildsMeasure compares two builds of the program teller.
+// buildsMeasure measures builds of the program teller.
 type buildsMeasure func(ledger.Builds, context.Context, ledger.Rig) ([]ledger.Result, error)
 
-func releaseFigures(measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
-	return buildsFigures("release", speedBaseline, measure)
-}
-
-func latestFigures(measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
-	return buildsFigures("latest", release.Commit, measure)
-}
-
-// buildsFigures builds the program teller with this tree and with a commit, and compares the builds.
-func buildsFigures(group, commit string, measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
+// buildsFigures builds the program teller with this tree and with the latest release, and measures an entry of a group.
+func buildsFigures(group string, measure buildsMeasure) func(context.Context, *env) ([]figure, error) {
 	return ledgerFigures(group, func(ctx context.Context, rig ledger.Rig) ([]ledger.Result, error) {
 		temp, err := os.MkdirTemp("", "daybook-release-")
 		if err != nil {
 			return nil, err
 		}
 		defer os.RemoveAll(temp)
-		own, released, err := buildTwice(ctx, "./ledger/teller", commit, temp)
+		own, released, err := buildTwice(ctx, "./ledger/teller", temp)
 		if err != nil {
 			return nil, err
 		}
-		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: releaseName(commit), Events: *rebuildEvents}
+		builds := ledger.Builds{Own: []string{own}, Released: []string{released}, Release: release.Version, Events: *rebuildEvents}
 		if *cpuProfile != "" {
 			builds.Own = append(builds.Own, "-cpuprofile", *cpuProfile+".teller")
 		}
@@ -89,51 +78,28 @@ func buildsFigures(group, commit string, measure buildsMeasure) func(context.Con
 	})
 }
 
-// buildTwice builds a program of this module into the directory temp, with this tree and with a commit.
-func buildTwice(ctx context.Context, program, commit, temp string) (own, released string, _ error) {
+// buildTwice builds a program of this module into the directory temp, with this tree and with the latest release.
+func buildTwice(ctx context.Context, program, temp string) (own, released string, _ error) {
 	source := filepath.Join(temp, "source")
-	if err := release.Extract(ctx, "..", commit, source); err != nil {
+	if err := release.Extract(ctx, "..", release.Commit, source); err != nil {
 		return "", "", err
 	}
 	// The release's module bench gets today's workloads.
 	module := filepath.Join(source, "bench")
-	for _, dir := range []string{"callers", "child", "contest", "deployments", "flatsaga", "kit", "ledger", "memory", "peersagas", "redisrelay", "sagaturns", "service", "statements"} {
+	for _, dir := range []string{"callers", "child", "contest", "deployments", "kit", "ledger", "memory", "peersagas", "sagaturns", "service", "statements"} {
 		target := filepath.Join(module, dir)
 		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(dir))); err != nil {
 			return "", "", err
 		}
 	}
-	// They import this package, which older releases have under another path.
-	const backoff = "internal/base/backoff"
-	target := filepath.Join(source, backoff)
-	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join("..", backoff)))); err != nil {
-		return "", "", err
-	}
-	if err := shareChecksums(source, module); err != nil {
-		return "", "", err
-	}
 	own = filepath.Join(temp, "own")
 	released = filepath.Join(temp, "released")
-	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released, "-mod=mod"))
+	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released))
 }
 
-// shareChecksums lets a build with -mod=mod link dependencies of the library that its module bench did not use.
-func shareChecksums(library, module string) error {
-	var all []byte
-	for _, dir := range []string{library, module} {
-		sums, err := os.ReadFile(filepath.Join(dir, "go.sum"))
-		if err != nil {
-			return err
-		}
-		all = append(all, sums...)
-	}
-	return os.WriteFile(filepath.Join(module, "go.sum"), all, 0o600)
-}
-
-func buildProgram(ctx context.Context, module, program, binary string, flags ...string) error {
+func buildProgram(ctx context.Context, module, program, binary string) error {
 	// With -trimpath, runs share the compiled packages of an extracted release.
-	args := append([]string{"build", "-trimpath", "-buildvcs=false", "-o", binary}, flags...)
-	cmd := exec.CommandContext(ctx, "go", append(args, program)...)
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program)
 	cmd.Dir = module
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s in %s: %w: %s", program, module, err, out)

@@ -28,16 +28,18 @@ func deploymentFigures(group string, measure deploymentMeasure) func(context.Con
 	}
 }
 
-// commandsDuringRebuild builds the program deploy with this tree and with the latest release, and compares the builds.
-func commandsDuringRebuild(ctx context.Context, rig deployments.Rig) ([]ledger.Result, error) {
-	temp, err := os.MkdirTemp("", "daybook-release-")
-	if err != nil {
-		return nil, err
+// withRelease builds the program deploy with this tree and with the latest release, and lets measure compare the builds.
+func withRelease(measure deploymentMeasure) deploymentMeasure {
+	return func(ctx context.Context, rig deployments.Rig) ([]ledger.Result, error) {
+		temp, err := os.MkdirTemp("", "daybook-release-")
+		if err != nil {
+			return nil, err
+		}
+		defer os.RemoveAll(temp)
+		rig.Release = release.Version
+		if rig.Own, rig.Released, err = buildTwice(ctx, "./deployments/deploy", temp); err != nil {
+			return nil, err
+		}
+		return measure(ctx, rig)
 	}
-	defer os.RemoveAll(temp)
-	rig.Release = releaseName(release.Commit)
-	if rig.Own, rig.Released, err = buildTwice(ctx, "./deployments/deploy", release.Commit, temp); err != nil {
-		return nil, err
-	}
-	return deployments.Commands(ctx, rig)
 }

@@ -18,7 +18,7 @@ func latestSagaFigures(ctx context.Context, e *env) (figures []figure, _ error) 
 		return nil, err
 	}
 	defer os.RemoveAll(temp)
-	own, released, err := buildTwice(ctx, "./peersagas", release.Commit, temp)
+	own, released, err := buildTwice(ctx, "./peersagas", temp)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func latestSagaFigures(ctx context.Context, e *env) (figures []figure, _ error) 
 		if err != nil {
 			return figures, err
 		}
-		figures = append(figures, newFigure("latest", name, "", "release "+releaseName(release.Commit), minKeptRate, true, rates))
+		figures = append(figures, newFigure("latest", name, "", "release "+release.Version, 1, true, rates))
 	}
 	return figures, nil
 }

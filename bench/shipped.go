@@ -40,7 +40,7 @@ func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err 
 	ratios := func(title string, measure func(*shipped.Service, context.Context, time.Duration) (float64, error)) ([]float64, error) {
 		sides := []side{
 			{"Daybook", func() (float64, error) { return measure(own, ctx, rig.Slot) }},
-			{releaseName(release.Commit), func() (float64, error) { return measure(released, ctx, rig.Slot) }},
+			{release.Version, func() (float64, error) { return measure(released, ctx, rig.Slot) }},
 		}
 		for _, s := range sides {
 			if _, err := s.measure(); err != nil {
@@ -58,7 +58,7 @@ func shippedLedger(ctx context.Context, rig ledger.Rig) (_ []ledger.Result, err 
 		return nil, err
 	}
 	times, err := ratios("median ms", (*shipped.Service).Lone)
-	against := "release " + releaseName(release.Commit)
+	against := "release " + release.Version
 	return []ledger.Result{
 		{Name: fmt.Sprintf("transfer rate of the reference ledger over HTTP, %d callers", shipped.Callers), Against: against, Bound: minKeptRate, Rounds: rates},
 		{Name: "time of a lone transfer and its read over HTTP", Against: against, Bound: maxSlowdown, AtMost: true, Rounds: times},

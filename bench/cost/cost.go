@@ -157,7 +157,7 @@ func KeptRate(ctx context.Context, rig Rig) ([]Result, error) {
 	// Short turns cancel changes in the machine's speed.
 	const turns, commands = 4, 3000
 	sides := []*deployment{rig.own(oneProcess), rig.released(oneProcess)}
-	result := Result{Name: "command rate, a whole service", Against: sides[1].name, Bound: 0.95, AtLeast: true}
+	result := Result{Name: "command rate, a whole service", Against: sides[1].name, Bound: 1, AtLeast: true}
 	err := run(ctx, sides, func() error {
 		for range rig.Rounds {
 			var rates [2]float64

@@ -27,14 +27,11 @@ const (
 	// separateAPI adds a process without workers that receives all commands. Its readers can reach the workers only
 	// through the database.
 	separateAPI
-	apiAndStandby // separateAPI with a standby
 	oneAndStandby // oneProcess with a standby that nobody reads
 	idleAPIs      // oneProcess beside idleProcesses processes without workers or commands
 )
 
 const idleProcesses = 24
-
-func (l layout) hasAPI() bool { return l == separateAPI || l == apiAndStandby }
 
 type process = *child.Process[service.Order, service.Answer]
 
@@ -90,8 +87,8 @@ func (d *deployment) open(ctx context.Context) error {
 	case d.layout == idleAPIs:
 		err = d.addProcesses(ctx, idleProcesses, true)
 		d.processes = d.processes[:1]
-	case d.layout == twoProcesses || d.layout.hasAPI():
-		err = d.addProcesses(ctx, 1, d.layout.hasAPI())
+	case d.layout == twoProcesses || d.layout == separateAPI:
+		err = d.addProcesses(ctx, 1, d.layout == separateAPI)
 	}
 	if err != nil {
 		return err
@@ -124,13 +121,12 @@ func (d *deployment) startServers(ctx context.Context) (service.Setup, error) {
 	}
 	d.closers = append(d.closers, server.Close)
 	setup.Primary = server.URL()
-	if d.layout == apiAndStandby || d.layout == oneAndStandby {
+	if d.layout == oneAndStandby {
 		standby, err := server.Standby(ctx, pgserver.Options{Fsync: true})
 		if err != nil {
 			return setup, err
 		}
 		d.closers = append(d.closers, standby.Close)
-		setup.Standby = standby.URL()
 	}
 	conn, err := pgx.Connect(ctx, server.URL())
 	if err != nil {
@@ -197,7 +193,7 @@ func (p pace) commands() int { return int(float64(p.rate) * p.duration.Seconds()
 // play divides the traffic among the processes that receive commands.
 func (d *deployment) play(p pace) (all service.Latencies, _ error) {
 	receivers := d.processes
-	if d.layout.hasAPI() {
+	if d.layout == separateAPI {
 		receivers = receivers[1:]
 	}
 	answers := make([]service.Answer, len(receivers))

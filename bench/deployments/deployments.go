@@ -1,4 +1,4 @@
-// Package deployments measures deployments that raise the version of views, against a hand-written replay, an earlier
+// Package deployments measures deployments that raise the version of views, against a hand-written replay, the latest
 // release, and each other. Each deployment is a new process with a default App.
 //
 // The program in the directory deploy links this package with the latest release, so it may use only that release's API.
@@ -19,7 +19,7 @@ import (
 // Rig is what a measurement needs from the benchmark program.
 type Rig struct {
 	ledger.Rig
-	// Own and Released are programs that call [Serve]. Only [Commands] uses Released, which is a build of Release.
+	// Own and Released are programs that call [Serve]. Only [Commands] and [Start] use Released, which is a build of Release.
 	Own, Released, Release string
 	// Postmaster is the ID of the server's first process.
 	Postmaster int
@@ -73,7 +73,7 @@ func (s *site) run(ctx context.Context, o order) (usage, error) {
 	before, beforeErr := serverTime(s.Postmaster)
 	u, err := p.Ask(o)
 	after, afterErr := serverTime(s.Postmaster)
-	if o.Version > 1 {
+	if o.Version > 1 && !o.OnlyStart {
 		fmt.Printf("    %.2f s, process %.2f s, server %.2f s, %.0f MiB\n", u.Elapsed.Seconds(), u.Processor.Seconds(), (after - before).Seconds(), u.PeakMiB)
 	}
 	u.Processor += after - before

@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/bench/child"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
 const (
@@ -34,6 +35,10 @@ type order struct {
 	History history
 	Version int
 	ByHand  bool
+	// KeepEpoch is the whole job: it declares that a copied database is complete.
+	KeepEpoch bool
+	// OnlyStart ends the job when Run has called its task.
+	OnlyStart bool
 	// Commands are sent until the switch.
 	Commands bool
 	// UntilHead ends the job when the version has passed all events. A Poison position needs that, since it blocks the switch.
@@ -85,6 +90,10 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 		return u, err
 	}
 	defer pool.Close()
+	if o.KeepEpoch {
+		_, err := postgres.SetEpoch(ctx, pool, "daybook", postgres.EpochKeep)
+		return u, err
+	}
 	began := time.Now()
 	if o.ByHand {
 		err := o.Shape.replayByHand(ctx, pool)
@@ -97,6 +106,7 @@ func (o order) carryOut(ctx context.Context) (u usage, _ error) {
 	}
 	err = app.Run(ctx, func(ctx context.Context) (err error) {
 		switch {
+		case o.OnlyStart:
 		case o.Commands:
 			if u, err = o.sendUntilSwitch(ctx, app, pool); err != nil {
 				return err

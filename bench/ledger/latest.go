@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// minKept is the share of each rate of the latest release that this tree must keep.
+	// minKept is the share of the latest release's rate of a rebuild that this tree must keep.
 	minKept = 0.95
 	// maxFurtherStatements leaves room for the statements of the workers, which vary with the rate, but not for one more
 	// in each command.
@@ -22,7 +22,7 @@ const (
 
 // KeptRates compares the rates of commands with those of the latest release.
 func (b Builds) KeptRates(ctx context.Context, rig Rig) (results []Result, _ error) {
-	err := b.with(ctx, rig, order{Action: createBank}, func(own, released *process, _ *pgxpool.Pool) error {
+	err := b.with(ctx, rig, order{Action: createBank}, func(own, released *process) error {
 		for _, c := range []struct {
 			name string
 			work load
@@ -36,7 +36,7 @@ func (b Builds) KeptRates(ctx context.Context, rig Rig) (results []Result, _ err
 			if err != nil {
 				return err
 			}
-			results = append(results, Result{Name: "transfer rate, " + c.name, Against: "release " + b.Release, Bound: minKept, Rounds: rounds})
+			results = append(results, Result{Name: "transfer rate, " + c.name, Against: "release " + b.Release, Bound: 1, Rounds: rounds})
 			if c.work.Callers == 1 && !c.work.Read { // several callers share their statements
 				results = append(results, Result{
 					Name: "further statements per transfer, " + c.name, Against: "release " + b.Release + ", subtracted",
@@ -86,19 +86,43 @@ func (r Rig) takeTurns(work load, own, released *process) (ratios []float64, fur
 // KeptRebuild compares the rate of a rebuild with that of the latest release. The log that is written first can read
 // 7% slower, with either build. Each round is therefore the geometric mean of both orders.
 func (b Builds) KeptRebuild(ctx context.Context, rig Rig) ([]Result, error) {
-	results, err := b.Rebuild(ctx, rig)
-	if err != nil {
-		return nil, err
+	var rounds [2][]float64
+	for i := range rounds {
+		b.releasedFirst = i == 1
+		first, err := b.historyOrder()
+		if err != nil {
+			return nil, err
+		}
+		err = b.with(ctx, rig, first, func(own, released *process) error {
+			rates, err := rig.Compare("events/s", b.rebuildSide("Daybook", own), b.rebuildSide(b.Release, released))
+			if err == nil {
+				rounds[i] = ratios(rates[0], rates[1])
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
-	b.releasedFirst = true
-	swapped, err := b.Rebuild(ctx, rig)
-	if err != nil {
-		return nil, err
+	rate := Result{Name: b.rebuildName(), Against: "release " + b.Release, Bound: minKept}
+	for i, ratio := range rounds[0] {
+		rate.Rounds = append(rate.Rounds, math.Sqrt(ratio*rounds[1][i]))
 	}
-	rate := results[0]
-	for i, ratio := range swapped[0].Rounds {
-		rate.Rounds[i] = math.Sqrt(rate.Rounds[i] * ratio)
-	}
-	rate.Bound = minKept
 	return []Result{rate}, nil
+}
+
+// with runs both builds while measure runs.
+func (b Builds) with(ctx context.Context, rig Rig, first order, measure func(own, released *process) error) error {
+	earlier, later := b.Own, b.Released
+	if b.releasedFirst {
+		earlier, later = later, earlier
+	}
+	return rig.run(ctx, earlier, first, func(p *process, _ *pgxpool.Pool) error {
+		return rig.run(ctx, later, first, func(q *process, _ *pgxpool.Pool) error {
+			if b.releasedFirst {
+				return measure(q, p)
+			}
+			return measure(p, q)
+		})
+	})
 }

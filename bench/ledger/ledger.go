@@ -1,5 +1,5 @@
 // Package ledger compares transfers between accounts on a default App with hand-written SQL, with Apps that differ in
-// one choice, and with an earlier release.
+// one choice, and with the latest release.
 //
 // The program in the directory teller links this package with that release, so it may use only the release's API.
 package ledger

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/daybook-go/daybook/bench/memory"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/projection"
@@ -28,8 +27,7 @@ type history struct {
 
 // rebuilt is the measurement of one rebuild.
 type rebuilt struct {
-	Rate    float64 // events per second
-	HeapMiB float64
+	Rate float64 // events per second
 }
 
 // historySQL writes $1 streams of $2 events with the content type $3, in $4 hash partitions. Each event has the IDs that
@@ -89,16 +87,14 @@ func (h history) rebuild(ctx context.Context, version int) (r rebuilt, _ error) 
 		return r, err
 	}
 	head := eventstore.MakeToken(store.Epoch(), eventstore.Mark{Position: eventstore.PositionAt(int64(h.events))})
-	r.HeapMiB = memory.PeakHeap(func() {
-		start := time.Now()
-		if err = projection.Install(ctx, h.pool, view); err == nil {
-			err = runner.CatchUp(ctx, head)
-		}
-		r.Rate = float64(h.events) / time.Since(start).Seconds()
-	})
-	if err != nil {
+	start := time.Now()
+	if err := projection.Install(ctx, h.pool, view); err != nil {
 		return r, err
 	}
+	if err := runner.CatchUp(ctx, head); err != nil {
+		return r, err
+	}
+	r.Rate = float64(h.events) / time.Since(start).Seconds()
 	return r, h.verify(ctx, fmt.Sprint("readmodels.balances_v", version))
 }
 

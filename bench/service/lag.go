@@ -42,7 +42,7 @@ func (s *pacedSite) playUnread(ctx context.Context, t Traffic, arrivals []arriva
 	const grace = 1500 * time.Millisecond // in which the view must apply the last postings unasked
 	s.progress.commits.start()
 	start := time.Now()
-	if _, err := t.play(ctx, arrivals, s.handler(Nobody)); err != nil {
+	if _, err := t.play(ctx, arrivals, s.sendAndRead); err != nil {
 		return nil, err
 	}
 	backoff.Sleep(ctx, grace)

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.opentelemetry.io/otel/sdk/metric"
 
@@ -20,7 +19,6 @@ import (
 // pacedSite is a site with telemetry that receives [Traffic].
 type pacedSite struct {
 	*site
-	standby  *pgxpool.Pool
 	progress viewProgress
 }
 
@@ -28,11 +26,6 @@ func (s *pacedSite) launch(ctx context.Context, setup Setup) (err error) {
 	s.suffix = "x" + strconv.Itoa(setup.Process)
 	if s.pool, err = s.connect(ctx, setup.Primary); err != nil {
 		return err
-	}
-	if setup.Standby != "" {
-		if s.standby, err = s.connect(ctx, setup.Standby); err != nil {
-			return err
-		}
 	}
 	meters := metric.NewMeterProvider(metric.WithReader(metric.NewManualReader()))
 	cfg := daybook.Config{Telemetry: telemetry.New(telemetry.Config{MeterProvider: meters}), Observer: &s.progress}
@@ -99,33 +92,21 @@ func (s *pacedSite) play(ctx context.Context, t Traffic) (l Latencies, err error
 	case Nobody:
 		l.Seen, err = s.playUnread(ctx, t, arrivals)
 	default:
-		l.Seen, err = t.play(ctx, arrivals, s.handler(t.Reader))
+		l.Seen, err = t.play(ctx, arrivals, s.sendAndRead)
 	}
 	l.Published = s.broker.delays.stop()
 	return l, err
 }
 
-// handler returns a function that sends a command, and checks that its token read includes it.
-func (s *pacedSite) handler(reader Reader) func(context.Context, arrival) error {
-	return func(ctx context.Context, a arrival) error {
-		reply, err := s.send(ctx, a.request)
-		if err != nil || !a.read {
-			return err
-		}
-		read := func(db projection.Querier) error {
-			n, err := s.views[a.view].Get(s.as(ctx, a.owner), db, a.id, projection.AtLeast(reply.Token))
-			if err == nil && n < int64(reply.Version) {
-				return fmt.Errorf("%s has %d events of %s, want at least %d", a.view, n, a.id, reply.Version)
-			}
-			return err
-		}
-		switch reader {
-		case OnStandby:
-			return read(s.standby)
-		case InTransaction:
-			return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error { return read(tx) })
-		default:
-			return read(s.pool)
-		}
+// sendAndRead sends a command, and checks that its token read includes it.
+func (s *pacedSite) sendAndRead(ctx context.Context, a arrival) error {
+	reply, err := s.send(ctx, a.request)
+	if err != nil || !a.read {
+		return err
 	}
+	n, err := s.views[a.view].Get(s.as(ctx, a.owner), s.pool, a.id, projection.AtLeast(reply.Token))
+	if err == nil && n < int64(reply.Version) {
+		return fmt.Errorf("%s has %d events of %s, want at least %d", a.view, n, a.id, reply.Version)
+	}
+	return err
 }

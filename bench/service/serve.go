@@ -40,11 +40,11 @@ const history = 5
 
 // Setup describes a process.
 type Setup struct {
-	Variant          Variant
-	Process          int    // number 0 finds an empty database, and fills it
-	APIOnly          bool   // it runs no workers
-	Primary, Standby string // connection URLs; the standby is optional
-	Keyset           string // the path of a local keyset
+	Variant Variant
+	Process int    // number 0 finds an empty database, and fills it
+	APIOnly bool   // it runs no workers
+	Primary string // a connection URL
+	Keyset  string // the path of a local keyset
 }
 
 // Action is the kind of an [Order].

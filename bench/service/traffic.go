@@ -16,12 +16,10 @@ import (
 type Reader int
 
 const (
-	OnPrimary     Reader = iota // a token read follows a fifth of the commands
-	OnStandby                   // the same read, on the standby
-	InTransaction               // the same read, in a transaction of the caller
-	Watchers                    // a watcher awaits the row of each posting; all postings belong to one tenant
-	Nobody                      // nothing reads or waits
-	Elsewhere                   // the same, in a process that does not run the view whose lag is measured
+	OnPrimary Reader = iota // a token read follows a fifth of the commands
+	Watchers                // a watcher awaits the row of each posting; all postings belong to one tenant
+	Nobody                  // nothing reads or waits
+	Elsewhere               // the same, in a process that does not run the view whose lag is measured
 )
 
 // Traffic is a number of commands that arrive at random times, whether or not earlier ones have returned.

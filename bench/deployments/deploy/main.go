@@ -1,4 +1,4 @@
-// Command deploy is one deployment of the entry rebuild/commands. The benchmark builds it with two versions of Daybook.
+// Command deploy is one deployment of rebuild/commands or start-long. The benchmark builds it with two versions of Daybook.
 package main
 
 import (

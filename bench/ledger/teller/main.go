@@ -1,4 +1,4 @@
-// Command teller runs one side of the group release. The benchmark builds it with two versions of Daybook.
+// Command teller runs one side of the groups lone and latest. The benchmark builds it with two versions of Daybook.
 package main
 
 import (
