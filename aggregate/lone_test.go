@@ -184,7 +184,7 @@ func TestStaleCacheNeverMisleadsALoneCommand(t *testing.T) {
 	livetest.Exec(t, s.pool, `
 		SET LOCAL session_replication_role = replica;
 		DELETE FROM daybook.events WHERE stream_id = 'shelf-lost' AND version = 5;
-		UPDATE daybook.streams s SET version = 4, last_event = (SELECT id FROM daybook.events WHERE stream_id = s.stream_id AND version = 4)
+		UPDATE daybook.streams s SET version = 4, last_event_id = (SELECT id FROM daybook.events WHERE stream_id = s.stream_id AND version = 4)
 		 WHERE stream_id = 'shelf-lost'`)
 	s.writeElsewhere("lost", stock("tape"))
 	s.want("a command on a lost event", "lost", reserve("glue"), errOutOfStock, 3, 2)

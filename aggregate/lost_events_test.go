@@ -26,7 +26,7 @@ func loseLastEvent(t *testing.T, pool *pgxpool.Pool, id string) {
 	t.Helper()
 	livetest.Exec(t, pool, fmt.Sprintf(`
 		SET LOCAL session_replication_role = replica;
-		WITH s AS (UPDATE daybook.streams SET version = version - 1, last_event = NULL WHERE stream_id = 'shelf-%s' RETURNING *)
+		WITH s AS (UPDATE daybook.streams SET version = version - 1, last_event_id = NULL WHERE stream_id = 'shelf-%s' RETURNING *)
 		DELETE FROM daybook.events e USING s WHERE e.stream_id = s.stream_id AND e.version > s.version`, id))
 }
 
@@ -97,7 +97,7 @@ func testLostEvents(t *testing.T, pool *pgxpool.Pool, store aggregate.Store) {
 		"only_read":   func(id string, decide decision) error { return transact(id, times(0, decide)) },
 	}
 	for name, command := range commands {
-		// An older release leaves streams.last_event as it was.
+		// An older release leaves streams.last_event_id as it was.
 		for _, history := range []string{"lost", "lost_unrecorded", "kept_unrecorded"} {
 			id := name + "_" + history
 			lost := strings.HasPrefix(history, "lost")
@@ -111,7 +111,7 @@ func testLostEvents(t *testing.T, pool *pgxpool.Pool, store aggregate.Store) {
 					must[aggregate.Result[shelf]](t)(other.Handle(t.Context(), id, stock("tape")))
 				}
 				if strings.HasSuffix(history, "unrecorded") {
-					livetest.Exec(t, pool, "UPDATE daybook.streams SET last_event = NULL WHERE stream_id = 'shelf-' || $1", id)
+					livetest.Exec(t, pool, "UPDATE daybook.streams SET last_event_id = NULL WHERE stream_id = 'shelf-' || $1", id)
 				}
 				return reserve("glue")(s)
 			})

@@ -189,7 +189,7 @@ func TestBusyStoreDecidesOnCachedStatesButVerifiesThem(t *testing.T) {
 	_, err := s.pool.Exec(t.Context(), `
 		SET LOCAL session_replication_role = replica;
 		DELETE FROM daybook.events WHERE version = 5;
-		UPDATE daybook.streams SET version = 4, last_event = (SELECT id FROM daybook.events WHERE version = 4) WHERE version = 5`)
+		UPDATE daybook.streams SET version = 4, last_event_id = (SELECT id FROM daybook.events WHERE version = 4) WHERE version = 5`)
 	livetest.Check(t, err)
 	must[aggregate.Result[shelf]](t)(s.other.Handle(t.Context(), "hot", stock("tape")))
 	if _, err := handle(reserve("glue")); !errors.Is(err, errOutOfStock) {

@@ -19,7 +19,7 @@ func TestAnErasureDoesNotFailAFinishedVerification(t *testing.T) {
 	livetest.Exec(t, d.pool, `
 		INSERT INTO daybook.subject_keys (subject, erasure) VALUES ('customer', 1);
 		INSERT INTO daybook.erasures (subject, number, actor, reason, requested_at) VALUES ('customer', 1, '', '', now());
-		SELECT daybook.erase_copies('customer')`)
+		SELECT daybook.erase_all_copies('{customer}')`)
 	d.get(parcelsPage).want(200, "Verification of version 1 erased", "An erasure deleted the result").lacks("failed", "no differences", "<progress")
 	d.get("activity").want(200, "routine erased").lacks("failed")
 }

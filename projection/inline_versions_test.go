@@ -1,8 +1,6 @@
 package projection
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -44,22 +42,6 @@ func failingTally(version int) View[string, count] {
 // withHook returns a second store on the same database that runs hook. It simulates another process.
 func (w *fixture) withHook(hook postgres.Hook) *fixture {
 	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{hook}})}
-}
-
-// hookWithoutQueue imitates the hook of the release with schema 8, which ignores the queue.
-func hookWithoutQueue(t *testing.T, v Definition) postgres.Hook {
-	d, err := v.define()
-	livetest.Check(t, err)
-	return func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
-		plan, err := d.applier.Plan(ctx, events)
-		if err != nil {
-			return err
-		}
-		first, last := &pgx.Batch{}, &pgx.Batch{}
-		queueRowLocks(first, rowLocks(plan))
-		plan.Load(first)
-		return errors.Join(tx.SendBatch(ctx, first).Close(), plan.Apply(ctx, tx, last), tx.SendBatch(ctx, last).Close())
-	}
 }
 
 // appendDuring runs two writers per process, which append to shared streams before, during and after f.
@@ -245,11 +227,6 @@ func TestAdoptedInlineViewIsReplacedAndGuarded(t *testing.T) {
 
 	livetest.Check(t, versions.Rollback(t.Context(), w.pool, "daybook", "tally"))
 	w.install(v1)
-	unsupported := w.withHook(hookWithoutQueue(t, v1))
-	_, err := unsupported.store.Append(t.Context(), eventstore.To(stream("s0"), eventstore.AnyVersion, encode(t, added{1})...))
-	if err == nil || !strings.Contains(err.Error(), "would fold this event twice") {
-		t.Errorf("an append that ignores the queue: got %v, want it rejected", err)
-	}
 	w.wantTally(1)
 }
 
@@ -372,12 +349,12 @@ func TestInlineAbandonedQueueIsBounded(t *testing.T) {
 func TestInlineRebuildOfSameVersion(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, tracked := range []bool{false, true} {
-		t.Run(fmt.Sprint("tracked=", tracked), func(t *testing.T) {
+	for _, lacksView := range []bool{false, true} {
+		t.Run(fmt.Sprint("lacksView=", lacksView), func(t *testing.T) {
 			t.Parallel()
 			w, v := newFixture(t), inlineTally(1)
-			old, next := w.withHook(hookWithoutQueue(t, v)), w.withInline(v)
-			if tracked {
+			old, next := w.withHook(Inline(v)), w.withInline(v)
+			if lacksView {
 				old = w
 				old.append("s0", added{1})
 			}

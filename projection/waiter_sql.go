@@ -22,13 +22,13 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
                 WHERE p.consumer = r.consumer AND p.version = r.version OFFSET 0)
        OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer = r.consumer AND p.version = r.version AND ` + control.BlocksTenantSQL + ` OFFSET 0),
        EXISTS (SELECT FROM {schema}.store s, unnest((SELECT $4::bigint[])) AS m(position)
-                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
+                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.server_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
                                            WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
        coalesce(v.role = 'active', true),
        CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
             ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END,
        ` + standby.ServerSQL + `, pg_is_in_recovery(),
-       CASE WHEN c.kind = 'inline' THEN pg_is_in_recovery() OR (SELECT {schema}.wal_timeline() NOT IN (0, timeline) FROM {schema}.store)
+       CASE WHEN c.kind = 'inline' THEN pg_is_in_recovery() OR (SELECT {schema}.server_timeline() NOT IN (0, timeline) FROM {schema}.store)
             ELSE false END
   FROM unnest((SELECT $1::text[]), (SELECT $2::int[])) AS r(consumer, version)
   LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
@@ -45,7 +45,7 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
 // no failover since position $4.
 const waitInlineSQL = `
 SELECT ` + standby.ServerSQL + ` FROM {schema}.store s
- WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND NOT pg_is_in_recovery() AND {schema}.wal_timeline() IN (0, s.timeline)
+ WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND NOT pg_is_in_recovery() AND {schema}.server_timeline() IN (0, s.timeline)
    AND EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = 'inline')
    AND EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active' AND backfilled >= target)
    AND (SELECT min(position) <= $5 FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) IS NOT TRUE`
@@ -56,7 +56,7 @@ SELECT ` + standby.ServerSQL + ` FROM {schema}.store s
 const waitUsualSQL = `
 SELECT ` + standby.ServerSQL + `, pg_is_in_recovery(), g.floor, g.expires_at > clock_timestamp()
   FROM {schema}.store s, {schema}.segments_of($1, $2) g
- WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND {schema}.wal_timeline() IN (0, s.timeline)
+ WHERE s.singleton AND s.epoch = $3::uuid AND s.timeline_start < $4 AND {schema}.server_timeline() IN (0, s.timeline)
    AND g.first_partition = 0 AND g.last_partition >= s.partitions - 1
    AND EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND kind = 'projection' AND state = 'running')
    AND EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active')

@@ -88,7 +88,7 @@ func TestTurnOnSeveralStreamsTakesAllOrNone(t *testing.T) {
 	fees := eventstore.StreamID{Category: "account", ID: "fees"}
 	const locks = `FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
 
-	// This is how release 748c820b names the turn of a stream.
+	// This is how every process names the turn of a stream.
 	name := sha256.Sum256([]byte("daybook\x00turn\x00daybook\x00\x00" + fees.String() + "\x00"))
 	holder, err := pool.Begin(t.Context())
 	livetest.Check(t, err)

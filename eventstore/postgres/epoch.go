@@ -135,7 +135,7 @@ const timelinesVersion, rebuildsVersion = 9, 10
 const (
 	// After a move to another cluster, a different timeline does not indicate a failover.
 	adoptTimelineSQL = `
-UPDATE {schema}.store s SET timeline = {schema}.wal_timeline() FROM pg_control_system() c WHERE s.system_identifier <> c.system_identifier`
+UPDATE {schema}.store s SET timeline = {schema}.server_timeline() FROM pg_control_system() c WHERE s.system_identifier <> c.system_identifier`
 
 	advanceSequencesSQL = `
 SELECT setval('{schema}.log_position', {schema}.sequence_target())

@@ -3,7 +3,9 @@ package postgres
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
+	"testing/fstest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -137,6 +139,19 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 		return err
 	}
 	return migrator.Run(ctx, pool, migrations()[:version], cfg.settings(), cfg.Logger)
+}
+
+// MigrateWith applies one more migration than this release has.
+func MigrateWith(ctx context.Context, pool *pgxpool.Pool, sql string) error {
+	files := fstest.MapFS{fmt.Sprintf("migrations/%03d_future.sql", latestVersion()+1): {Data: []byte(sql)}}
+	for _, m := range migrations() {
+		files["migrations/"+m.Name+".sql"] = &fstest.MapFile{}
+	}
+	cfg, err := MigrateConfig{}.withDefaults()
+	if err != nil {
+		return err
+	}
+	return migrator.Run(ctx, pool, migrator.Parse(files)[latestVersion():], cfg.settings(), cfg.Logger)
 }
 
 // MigrationLocks returns the tables that are locked ahead of a migration: against all access, and against writes.

@@ -317,7 +317,7 @@ func TestImportRecordsTheLastEvents(t *testing.T) {
 	events := randomHistory(40, 4)
 	mustImport(t, store, events[:20], postgres.ImportConfig{}, 0)
 	mustImport(t, store, events, postgres.ImportConfig{}, 20)
-	const sql = `SELECT count(*) FROM daybook.streams s JOIN daybook.events e USING (stream_id, version) WHERE e.id = s.last_event`
+	const sql = `SELECT count(*) FROM daybook.streams s JOIN daybook.events e USING (stream_id, version) WHERE e.id = s.last_event_id`
 	if got := queryValue[int](t, pool, sql); got != 4 {
 		t.Errorf("%d streams name their last event, want 4", got)
 	}

@@ -25,7 +25,7 @@ import (
 )
 
 // releasedVersions are the schema versions of the releases.
-var releasedVersions = []int{8, 15, 33, 55}
+var releasedVersions = []int{8, 15, 33, 55, 70}
 
 // Every migration after the first release runs beside traffic and an open transaction that has locked all tables. New
 // migrations are covered without a change here.
@@ -142,10 +142,12 @@ func awaitWaitingMigration(t *testing.T, pool *pgxpool.Pool) {
 SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep' AND query LIKE 'DO $%')`)
 }
 
+// storeTables leaves out the tables that a migration drops, because traffic could not lock them afterwards.
 func storeTables(t *testing.T, pool *pgxpool.Pool) []string {
 	t.Helper()
 	return livetest.QueryColumn[string](t, pool, `
-SELECT oid::regclass::text FROM pg_class WHERE relnamespace = 'daybook'::regnamespace AND relkind IN ('r', 'p') AND NOT relispartition`)
+SELECT oid::regclass::text FROM pg_class WHERE relnamespace = 'daybook'::regnamespace AND relkind IN ('r', 'p') AND NOT relispartition
+   AND relname NOT IN ('command_offers', 'snapshots')`)
 }
 
 func holdLocks(t *testing.T, pool *pgxpool.Pool, tables []string, application, mode string) (tx pgx.Tx, pid int) {

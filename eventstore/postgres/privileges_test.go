@@ -58,22 +58,6 @@ func TestMigrateStatesThePrivilegesOfAllMigrations(t *testing.T) {
 	}
 }
 
-// After a restore of an older dump, an operator may apply this release's grants before its migrations.
-func TestGrantsApplyBeforeTheMigration(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	const privilegesSQL = `
-SELECT concat_ws(' ', table_name, privilege_type) FROM information_schema.role_table_grants WHERE grantee = current_user ORDER BY 1`
-	owner := storeAtVersion(t, 33) // the oldest schema to which they apply
-	before := livetest.RuntimeRole(t, owner, "")
-	livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))
-	after := livetest.RuntimeRole(t, owner, "")
-	want := livetest.QueryColumn[string](t, after, privilegesSQL)
-	if diff := cmp.Diff(want, livetest.QueryColumn[string](t, before, privilegesSQL)); diff != "" || len(want) == 0 {
-		t.Errorf("%d privileges (-granted after the migration +before it):\n%s", len(want), diff)
-	}
-}
-
 // The store's schema may be one that the application uses too, such as public.
 func TestMigrateLeavesTheApplicationsFunctionsAlone(t *testing.T) {
 	t.Parallel()

@@ -135,4 +135,4 @@ func positionTaken(err error) bool {
 }
 
 const sequenceFaultSQL = `
-SELECT {schema}.sequence_target(), (` + eventlog.LastDrawnSQL + `), s.timeline, {schema}.wal_timeline() FROM {schema}.store s WHERE s.singleton`
+SELECT {schema}.sequence_target(), (` + eventlog.LastDrawnSQL + `), s.timeline, {schema}.server_timeline() FROM {schema}.store s WHERE s.singleton`

@@ -94,7 +94,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 	mustExec(t, pool, x(`INSERT INTO {schema}.consumers (consumer, version, kind) VALUES ('view', 1, 'projection'), ('outbox-relay', 2, 'relay'), ('in', 1, 'inbox')`))
 	mustExec(t, pool, x(`INSERT INTO {schema}.segments (consumer, version, segment, first_partition, last_partition, floor, epoch)
 		VALUES ('view', 1, 0, 0, 63, 5, 1), ('outbox-relay', 2, 0, 0, 63, 5, 1), ('in', 1, 0, 0, 63, 5, 1)`))
-	mustExec(t, pool, x(`INSERT INTO {schema}.members (consumer, version, member, expires_at) VALUES ('outbox-relay', 2, 'a', clock_timestamp())`))
+	mustExec(t, pool, x(`INSERT INTO {schema}.members (consumer, version, owner, expires_at) VALUES ('outbox-relay', 2, 'a', clock_timestamp())`))
 	mustExec(t, pool, x(`UPDATE {schema}.members SET expires_at = clock_timestamp()`))
 	mustExec(t, pool, x(`DELETE FROM {schema}.members`))
 	mustExec(t, pool, x(`INSERT INTO {schema}.inbox_versions (consumer, version, key, last) VALUES ('in', 1, 'k', 3)

@@ -124,30 +124,6 @@ func TestSnapshots(t *testing.T) {
 	}
 }
 
-// Delete and DeleteCategory also remove snapshots from the table that earlier releases use.
-func TestDeleteRemovesLegacySnapshots(t *testing.T) {
-	t.Parallel()
-	store, pool := freshStore(t, postgres.Config{})
-	for i := range 3 {
-		mustExec(t, pool, `INSERT INTO daybook.snapshots (stream_id, fingerprint, version, position, content_type, data)
-			VALUES ('old-' || $1::int, 'f', 1, 1, '', '')`, i)
-	}
-	left := func(want int) {
-		t.Helper()
-		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.snapshots`); n != want {
-			t.Errorf("got %d remaining snapshots, want %d", n, want)
-		}
-	}
-	if err := store.Snapshots().Delete(t.Context(), eventstore.NewStreamID("old", "1")); err != nil {
-		t.Fatal(err)
-	}
-	left(2)
-	if n, err := store.Snapshots().DeleteCategory(t.Context(), "old"); err != nil || n != 0 {
-		t.Errorf("DeleteCategory = %d, %v, want 0", n, err)
-	}
-	left(0)
-}
-
 func TestSnapshotOfALongStream(t *testing.T) {
 	t.Parallel()
 	store, _ := freshStore(t, postgres.Config{})

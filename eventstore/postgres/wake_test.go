@@ -2,7 +2,9 @@ package postgres_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -134,7 +136,7 @@ func TestNotificationsAreCoalesced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Release()
-	mustExec(t, listener, postgres.Expand(`LISTEN "daybook_{tag}"`, "daybook"))
+	mustExec(t, listener, postgres.Expand(`LISTEN "daybook_{tag}_hint"`, "daybook"))
 	stop := runStore(t, store)
 	start := time.Now()
 	const writers, each = 8, 40
@@ -164,10 +166,10 @@ func TestNotificationsAreCoalesced(t *testing.T) {
 		if got++; got == 1 { // notifications arrive in order, so "end" follows all of the store's
 			stop()
 			took = time.Since(start)
-			mustExec(t, pool, postgres.Expand(`NOTIFY "daybook_{tag}", 'end'`, "daybook"))
+			mustExec(t, pool, postgres.Expand(`NOTIFY "daybook_{tag}_hint", 'end'`, "daybook"))
 		}
-		if len(n.Payload) != 36 {
-			t.Errorf("got notification payload %q, want only the store's ID", n.Payload)
+		if id, hint, _ := strings.Cut(n.Payload, " "); len(id) != 36 || !json.Valid([]byte(hint)) {
+			t.Errorf("got notification payload %q, want the store's ID and a hint", n.Payload)
 		}
 	}
 	if most := int(took/(5*time.Millisecond)) + 2; got > most || got >= writers*each {

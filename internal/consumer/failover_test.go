@@ -21,7 +21,7 @@ func TestNoHandlerRunsUnderTheLeaseOfAnEarlierTimeline(t *testing.T) {
 	var leasedOn atomic.Int64
 	w.handle = func(ctx context.Context, tx pgx.Tx, _ eventstore.RecordedEvent) error {
 		if !promoted.Swap(true) {
-			w.exec("CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint LANGUAGE sql AS 'SELECT 1000::bigint'")
+			w.exec("CREATE OR REPLACE FUNCTION daybook.server_timeline() RETURNS bigint LANGUAGE sql AS 'SELECT 1000::bigint'")
 			return errors.New("try again")
 		}
 		var timeline int64

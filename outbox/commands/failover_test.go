@@ -46,7 +46,7 @@ func TestNewTimelineEndsTheCommandsInMemory(t *testing.T) {
 			f.exec(`DO $$ BEGIN
 				DELETE FROM daybook.outbox;
 				UPDATE daybook.store SET skipped = '{"[1,1000]"}';
-				CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint LANGUAGE sql AS 'SELECT 1000::bigint'; END $$`)
+				CREATE OR REPLACE FUNCTION daybook.server_timeline() RETURNS bigint LANGUAGE sql AS 'SELECT 1000::bigint'; END $$`)
 			promote()
 			s := d.scheduler.Load()
 			livetest.Eventually(t, "the command has left the memory", func() bool {

@@ -43,7 +43,6 @@ func (w *fixture) wantSlots(job, want string) {
 	}
 }
 
-// The runner has no code for pauses, so the same holds for that of release b12a9cb.
 func TestPauseOutlastsDeploymentsAndResumeAppliesMissed(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

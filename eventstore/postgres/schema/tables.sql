@@ -77,20 +77,6 @@ CREATE TABLE {schema}.command_lanes (
   PRIMARY KEY (type, owner)
 );
 
-CREATE TABLE {schema}.command_offers (
-  position   bigint NOT NULL,  -- of the command in the outbox
-  type       text COLLATE "C" NOT NULL,
-  rank       bigint NOT NULL,  -- the lowest is claimed first
-  epoch      bigint NOT NULL,  -- of the lease; the offer can be claimed only while that lease lasts
-  token      uuid,  -- identifies the latest claim
-  expires_at timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- of that claim
-  declined   text[] NOT NULL DEFAULT '{}'::text[],  -- processes that cannot read the command
-  PRIMARY KEY ("position")
-) WITH (fillfactor=50, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
-CREATE INDEX command_offers_rank ON {schema}.command_offers (rank);
-CREATE TRIGGER refuse_older_worker AFTER UPDATE OF expires_at ON {schema}.command_offers
-  FOR EACH ROW WHEN (new.token IS NOT NULL AND new.expires_at > clock_timestamp()) EXECUTE FUNCTION {schema}.refuse_older_worker();
-
 -- One process at a time, the keeper, runs the commands under a bus.Limit. It holds the rows of all types of the limit.
 CREATE TABLE {schema}.command_types (
   type        text COLLATE "C" NOT NULL,
@@ -105,8 +91,6 @@ CREATE TABLE {schema}.command_types (
   wanted_at   timestamptz,  -- when that process last asked
   PRIMARY KEY (type)
 );
-CREATE TRIGGER refuse_ignored_pause BEFORE INSERT OR UPDATE OF paused_at ON {schema}.command_types
-  FOR EACH ROW WHEN (new.paused_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_pause();
 
 -- Consumers of the log: projections, later sagas and relays.
 CREATE TABLE {schema}.consumers (
@@ -170,8 +154,8 @@ CREATE TABLE {schema}.erasures (
   readers            text[] NOT NULL DEFAULT '{}'::text[],  -- marked after their sources were clean
   not_erased         text[] NOT NULL DEFAULT '{}'::text[],  -- descriptions of the fields that were stored unencrypted
   outside            text[],  -- the materialized views and published tables with copies; NULL: unknown
-  scanned_tags       text,  -- a digest of the personal fields at the scan; NULL if an earlier release scanned
-  checked_tags       text,  -- scanned_tags, unless an earlier release completed the erasure
+  tags_at_scan       text,  -- a digest of the personal fields at the scan; NULL if an earlier release scanned
+  checked_tags       text,  -- tags_at_scan, unless an earlier release completed the erasure
   first_completed_at timestamptz,  -- set when an outdated erasure is repeated
   statistics_due     text[],
   statistics_kept    text[],
@@ -186,17 +170,10 @@ CREATE TRIGGER erase_results AFTER UPDATE ON {schema}.erasures REFERENCING OLD T
   FOR EACH STATEMENT EXECUTE FUNCTION {schema}.erase_results();
 CREATE TRIGGER erase_tags AFTER INSERT OR UPDATE OF phase ON {schema}.erasures
   FOR EACH ROW EXECUTE FUNCTION {schema}.erase_tags();
-CREATE TRIGGER fence_backlogs AFTER UPDATE OF phase ON {schema}.erasures
-  FOR EACH ROW WHEN (old.phase = 'consumers'::text AND new.phase = 'keys'::text AND strpos(current_query(), '/* daybook */'::text) = 0) EXECUTE FUNCTION {schema}.fence_backlogs();
 CREATE TRIGGER hold_erasures AFTER INSERT ON {schema}.erasures
   FOR EACH ROW EXECUTE FUNCTION {schema}.hold_erasures();
-CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF completed_at ON {schema}.erasures
-  FOR EACH ROW WHEN (old.completed_at IS NULL AND new.completed_at IS NOT NULL) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('complete an erasure', 'DB006');
-CREATE TRIGGER refuse_older_programs AFTER INSERT ON {schema}.erasures
-  FOR EACH ROW WHEN (starts_with(new.subject, {schema}.deletion_subject(''::text))) EXECUTE FUNCTION {schema}.refuse_older_programs();
 CREATE TRIGGER reset_clean_at BEFORE UPDATE OF phase ON {schema}.erasures
   FOR EACH ROW WHEN (old.phase <> new.phase AND old.clean_at IS NOT NULL) EXECUTE FUNCTION {schema}.reset_clean_at();
-ALTER TABLE {schema}.erasures ENABLE ALWAYS TRIGGER refuse_older_programs;
 
 -- One row for each tag of an event, and for each value that an event claims or releases. All rows can be computed again
 -- from the events.
@@ -317,8 +294,6 @@ CREATE TABLE {schema}.imports (
   last_position  bigint NOT NULL,
   PRIMARY KEY (last_position)
 );
-CREATE TRIGGER refuse_import_beside_older AFTER INSERT ON {schema}.imports
-  FOR EACH STATEMENT EXECUTE FUNCTION {schema}.refuse_import_beside_older();
 
 -- The last version of what messages with whole states are about, of inboxes that follow those.
 CREATE TABLE {schema}.inbox_versions (
@@ -418,9 +393,9 @@ CREATE TRIGGER note_letter_tenant AFTER DELETE ON {schema}.letters
 CREATE TABLE {schema}.members (
   consumer   text COLLATE "C" NOT NULL,
   version    integer NOT NULL,
-  member     text COLLATE "C" NOT NULL,
+  owner      text COLLATE "C" NOT NULL,
   expires_at timestamptz NOT NULL,
-  PRIMARY KEY (consumer, version, member),
+  PRIMARY KEY (consumer, version, owner),
   CONSTRAINT members_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
 
@@ -452,11 +427,8 @@ CREATE TABLE {schema}.mirror_marks (
   PRIMARY KEY (id, mirror)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=5000, vacuum_truncate=false);
 CREATE INDEX mirror_marks_queue ON {schema}.mirror_marks (mirror, state, tenant, queued_at) WHERE state <> 'mirror'::text;
-CREATE TRIGGER note_new_mirror AFTER INSERT ON {schema}.mirror_marks
-  FOR EACH ROW WHEN (new.state = 'mirror'::text) EXECUTE FUNCTION {schema}.note_mirrors();
 CREATE TRIGGER note_removed_mirror AFTER DELETE ON {schema}.mirror_marks
-  FOR EACH ROW WHEN (old.state = 'mirror'::text) EXECUTE FUNCTION {schema}.note_mirrors();
-ALTER TABLE {schema}.mirror_marks ENABLE ALWAYS TRIGGER note_new_mirror;
+  FOR EACH ROW WHEN (old.state = 'mirror'::text) EXECUTE FUNCTION {schema}.note_removed_mirror();
 ALTER TABLE {schema}.mirror_marks ENABLE ALWAYS TRIGGER note_removed_mirror;
 
 -- Commands that are carried out later, for whoever asks how they are doing. The id is that of the command.
@@ -623,7 +595,6 @@ CREATE TABLE {schema}.placements (
   cancel        boolean NOT NULL DEFAULT false,  -- the move is to go back to the source
   worker        text NOT NULL DEFAULT ''::text,  -- the process that carries the move out
   lease_until   timestamptz,  -- no worker takes the move before this time
-  sign          text,  -- the last sign of life of a caller without a lease; NULL for others
   phase         text NOT NULL DEFAULT ''::text,
   copied        bigint NOT NULL DEFAULT 0,
   total         bigint NOT NULL DEFAULT 0,
@@ -639,28 +610,23 @@ CREATE TABLE {schema}.placements (
   CONSTRAINT placements_target_fkey FOREIGN KEY (target) REFERENCES {schema}.shard_members(name)
 );
 CREATE INDEX placements_moves ON {schema}.placements (tenant) WHERE target IS NOT NULL OR error <> ''::text;
-CREATE TRIGGER describe_older_move BEFORE UPDATE ON {schema}.placements
-  FOR EACH ROW WHEN (new.target IS NOT NULL AND new.mover <> old.mover AND NOT new.lease_until IS DISTINCT FROM old.lease_until OR new.target IS NULL AND old.target IS NOT NULL AND new.ended_at IS NULL) EXECUTE FUNCTION {schema}.describe_older_move();
-CREATE TRIGGER refuse_older_worker AFTER UPDATE OF mover ON {schema}.placements
-  FOR EACH ROW WHEN (new.worker = 'an earlier release'::text AND new.requested_at IS DISTINCT FROM old.requested_at) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- Only the primary key has an index, and pages are half empty, so renewing a row needs no new space on disk.
 CREATE TABLE {schema}.processes (
-  id          text COLLATE "C" NOT NULL,
-  host        text NOT NULL,
-  pid         integer NOT NULL,
-  build       text NOT NULL,
-  version     text NOT NULL,
-  roles       text[] NOT NULL,
-  started_at  timestamptz NOT NULL,
-  seen_at     timestamptz NOT NULL,
-  expires_at  timestamptz NOT NULL,
-  stopped     boolean NOT NULL DEFAULT false,
-  workers     jsonb NOT NULL,  -- its times are by the clock of the process
-  skew        interval NOT NULL,  -- the database's clock minus that of the process
-  unwritten   text NOT NULL DEFAULT ''::text,  -- the SQLSTATE, while workers cannot be replaced
-  erased_at   timestamptz,  -- the latest erasure; older error texts are not stored again
-  knows_queue boolean NOT NULL DEFAULT false,
+  id         text COLLATE "C" NOT NULL,
+  host       text NOT NULL,
+  pid        integer NOT NULL,
+  build      text NOT NULL,
+  version    text NOT NULL,
+  roles      text[] NOT NULL,
+  started_at timestamptz NOT NULL,
+  seen_at    timestamptz NOT NULL,
+  expires_at timestamptz NOT NULL,
+  stopped    boolean NOT NULL DEFAULT false,
+  workers    jsonb NOT NULL,  -- its times are by the clock of the process
+  skew       interval NOT NULL,  -- the database's clock minus that of the process
+  unwritten  text NOT NULL DEFAULT ''::text,  -- the SQLSTATE, while workers cannot be replaced
+  erased_at  timestamptz,  -- the latest erasure; older error texts are not stored again
   PRIMARY KEY (id)
 ) WITH (fillfactor=50);
 
@@ -694,8 +660,6 @@ CREATE TABLE {schema}.projection_checks (
   PRIMARY KEY (id),
   CONSTRAINT projection_checks_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 );
-CREATE TRIGGER fence_backlogs AFTER UPDATE OF attempt ON {schema}.projection_checks
-  FOR EACH ROW WHEN (new.attempt > old.attempt AND strpos(current_query(), '/* daybook */'::text) = 0) EXECUTE FUNCTION {schema}.fence_backlogs();
 
 -- Builds whose tables may still hold values of a forgotten subject.
 CREATE TABLE {schema}.projection_erasures (
@@ -732,7 +696,7 @@ CREATE TABLE {schema}.projection_versions (
   overwritten    boolean NOT NULL DEFAULT false,  -- another version has taken its tables
   tracked        boolean NOT NULL DEFAULT false,  -- inline: appends are queued in projection_pending
   backfilled     bigint NOT NULL DEFAULT 0,  -- inline: the log is applied up to here; it ends at target
-  key_rule       text NOT NULL DEFAULT ''::text,  -- how the keys of a segmented view relate to partitions
+  partition_rule text NOT NULL DEFAULT ''::text,  -- how the keys of a segmented view relate to partitions
   throttle       integer NOT NULL DEFAULT 0,  -- events per second while inactive; 0: no limit
   rate           double precision NOT NULL DEFAULT 0,  -- log positions per second, as last measured
   problem        text NOT NULL DEFAULT ''::text,  -- why it cannot become active
@@ -750,8 +714,6 @@ CREATE TABLE {schema}.projection_versions (
   CONSTRAINT projection_versions_throttle_check CHECK (throttle >= 0)
 ) WITH (fillfactor=50);
 CREATE UNIQUE INDEX projection_active ON {schema}.projection_versions (consumer) WHERE role = 'active'::text;
-CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE OF role ON {schema}.projection_versions
-  FOR EACH ROW WHEN (old.role = 'active'::text AND new.role <> 'active'::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('switch a view', '40001');
 
 -- A copy of the outbox message, with the state of its wait. The latest error is in the table operations, where an
 -- erasure redacts it.
@@ -877,8 +839,6 @@ CREATE TABLE {schema}.saga_commands (
 ) WITH (fillfactor=80, autovacuum_vacuum_scale_factor=0.05);
 CREATE INDEX saga_commands_alone ON {schema}.saga_commands (saga, sent_at) WHERE run = 0;
 CREATE INDEX saga_commands_of ON {schema}.saga_commands (saga, key, run, sent_at);
-CREATE TRIGGER refuse_other_key AFTER INSERT ON {schema}.saga_commands
-  FOR EACH ROW WHEN (current_setting('daybook.keeps_keys'::text, true) IS DISTINCT FROM 'on'::text AND starts_with(new.type, 'saga.'::text)) EXECUTE FUNCTION {schema}.refuse_other_key();
 
 -- How many events of a type a saga has dropped for one cause. Findings derive from these rows.
 CREATE TABLE {schema}.saga_drops (
@@ -926,14 +886,14 @@ CREATE INDEX saga_inputs_early ON {schema}.saga_inputs (saga, input) WHERE run =
 -- What is known of a saga as a whole. Instances that have ended are removed after a while: no event up to `cleaned` begins one
 -- or brings about a command, should it come again, and no run up to `runs` is begun, so that ids of commands are never used twice.
 CREATE TABLE {schema}.saga_names (
-  saga         text COLLATE "C" NOT NULL,
-  cleaned      bigint NOT NULL DEFAULT 0,
-  runs         integer NOT NULL DEFAULT 0,
-  types        text[] NOT NULL DEFAULT '{}'::text[],  -- of events that any version has read: what comes for a version that is missing is kept
-  newest       integer NOT NULL DEFAULT 0,  -- the highest version that was installed or ran: programs that lack it leave the events to others
-  newest_since timestamptz,
-  newest_by    text NOT NULL DEFAULT ''::text,  -- who took a higher one back, and why; '': a program raised it
-  newest_why   text NOT NULL DEFAULT ''::text,
+  saga            text COLLATE "C" NOT NULL,
+  cleaned_through bigint NOT NULL DEFAULT 0,
+  runs            integer NOT NULL DEFAULT 0,
+  types           text[] NOT NULL DEFAULT '{}'::text[],  -- of events that any version has read: what comes for a version that is missing is kept
+  newest          integer NOT NULL DEFAULT 0,  -- the highest version that was installed or ran: programs that lack it leave the events to others
+  newest_since    timestamptz,
+  newest_by       text NOT NULL DEFAULT ''::text,  -- who took a higher one back, and why; '': a program raised it
+  newest_why      text NOT NULL DEFAULT ''::text,
   PRIMARY KEY (saga)
 );
 
@@ -1081,34 +1041,28 @@ CREATE TRIGGER hold_paused_schedule BEFORE INSERT OR UPDATE OF next_slot, paused
 -- A segment is a set of partitions owned by one worker. Its floor holds for all of them; a partition that is ahead of
 -- the floor has a row in checkpoints.
 CREATE TABLE {schema}.segments (
-  consumer        text COLLATE "C" NOT NULL,
-  version         integer NOT NULL,
-  segment         integer NOT NULL,
-  first_partition integer NOT NULL,
-  last_partition  integer NOT NULL,
-  owner           text NOT NULL DEFAULT ''::text,
-  epoch           bigint NOT NULL DEFAULT 0,  -- fencing: rises with every takeover
-  parked_rev      bigint NOT NULL DEFAULT 0,  -- rises when a sequence is parked or released
-  floor           bigint NOT NULL DEFAULT 0,
-  expires_at      timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,
-  committed_at    timestamptz,
-  timeline        bigint NOT NULL DEFAULT {schema}.wal_timeline(),  -- of the lease
-  restarts        integer NOT NULL DEFAULT 0,  -- takeovers in a row of a lease that was not released
-  restarted_at    timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- the latest of them; a later commit voids the count
-  settles_at      timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- so does a lease that is renewed beyond this time
+  consumer           text COLLATE "C" NOT NULL,
+  version            integer NOT NULL,
+  segment            integer NOT NULL,
+  first_partition    integer NOT NULL,
+  last_partition     integer NOT NULL,
+  owner              text NOT NULL DEFAULT ''::text,
+  epoch              bigint NOT NULL DEFAULT 0,  -- fencing: rises with every takeover
+  parked_rev         bigint NOT NULL DEFAULT 0,  -- rises when a sequence is parked or released
+  floor              bigint NOT NULL DEFAULT 0,
+  expires_at         timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,
+  committed_at       timestamptz,
+  timeline           bigint NOT NULL DEFAULT {schema}.server_timeline(),  -- of the lease
+  restarts           integer NOT NULL DEFAULT 0,  -- takeovers in a row of a lease that was not released
+  restarted_at       timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- the latest of them; a later commit voids the count
+  restarts_settle_at timestamptz NOT NULL DEFAULT '-infinity'::timestamp with time zone,  -- so does a lease that is renewed beyond this time
   PRIMARY KEY (consumer, version, segment) WITH (deduplicate_items=off),
   CONSTRAINT segments_consumer_version_fkey FOREIGN KEY (consumer, version) REFERENCES {schema}.consumers(consumer, version) ON DELETE CASCADE
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, fillfactor=10);
-CREATE TRIGGER fence_backlogs AFTER UPDATE OF owner, committed_at ON {schema}.segments
-  FOR EACH ROW WHEN (new.owner ~ '/[0-9]+/[0-9a-f]{12}(#[01]+)?$'::text) EXECUTE FUNCTION {schema}.fence_backlogs();
-CREATE TRIGGER fence_older_dispatcher BEFORE UPDATE OF owner ON {schema}.segments
-  FOR EACH ROW WHEN (new.consumer = 'commands'::text AND new.owner ~ '/[0-9]+/[0-9a-f]{12}$'::text) EXECUTE FUNCTION {schema}.fence_older_dispatcher();
 CREATE TRIGGER fence_projection AFTER UPDATE OF owner, committed_at ON {schema}.segments
   FOR EACH ROW WHEN (new.owner <> ALL (ARRAY[''::text, 'hold'::text, 'operator'::text])) EXECUTE FUNCTION {schema}.fence_projection();
 CREATE TRIGGER fence_timeline BEFORE UPDATE OF epoch, expires_at, committed_at ON {schema}.segments
-  FOR EACH ROW WHEN (old.timeline <> NULLIF({schema}.wal_timeline(), 0)) EXECUTE FUNCTION {schema}.fence_timeline();
-CREATE TRIGGER refuse_older_worker AFTER UPDATE OF expires_at ON {schema}.segments
-  FOR EACH ROW WHEN (new.owner ~ '/[0-9]+/[0-9a-f]{12}(#[01]+)?$'::text AND new.expires_at > clock_timestamp()) EXECUTE FUNCTION {schema}.refuse_older_worker();
+  FOR EACH ROW WHEN (old.timeline <> NULLIF({schema}.server_timeline(), 0)) EXECUTE FUNCTION {schema}.fence_timeline();
 
 CREATE TABLE {schema}.shapes (
   scope    text COLLATE "C" NOT NULL,  -- an aggregate, a consumer of other events, a saga's state, or the commands
@@ -1136,18 +1090,6 @@ CREATE TABLE {schema}.shard_members (
   PRIMARY KEY (name)
 );
 
--- Snapshots are a cache: any row may be deleted at any time.
-CREATE TABLE {schema}.snapshots (
-  stream_id    text COLLATE "C" NOT NULL,
-  fingerprint  text COLLATE "C" NOT NULL,
-  version      bigint NOT NULL,
-  position     bigint NOT NULL,
-  content_type text COLLATE "C" NOT NULL,
-  data         bytea NOT NULL,
-  taken_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
-  PRIMARY KEY (stream_id, fingerprint)
-) WITH (fillfactor=70);
-
 CREATE TABLE {schema}.store (
   singleton         boolean NOT NULL DEFAULT true,
   epoch             uuid NOT NULL DEFAULT gen_random_uuid(),  -- changes when history may have changed
@@ -1158,7 +1100,7 @@ CREATE TABLE {schema}.store (
   created_at        timestamptz NOT NULL DEFAULT clock_timestamp(),
   outbox_cleaned    bigint NOT NULL DEFAULT 0,
   secret            bytea NOT NULL,
-  timeline          bigint NOT NULL DEFAULT {schema}.wal_timeline(),
+  timeline          bigint NOT NULL DEFAULT {schema}.server_timeline(),
   timeline_start    bigint NOT NULL DEFAULT 0,  -- positions of this timeline lie above
   skipped           int8range[] NOT NULL DEFAULT '{}'::int8range[],  -- per failover: from the end of the log to the new start
   tenants           boolean NOT NULL DEFAULT false,
@@ -1196,7 +1138,7 @@ CREATE TABLE {schema}.streams (
   truncated_before bigint NOT NULL DEFAULT 0,
   floor_position   bigint NOT NULL DEFAULT 0,  -- no event of the stream lies at or below: prunes old ranges
   partition_key    text COLLATE "C" NOT NULL DEFAULT ''::text,  -- '' stands for the stream itself
-  last_event       uuid,  -- the last event that an append or import stored; older releases may leave it behind
+  last_event_id    uuid,  -- the last event that an append or import stored; earlier releases may have left it behind
   PRIMARY KEY (stream_id)
 ) WITH (fillfactor=70, autovacuum_vacuum_scale_factor=0.05);
 CREATE INDEX streams_key ON {schema}.streams (partition_key) WHERE partition_key <> ''::text;
@@ -1308,8 +1250,6 @@ CREATE TRIGGER keep_fence BEFORE UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.fence <> ''::text AND new.fence <> ''::text AND old.state <> new.state) EXECUTE FUNCTION {schema}.keep_fence();
 CREATE TRIGGER note_tenant_change AFTER DELETE OR UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state = 'active'::text) EXECUTE FUNCTION {schema}.note_tenant_change();
-CREATE TRIGGER refuse_ignored_mirror AFTER UPDATE ON {schema}.tenants
-  FOR EACH ROW WHEN (old.state = 'leaving'::text AND new.state = 'left'::text AND old.fence = ''::text) EXECUTE FUNCTION {schema}.refuse_ignored_mirror('move a tenant', 'DB006');
 CREATE TRIGGER resume_tenant_timers AFTER UPDATE ON {schema}.tenants
   FOR EACH ROW WHEN (old.state <> 'active'::text AND old.state <> new.state AND (new.state <> ALL (ARRAY['left'::text, 'deleting'::text, 'deleted'::text]))) EXECUTE FUNCTION {schema}.resume_tenant_timers();
 CREATE TRIGGER store_arrived_work AFTER UPDATE ON {schema}.tenants
@@ -1338,8 +1278,6 @@ CREATE TABLE {schema}.timers (
 CREATE INDEX timers_failed ON {schema}.timers (queue, visible_at, name) WHERE attempts > 0;
 CREATE INDEX timers_tenant ON {schema}.timers (tenant, queue, visible_at) WHERE tenant <> ''::text;
 CREATE INDEX timers_visible ON {schema}.timers ((queue || ''::text), visible_at, (id + 0));
-CREATE TRIGGER refuse_older_worker AFTER UPDATE OF owner ON {schema}.timers
-  FOR EACH ROW WHEN (new.owner ~ '/[0-9]+/[0-9a-f]{12}$'::text) EXECUTE FUNCTION {schema}.refuse_older_worker();
 
 -- The builds that have reached their target in the reader's snapshot. The SQL view of a projection looks itself up here
 -- with its owner's rights, so its readers need none on the store.

@@ -64,7 +64,7 @@ func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) e
 		return err
 	}
 	_, err := tx.Exec(ctx, e.sql(outsideSQL+`
-UPDATE {schema}.erasures e SET checked_tags = scanned_tags,
+UPDATE {schema}.erasures e SET checked_tags = tags_at_scan,
        outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+` UNION ALL `+versions.CarriedSQL+` UNION ALL `+notedIndexesSQL+`)
  WHERE subject = ANY ($1)`), subjects)
 	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {

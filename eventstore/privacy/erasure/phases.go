@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/readmodel/viewcheck"
@@ -257,7 +256,7 @@ func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string
 
 // setSQL applies SQL assignments to the erasures $1.
 func (e *Erasures) setSQL(assignments string) string {
-	return tenantsql.Own(e.sql("UPDATE {schema}.erasures e SET " + assignments + " WHERE subject = ANY ($1)"))
+	return e.sql("UPDATE {schema}.erasures e SET " + assignments + " WHERE subject = ANY ($1)")
 }
 
 // startRebuilds rebuilds or empties the marked projections. If awaited is not empty, it ignores the errors of other

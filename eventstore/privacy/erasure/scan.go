@@ -299,7 +299,7 @@ func (e *Erasures) saveScan(ctx context.Context, tx pgx.Tx, found map[string]*oc
 			b.Queue(e.sql("UPDATE {schema}.erasures SET not_erased = $2 WHERE subject = $1"), subject, f.notErased())
 		}
 	}
-	b.Queue(e.sql("UPDATE {schema}.erasures SET scanned_tags = $2 WHERE subject = ANY ($1)"), slices.Collect(maps.Keys(found)), tagsDigest)
+	b.Queue(e.sql("UPDATE {schema}.erasures SET tags_at_scan = $2 WHERE subject = ANY ($1)"), slices.Collect(maps.Keys(found)), tagsDigest)
 	b.Queue(e.sql(`
 UPDATE {schema}.erasures e SET projections = m.names
   FROM (SELECT subject, array_agg(DISTINCT consumer) AS names FROM {schema}.projection_erasures WHERE subject = ANY ($1) GROUP BY 1) m

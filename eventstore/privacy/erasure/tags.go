@@ -72,7 +72,7 @@ const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
 	tag, err := tx.Exec(ctx, e.sql(`
 UPDATE {schema}.erasures e SET phase = 'keys', leases_end = NULL, completed_at = NULL, first_completed_at = coalesce(first_completed_at, completed_at),
-       projections = '{}', readers = '{}', not_erased = '{}', scanned_tags = NULL, checked_tags = NULL,
+       projections = '{}', readers = '{}', not_erased = '{}', tags_at_scan = NULL, checked_tags = NULL,
        outside = nullif(ARRAY(`+versions.CarriedSQL+`), '{}')
  WHERE subject = $1 AND `+outdatedSQL), subject)
 	if err != nil || tag.RowsAffected() == 0 {

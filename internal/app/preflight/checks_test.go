@@ -214,7 +214,7 @@ func testDatabase(f *fixture) {
 
 	f.exec("ALTER SEQUENCE daybook.log_position CACHE 10")
 	f.raises(c, "history", "log-unsafe:log_position")
-	f.exec("CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint RETURN 0")
+	f.exec("CREATE OR REPLACE FUNCTION daybook.server_timeline() RETURNS bigint RETURN 0")
 	f.raises(c, "restore detection", "restore-undetected")
 	f.exec("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA daybook TO PUBLIC")
 	f.raises(c, "excess privileges", "privilege-excess:PUBLIC")

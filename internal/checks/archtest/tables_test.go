@@ -31,8 +31,8 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost ensure_ranges hold_tenants queue_inline raise_cleaned track_inline",
 	},
 	"eventstore/privacy/erasure": {
-		reads: "consumers failed_commands letters migrations operations outbox processes projection_erasures projection_versions queued_commands ranges saga_commands saga_history saga_inputs sagas",
-		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_results erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
+		reads: "consumers failed_commands letters operations outbox projection_erasures projection_versions queued_commands ranges saga_commands saga_history saga_inputs sagas",
+		calls: "delete_streams erase_all_copies erase_reports erase_results erase_tags remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "command_types erasures event_tags events failed_commands letters operations outbox outbox_tails outcomes queued_commands redrives saga_commands saga_history saga_inputs saga_plans sagas shapes streams subject_keys"},
 	"internal/dispatch/commandadmin": {
@@ -43,10 +43,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/lease": {
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
-	"internal/readmodel/mirror": {
-		reads: "migrations projection_versions tenants",
-		calls: "detach_mirror mark_changes note_mirrors", // the trigger note_mirrors shuts out earlier releases; this check sees it in the others too
-	},
+	"internal/readmodel/mirror": {reads: "projection_versions tenants"},
 	"internal/testkit/pgtest": {
 		writes: "store",                   // a copy of a template needs only this step of SetEpoch
 		calls:  "hold_tenants keep_epoch", // its triggers
@@ -74,8 +71,8 @@ var tableRules = map[string]tableRule{
 	"internal/evolution/names":      {reads: "consumers outbox_tails outcome_turn outcomes schedules segments subscribers"},
 	"internal/ops/overview":         {reads: "operations placements saga_commands saga_names sagas shard shard_members tenant_moves tenants"},
 	"internal/worker/parking":       {reads: "segments"},
-	"internal/worker/registry":      {reads: "parked redrives subscribers suspects", calls: "commit_batch fence_older_dispatcher"},
-	"internal/checks/release/bank":  {reads: "letters operations queued_commands sagas timers"},
+	"internal/worker/registry":      {reads: "parked redrives subscribers suspects"},
+	"internal/checks/release/bank":  {reads: "letters operations sagas timers"},
 	"internal/checks/release/shop":  {reads: "consumers projection_versions sagas segments"},
 	"internal/testkit/banktest":     {reads: "events"},
 	"internal/testkit/livetest":     {reads: "members segments"},

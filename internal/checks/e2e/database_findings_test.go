@@ -40,7 +40,7 @@ func TestDamagedLogIsReportedAndNotLoaded(t *testing.T) {
 
 	livetest.Exec(t, pool, `ALTER TABLE daybook.events DETACH PARTITION daybook.events_1;
 		ALTER SEQUENCE daybook.log_position CACHE 10; ALTER TABLE daybook.outbox DISABLE TRIGGER register;
-		CREATE OR REPLACE FUNCTION daybook.wal_timeline() RETURNS bigint RETURN 0`)
+		CREATE OR REPLACE FUNCTION daybook.server_timeline() RETURNS bigint RETURN 0`)
 	app = apptest.New(t, pool, register)
 	wantFindingIDs(t, app, "history-missing", "log-unsafe:log_position", "log-unsafe:outbox", "restore-undetected")
 	if _, err := app.Send(t.Context(), "1", apptest.Pay{}); !errors.Is(err, eventstore.ErrHistory) {

@@ -378,16 +378,3 @@ CREATE TRIGGER count_rebuild AFTER INSERT ON daybook.projection_versions FOR EAC
 	fx.deleteNotes(app, "bob")
 	fx.wantEmailIn(fx.dumpTables(), "bob", "")
 }
-
-func TestFirstDeletionIsRefusedBesideAnUnsupportedWorker(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	fx := privacyFixture{T: t, pool: pgtest.New(t)}
-	app := fx.newNoteApp(noteView("total", false, allNotes))
-	livetest.Check(t, app.Migrate(t.Context()))
-	fx.jot(app, "ann")
-	livetest.Exec(t, fx.pool, "UPDATE daybook.segments SET owner = 'web-1/7/0a0b0c', expires_at = now() + interval '1 hour'")
-	apptest.WantError(t, app.Erasures().Start(t.Context(), deletionOf("ann")), `"web-1/7"`, "earlier release")
-	livetest.Exec(t, fx.pool, "UPDATE daybook.segments SET expires_at = now()")
-	livetest.Check(t, app.Erasures().Start(t.Context(), deletionOf("ann")))
-}

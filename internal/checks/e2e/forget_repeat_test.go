@@ -36,7 +36,7 @@ func TestForgetRepeatsTheErasureOfAnEarlierRelease(t *testing.T) {
 	if again := fx.forget(app, "ann"); !again.CompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("an up-to-date erasure was repeated: %+v", again)
 	}
-	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, scanned_tags = NULL, checked_tags = NULL")
+	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, tags_at_scan = NULL, checked_tags = NULL")
 	livetest.Exec(t, fx.pool, "UPDATE joined_v1.joined SET email = $1", emailOf("ann"))
 	fx.wantErasureFindings(app.App, "erasure-outdated erasure-unchecked:unrelated")
 

@@ -148,19 +148,19 @@ func TestEraseCopiesChangesOnlyAForgottenSubject(t *testing.T) {
 		apptest.WantError(t, err, "bounces")
 	}
 	if !livetest.QueryValue[bool](t, fx.pool, `
-SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_privilege('public', oid, 'EXECUTE') FROM pg_proc WHERE proname = 'erase_copies'`) {
+SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_privilege('public', oid, 'EXECUTE') FROM pg_proc WHERE proname = 'erase_all_copies'`) {
 		t.Error("the function is public, or uses the caller's search_path")
 	}
 	worker := livetest.RuntimeRole(t, fx.pool, "daybook")
 	livetest.Exec(t, worker, "INSERT INTO daybook.erasures (subject, number, actor, reason, requested_at) VALUES ('bob', 1, '', '', now())")
 	for _, subject := range []any{"ann", "bob", "", nil} {
-		_, err := worker.Exec(t.Context(), "SELECT daybook.erase_copies($1)", subject)
+		_, err := worker.Exec(t.Context(), "SELECT daybook.erase_all_copies(ARRAY[$1::text])", subject)
 		apptest.WantError(t, err, "is not being forgotten")
 	}
 	for _, subject := range subjects[1:] {
 		livetest.Check(t, erasure.New(worker, "").Start(t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "test"}))
 		livetest.Exec(t, worker, "UPDATE daybook.erasures SET streams = '{card-of-bob}'")
-		livetest.Exec(t, worker, "SELECT daybook.erase_copies($1)", subject)
+		livetest.Exec(t, worker, "SELECT daybook.erase_all_copies(ARRAY[$1::text])", subject)
 	}
 	if kept := livetest.QueryColumn[string](t, fx.pool, "SELECT key FROM daybook.outcomes WHERE reason LIKE '%bounces%'"); !slices.Equal(kept, []string{"0"}) {
 		t.Errorf("refusals %q are kept, want only that of bob", kept)

@@ -21,7 +21,6 @@ var exemptions = map[string]exemption{
 	"carried_events":     {reason: "only the target of a move has rows, for the events whose dead letters have moved"},
 	"arriving_work":      {reason: "only the target of a move has rows, during the pause"},
 	"projection_pending": {"only an inline view that began on an existing log has a queue, and it empties that at once", "new version"},
-	"command_offers":     {reason: "only earlier releases write it"},
 	"suspects":           {reason: "it needs a process that dies, and no operation touches its hashes"},
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -50,10 +49,6 @@ func TestTimersWaitForTheirTenantsBacklog(t *testing.T) {
 	s.add(globex, t, "42", sagasSettled{})
 	livetest.Until(t, f.pool, "both instances wait", `SELECT count(*) = 2 FROM daybook.timers WHERE queue = 'saga:book'`)
 
-	_, err := f.pool.Exec(t.Context(), `UPDATE daybook.timers SET owner = 'host/1/0123456789ab' WHERE tenant = 'acme'`)
-	if !pgsql.Is(err, "DB006") {
-		t.Errorf("a process of release b12a9cb claimed the timer and got %v, want a refusal", err)
-	}
 	livetest.Exec(t, f.pool, `UPDATE daybook.timers SET due_at = now(), visible_at = now() WHERE queue = 'saga:book'`)
 	livetest.Until(t, f.pool, "the neighbour's deadline passes, and acme's waits", `
 SELECT EXISTS (SELECT FROM daybook.sagas WHERE key = 'globex/42' AND ended_at IS NOT NULL)

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -19,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/progress"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -104,11 +101,6 @@ func TestPoisonKeysStopOnlyTheirTenant(t *testing.T) {
 	livetest.Eventually(t, "the neighbour's other keys go on", f.waitFor(globex, t, enter(globex, t, app, behindEntry{}, 1, 1), f.journal(1, 1)))
 	stop()
 
-	older := registry.Lease{Ref: registry.Ref{Store: "daybook", Name: "journal", Version: 1}, Owner: "host/1/0123456789ab", Duration: time.Minute}
-	if _, err := older.Take(t.Context(), f.pool); !pgsql.Is(err, "DB006") || !strings.Contains(err.Error(), "acme") {
-		t.Fatalf("a worker of release b12a9cb asked for the lease and got %v, want a refusal that names acme", err)
-	}
-
 	// The next version must not pass the backlog before it is active, and it has other segments.
 	f.fixed.Store(true)
 	f.start(t, poisonConfig, func(app *daybook.App) { app.Project(f.journal(2, 2)) })
@@ -134,7 +126,7 @@ func TestVerifyAndDeletionLeaveOutABacklog(t *testing.T) {
 			return n + 1
 		}),
 	}}
-	app, stop, acme, _ := fillWithPoison(t, f, counts)
+	app, _, acme, _ := fillWithPoison(t, f, counts)
 	operator := admin.New(f.pool, "daybook")
 	_, err := operator.RebuildScope(t.Context(), "counts", admin.Scope{Tenant: "acme"})
 	livetest.Check(t, err)
@@ -147,20 +139,13 @@ func TestVerifyAndDeletionLeaveOutABacklog(t *testing.T) {
 		t.Errorf("got the differences %+v, want none", report.Differences)
 	}
 
-	// A stream without events in the backlog can be deleted. Release b12a9cb cannot tell the difference.
+	// A stream without events in the backlog can be deleted.
 	_, err = app.Store().Append(acme, eventstore.To(eventstore.NewStreamID("note", "1").InTenant("acme"), eventstore.AnyVersion,
 		eventstore.EventData{ID: uuid.New(), Type: "note.made", SchemaVersion: 1, ContentType: "application/json", Data: []byte("{}")}))
 	livetest.Check(t, err)
 	livetest.Exec(t, f.pool, `SELECT daybook.start_deletion('note-acme/1', 'ops', 'test', NULL), daybook.start_deletion('journal-acme/19', 'ops', 'test', NULL)`)
 	livetest.Until(t, f.pool, "the note is deleted", `SELECT count(*) = 0 FROM daybook.events WHERE stream_id = 'note-acme/1'`)
-	stop()
-	livetest.Exec(t, f.pool, `INSERT INTO daybook.projection_checks (id, consumer, version) VALUES (gen_random_uuid(), 'counts', 1)`)
-	for _, older := range []string{
-		`UPDATE daybook.erasures SET phase = 'keys' WHERE subject = daybook.deletion_subject('journal-acme/19')`,
-		`UPDATE daybook.projection_checks SET attempt = attempt + 1`,
-	} {
-		if _, err := f.pool.Exec(t.Context(), older); !pgsql.Is(err, "DB006") {
-			t.Errorf("%s: got %v, want a refusal", older, err)
-		}
+	if phase := livetest.QueryValue[string](t, f.pool, `SELECT phase FROM daybook.erasures WHERE subject = daybook.deletion_subject('journal-acme/19')`); phase != "consumers" {
+		t.Errorf("the deletion of a stream with a backlog is in phase %q, want it to wait for the consumers", phase)
 	}
 }

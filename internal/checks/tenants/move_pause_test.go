@@ -81,8 +81,6 @@ SELECT concat_ws(' ', t.name, t.state, m.pause_ends IS NULL) FROM daybook.tenant
 	if want := []string{"early leaving f", "late active t", "suspended suspended t", "unlimited leaving t"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	_, err := pool.Exec(t.Context(), `UPDATE daybook.tenants SET state = 'left' WHERE name = 'early'`) // as release b12a9cb would
-	apptest.WantError(t, err, "a newer release began the move")
 }
 
 // The hold on erasures lapses if nobody continues a move. The copy must not bring the erased data back.

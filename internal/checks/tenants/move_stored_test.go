@@ -147,14 +147,13 @@ func TestStoredMovesEndUnattended(t *testing.T) {
 			t.Errorf("got the problems %s", got)
 		}
 	})
-	t.Run("a caller of an earlier release begins no move, and a worker finishes one that it has left", func(t *testing.T) {
+	t.Run("a worker finishes a move that release 0.3 has left", func(t *testing.T) {
 		add(t, "old")
-		const beginSQL = `UPDATE daybook.placements m SET target = 's2', mover = ` + tenantsql.NextNumberSQL + ` WHERE tenant = 'old' RETURNING mover`
-		livetest.Until(t, pools["s1"], "the process has reported", `SELECT EXISTS (SELECT FROM daybook.processes)`)
-		_, err := pools["s1"].Exec(ctx, beginSQL)
-		apptest.WantError(t, err, "must not run beside the newer release")
+		// Migration 71 leaves such a move like this.
+		const beginSQL = `
+UPDATE daybook.placements m SET target = 's2', mover = ` + tenantsql.NextNumberSQL + `, source = 's1', destination = 's2', phase = 'checking',
+       requested_at = now(), progressed_at = now(), lease_until = now() WHERE tenant = 'old' RETURNING mover`
 		livetest.Check(t, pgx.BeginFunc(ctx, pools["s1"], func(tx pgx.Tx) error {
-			livetest.Exec(t, tx, `DELETE FROM daybook.processes; DELETE FROM daybook.imports`) // as before the upgrade
 			claim := tenantsql.Claim{Schema: "daybook", Tenant: "old", Number: livetest.QueryValue[int64](t, tx, beginSQL)}
 			return claim.Take(ctx, tx)
 		}))

@@ -288,7 +288,7 @@ func TestAScopedErasureOutlastsItsWorker(t *testing.T) {
 	ctx := t.Context()
 	for _, c := range []struct{ user, meanwhile, shadows string }{
 		{"ann", "expires_at = '-infinity'", ""},
-		{"bob", "ended_at = now(), report = '{}'", "by_id"}, // a worker of release b12a9cb has verified the view instead
+		{"bob", "ended_at = now(), report = '{}'", "by_id"}, // release 0.3 has verified the view instead
 	} {
 		livetest.Check(t, w.pay(ctx, eventstore.NewStreamID("card", c.user), c.user, 1))
 		w.idle()

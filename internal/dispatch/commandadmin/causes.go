@@ -51,7 +51,7 @@ var storedCauseSQL = `(SELECT CASE WHEN c.cause = 'running' THEN CASE WHEN q.beh
 // unreadCauseSQL is the cause of a command m that has no row in the queue.
 var unreadCauseSQL = `CASE WHEN m.type = ANY (` + queue.PausedTypesSQL + `) THEN 'pause' ELSE coalesce(` + haltedSQL + `, 'reading') END`
 
-// causeSQL is the cause of the row m, with joinsSQL. A dispatcher of release b12a9cb keeps its retries without a row.
+// causeSQL is the cause of the row m, with joinsSQL. Release 0.3 has left its retries without a row.
 var causeSQL = `CASE WHEN m.failed_at IS NOT NULL OR o.finished_at IS NOT NULL OR s.state <> 'sent' OR m.position <= 0 THEN ''
        WHEN m.stored IS NOT NULL THEN (SELECT ` + storedCauseSQL + ` FROM {schema}.queued_commands q` + queue.StateJoinsSQL + ` WHERE q.position = m.stored)
        WHEN o.state = 'running' THEN coalesce(` + haltedSQL + `, CASE WHEN o.retry_at > now() THEN 'retry' ELSE '' END)

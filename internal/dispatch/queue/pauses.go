@@ -7,7 +7,7 @@ import (
 )
 
 // A saga's call has a command type for each version of the saga, such as "saga.order.v2.charge". These types share one
-// pause. Each has its own row, so every reader of command_types sees the pause, in earlier releases too.
+// pause. Each has its own row, so every reader of command_types sees the pause.
 
 // callPattern captures the saga and the call. Go and PostgreSQL read it alike.
 const callPattern = `^saga[.](.+?)[.]v[0-9]+[.](.+)$`

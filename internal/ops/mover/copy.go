@@ -67,7 +67,7 @@ func (c *copier) begin(ctx context.Context) (err error) {
 // readTimelines returns values that change if a store may have lost commits.
 func (c *copier) readTimelines(ctx context.Context) (timelines [2]string, _ error) {
 	for i, s := range [...]*Side{c.from, c.to} {
-		if err := s.Pool.QueryRow(ctx, s.sql(`SELECT `+eventlog.EpochSQL+` || '/' || {schema}.wal_timeline()`)).Scan(&timelines[i]); err != nil {
+		if err := s.Pool.QueryRow(ctx, s.sql(`SELECT `+eventlog.EpochSQL+` || '/' || {schema}.server_timeline()`)).Scan(&timelines[i]); err != nil {
 			return timelines, err
 		}
 	}

@@ -115,7 +115,7 @@ func TestProblems(t *testing.T) {
 '`+step+`', to_json(now() - interval '13 minutes')), 'UTF8')`)
 	}
 	restarted := func(times string) string {
-		return `UPDATE segments SET restarted_at = now() - interval '1 second', settles_at = 'infinity', restarts = ` + times
+		return `UPDATE segments SET restarted_at = now() - interval '1 second', restarts_settle_at = 'infinity', restarts = ` + times
 	}
 	suspect := func(owner, ago string) string {
 		return `INSERT INTO suspects (consumer, version, messages, deaths, owner, noted_at) VALUES ('orders', 1, '{1}', 3, '` + owner + `', now() - interval '` + ago + `')`

@@ -36,7 +36,7 @@ SELECT log, format('the trigger register on %s does not fire', log),
 	// The whole log is searched only if a failover lost position $1. It fails if a table partition beyond H is missing.
 	SafeHeadSQL = `
 WITH t AS MATERIALIZED (
-  SELECT CASE WHEN x.timeline <> nullif({schema}.wal_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
+  SELECT CASE WHEN x.timeline <> nullif({schema}.server_timeline(), 0) THEN ` + unrecorded + ` ELSE x.timeline_start END AS start,
          (` + LastDrawnSQL + `) AS drawn
     FROM {schema}.store x WHERE x.singleton),
 h AS MATERIALIZED (

@@ -7,7 +7,7 @@ const (
 	// PartitionsSQL is the number of hash partitions.
 	PartitionsSQL = `(SELECT partitions FROM {schema}.store WHERE singleton)`
 	// TimelineSQL is the server's timeline, which a failover changes. It is 0 on a standby, and if the server hides it.
-	TimelineSQL = `(SELECT {schema}.wal_timeline())`
+	TimelineSQL = `(SELECT {schema}.server_timeline())`
 	// TimelineStartSQL is the position after which the log has continued since the last failover.
 	TimelineStartSQL = `(SELECT timeline_start FROM {schema}.store WHERE singleton)`
 	// SkippedSQL is the array of the ranges of positions that failovers have skipped.

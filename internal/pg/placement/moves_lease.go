@@ -22,7 +22,7 @@ type Lease struct {
 }
 
 const (
-	takeSQL = `worker = $2, lease_until = clock_timestamp() + $3::interval, sign = NULL, phase = coalesce(nullif(m.phase, ''), 'checking')`
+	takeSQL = `worker = $2, lease_until = clock_timestamp() + $3::interval, phase = coalesce(nullif(m.phase, ''), 'checking')`
 	heldSQL = ` WHERE m.tenant = $1 AND m.mover = $2 AND m.target IS NOT NULL`
 
 	// maxText limits the stored texts, in characters.
@@ -48,11 +48,10 @@ func held(err error) error {
 	return err
 }
 
-// TakeMove takes an unfinished move whose lease has ended, or that an earlier release has left. It returns
-// [tenantsql.ErrTakenOver] if another process has it.
+// TakeMove takes an unfinished move whose lease has ended. It returns [tenantsql.ErrTakenOver] if another process has it.
 func (c *Cluster) TakeMove(ctx context.Context, m Move, lease Lease) (Move, error) {
 	m, err := c.commit(ctx, takeSQL+`, mover = `+tenantsql.NextNumberSQL+`
- WHERE m.tenant = $1 AND m.mover = $4 AND m.target IS NOT NULL AND (m.lease_until <= clock_timestamp() OR m.sign IS NOT NULL)`,
+ WHERE m.tenant = $1 AND m.mover = $4 AND m.target IS NOT NULL AND m.lease_until <= clock_timestamp()`,
 		m.Tenant, lease.Worker, lease.Length, m.Number)
 	return m, held(err)
 }

@@ -87,7 +87,7 @@ func (c *Cluster) request(ctx context.Context, tx pgx.Tx, r Request) (Move, erro
 const (
 	beginSQL = `
 target = $2, source = m.shard, destination = $2, max_pause = $3, actor = $4, reason = $5, requested_at = clock_timestamp(), cancel = false,
-mover = ` + tenantsql.NextNumberSQL + `, worker = '', lease_until = clock_timestamp(), sign = NULL, phase = '', copied = 0, total = 0, waiting = '',
+mover = ` + tenantsql.NextNumberSQL + `, worker = '', lease_until = clock_timestamp(), phase = '', copied = 0, total = 0, waiting = '',
 paused = '0', progressed_at = clock_timestamp(), obstacle = '', error = '', result = '', ended_at = NULL WHERE m.tenant = $1`
 
 	// An attempt that goes back must not end the move, so it loses its lease.
@@ -128,9 +128,9 @@ func (c *Cluster) CancelMove(ctx context.Context, tenant, actor, reason string) 
 		return c.commit(ctx, set+`, actor = CASE $3 WHEN '' THEN m.actor ELSE $2 END, reason = coalesce(nullif($3, ''), m.reason)
  WHERE m.tenant = $1 AND m.target IS NOT NULL AND `+where, tenant, safetext.Clean(actor), safetext.Clean(reason))
 	}
-	m, err = cancel(`target = NULL, result = 'cancelled', ended_at = clock_timestamp()`, `m.phase = '' AND m.sign IS NULL`)
-	if errors.Is(err, pgx.ErrNoRows) { // a caller of an earlier release would not notice the wish, so a worker has to take over
-		m, err = cancel(`cancel = true, lease_until = CASE WHEN m.sign IS NULL THEN m.lease_until ELSE clock_timestamp() END`, `true`)
+	m, err = cancel(`target = NULL, result = 'cancelled', ended_at = clock_timestamp()`, `m.phase = ''`)
+	if errors.Is(err, pgx.ErrNoRows) {
+		m, err = cancel(`cancel = true`, `true`)
 	}
 	if !errors.Is(err, pgx.ErrNoRows) {
 		return m, true, err

@@ -75,7 +75,7 @@ func (w *Watcher) Check(ctx context.Context) error {
 	return err
 }
 
-// markWatched lets a shard hold its tenants after a restore. Release b12a9cb would never release them.
+// markWatched lets a shard hold its tenants after a restore.
 func (c *Cluster) markWatched(ctx context.Context, shard string) error {
 	_, err := pgsql.Maintenance(c.Pools[shard]).Exec(ctx, c.sql(`UPDATE {schema}.shard SET watched = true WHERE NOT watched`))
 	return Blame(shard, pgsql.MarkOwn(err))

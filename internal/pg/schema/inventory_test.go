@@ -86,6 +86,13 @@ func TestInventoryMatchesDatabase(t *testing.T) {
 	}
 }
 
+func TestVersionIsThatOfTheLastMigration(t *testing.T) {
+	t.Parallel()
+	if last := len(readFiles(t, migrationsDir)); schema.Version != last {
+		t.Errorf("schema.Version is %d: set it to %d", schema.Version, last)
+	}
+}
+
 func TestCompareFindsFaults(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)

@@ -8,10 +8,6 @@ const (
 // ownErasures is the condition for the erasures of a tenant's subjects and the deletions of its streams.
 var ownErasures = "CASE WHEN starts_with(subject, {schema}.deletion_subject('')) THEN " + inKey("subject") + " ELSE " + inPrefix("subject") + " END"
 
-// erasureProgress are the columns of erasures that the workers of every release update.
-const erasureProgress = "phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, " +
-	"not_erased, outside, scanned_tags, checked_tags, first_completed_at"
-
 // privacyTables hold the keys, and the records of erasures and deletions.
 var privacyTables = []Table{
 	{
@@ -33,13 +29,13 @@ var privacyTables = []Table{
 	},
 	{
 		Name: "erasures", Owner: erasureOwner,
-		Worker:     "SELECT, INSERT, UPDATE (" + erasureProgress + ", statistics_due, statistics_kept, clean_at)",
-		Released:   "SELECT, INSERT, UPDATE (" + erasureProgress + ")",
+		Worker: "SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, " +
+			"not_erased, outside, tags_at_scan, checked_tags, first_completed_at, statistics_due, statistics_kept, clean_at)",
 		TenantRows: ownErasures,
 		Columns: Columns{
 			Identifier:   "subject streams",
 			OperatorText: "actor reason",
-			Label:        "phase transactions projections readers not_erased outside scanned_tags checked_tags statistics_due statistics_kept",
+			Label:        "phase transactions projections readers not_erased outside tags_at_scan checked_tags statistics_due statistics_kept",
 		},
 		Treatments: Treatments{
 			Forget:       recorded,

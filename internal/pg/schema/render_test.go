@@ -176,12 +176,14 @@ var (
 	// tableStatement matches the first line of a statement, and the indented lines after it.
 	tableStatement = regexp.MustCompile(`\n(?:CREATE (?:UNLOGGED )?|ALTER )TABLE \{schema\}\.(\w+)(.*(?:\n .*)*)`)
 	columnComment  = regexp.MustCompile(`(?m)^ +(?:ADD COLUMN )?([a-z_]+) .*? -- (.*(?:\n {8,}-- .*)*)`)
+	columnRename   = regexp.MustCompile(`\nALTER TABLE \{schema\}\.(\w+) RENAME COLUMN (\w+) TO (\w+);`)
 	continuation   = regexp.MustCompile(`\n +--`)
 )
 
 // correctedComments replaces the comments of migrations that are wrong or misleading. A released migration never changes.
 var correctedComments = map[string]string{
-	"streams.last_event":    "the last event that an append or import stored; older releases may leave it behind",
+	"streams.last_event_id": "the last event that an append or import stored; earlier releases may have left it behind",
+	"erasures.checked_tags": "tags_at_scan, unless an earlier release completed the erasure",
 	"outbox.first_position": "selects the table partition, and orders the pages of a read",
 	"outbox.type":           "NULL in a thin row",
 }
@@ -193,6 +195,9 @@ func (r renderer) columnComments() map[string]string {
 		for _, m := range columnComment.FindAllStringSubmatch(statement[2], -1) {
 			comments[statement[1]+"."+m[1]] = continuation.ReplaceAllString(m[2], "")
 		}
+	}
+	for _, m := range columnRename.FindAllStringSubmatch(r.history, -1) {
+		comments[m[1]+"."+m[3]] = comments[m[1]+"."+m[2]]
 	}
 	maps.Copy(comments, correctedComments)
 	return comments

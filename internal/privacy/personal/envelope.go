@@ -52,7 +52,7 @@ func IsEnvelope(data []byte) bool { return len(data) > kindAt && string(data[:ki
 // IsMarked reports whether data holds personal values that are not encrypted yet.
 func IsMarked(data []byte) bool { return IsEnvelope(data) && data[kindAt] == kindMarked }
 
-// Needle returns bytes that occur in every envelope with values of subject. The SQL function erase_copies computes them too.
+// Needle returns bytes that occur in every envelope with values of subject. The SQL function subject_needle computes them too.
 func Needle(subject string) []byte { return appendChunk([]byte{magic[0]}, subject) }
 
 // Value locates a personal value in a codec's bytes.

@@ -96,7 +96,7 @@ RETURNING revision, clock_timestamp(), changed_at, stamp, key::text`), s.Name, s
 		if q.state == copying {
 			rows, _ = tx.Query(ctx, s.sql(source.pageSQL(c.copyAfter == nil)), c.copyAfter, q.size)
 		} else {
-			const due = "{schema}.due_marks($1, $2, $3, $4, $5)"
+			const due = "{schema}.next_marks($1, $2, $3, $4, $5)"
 			rows, _ = tx.Query(ctx, s.sql(source.markedSQL(due)), s.Name, string(q.state), q.lastTenant, q.newest, q.size)
 		}
 		return c.read(rows, q.size)

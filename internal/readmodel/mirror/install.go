@@ -15,11 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// Views returns the view of each mirror, by the mirror's name. It calls [InUse].
+// Views returns the view of each mirror, by the mirror's name.
 func Views(ctx context.Context, db pgsql.DB, store string) (map[string]string, error) {
-	if used, err := InUse(ctx, db, store); !used {
-		return nil, err
-	}
 	views := map[string]string{}
 	var name, view string
 	rows, _ := db.Query(ctx, expand("SELECT mirror, consumer FROM {schema}.mirror_marks WHERE id = "+ownID, store))
@@ -30,7 +27,7 @@ func Views(ctx context.Context, db pgsql.DB, store string) (map[string]string, e
 	return views, err
 }
 
-// Of returns the mirrors of a view, by name. It calls [InUse].
+// Of returns the mirrors of a view, by name.
 func Of(ctx context.Context, db pgsql.DB, store, view string) (mirrors []Ref, _ error) {
 	views, err := Views(ctx, db, store)
 	for _, name := range slices.Sorted(maps.Keys(views)) {

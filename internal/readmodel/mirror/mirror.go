@@ -97,12 +97,8 @@ func scanByIndex(ctx context.Context, db pgsql.DB, sql string, args []any, into 
 	return scanErr
 }
 
-// InUse reports whether the store has a mirror. It works on any schema version, and with the grants of any release.
-//
-// If db is a transaction, the call also declares that it takes care of mirrors. The database refuses any other that
-// switches a mirrored view, completes an erasure or hands over a tenant.
+// InUse reports whether the store has a mirror.
 func InUse(ctx context.Context, db pgsql.DB, store string) (used bool, err error) {
-	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT EXISTS (SELECT FROM {schema}.migrations WHERE version = 64 AND serves = 64), set_config('daybook.knows_mirrors', 'on', true)`, store)).Scan(&used, nil)
+	err = scanByIndex(ctx, db, expand("SELECT EXISTS (SELECT FROM {schema}.mirror_marks WHERE id = "+ownID+")", store), nil, &used)
 	return used, err
 }

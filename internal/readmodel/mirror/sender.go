@@ -112,7 +112,7 @@ func (s *Sender) look(ctx context.Context) (waiting []string, _ error) {
 	var leased, failing bool
 	err := scanByIndex(ctx, s.Pool.Background, s.sql(`
 SELECT `+eventlog.EpochSQL+`, leased_until > clock_timestamp(), failing_since IS NOT NULL, ARRAY(
-  SELECT s FROM unnest('{changed, uncopied, failed, rejected}'::text[]) s, {schema}.due_marks($1, s, '', false, 1)
+  SELECT s FROM unnest('{changed, uncopied, failed, rejected}'::text[]) s, {schema}.next_marks($1, s, '', false, 1)
   UNION ALL SELECT 'mirror' WHERE h.changed_at IS NOT NULL)
   FROM {schema}.mirror_marks h WHERE `+ownRowSQL), []any{s.Name}, &epoch, &leased, &failing, &waiting)
 	if errors.Is(err, pgx.ErrNoRows) {

@@ -191,7 +191,7 @@ renewed AS (
 
 var listSQL = `
 SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, v.tables, v.claimed, v.types, v.added, v.fields,
-       v.prepared, v.adopted, v.overwritten, v.tracked, v.key_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
+       v.prepared, v.adopted, v.overwritten, v.tracked, v.partition_rule, v.problem, v.throttle, v.rate, v.generation::text, coalesce(v.retired_at, 'epoch'),
        c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners, s.outdated IS TRUE,
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,
        (SELECT count(*) FROM {schema}.parked p WHERE p.consumer = v.consumer AND p.version = v.version),

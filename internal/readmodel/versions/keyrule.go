@@ -75,11 +75,11 @@ func (r *KeyRules) Confirm(ctx context.Context, db pgsql.DB, b Build) (bool, err
 		return true, nil
 	}
 	err := pgsql.ReadCommitted(db).QueryRow(ctx, pgsql.Expand(`
-UPDATE {schema}.projection_versions SET key_rule = CASE
-    WHEN key_rule IN ($4, $6) THEN key_rule
-    WHEN key_rule = '' THEN coalesce(nullif($3::text, ''), $4)
-    ELSE coalesce((SELECT string_agg(r, E'\n' ORDER BY r) FROM unnest(string_to_array(key_rule, E'\n')) r WHERE r = ANY (string_to_array($3, E'\n'))), $5) END
- WHERE consumer = $1 AND version = $2 RETURNING key_rule`, b.Store), b.Name, b.Version, all, keysSpanFromStart, keysSpanLater, segmentsMerged).Scan(&b.KeyRule)
+UPDATE {schema}.projection_versions SET partition_rule = CASE
+    WHEN partition_rule IN ($4, $6) THEN partition_rule
+    WHEN partition_rule = '' THEN coalesce(nullif($3::text, ''), $4)
+    ELSE coalesce((SELECT string_agg(r, E'\n' ORDER BY r) FROM unnest(string_to_array(partition_rule, E'\n')) r WHERE r = ANY (string_to_array($3, E'\n'))), $5) END
+ WHERE consumer = $1 AND version = $2 RETURNING partition_rule`, b.Store), b.Name, b.Version, all, keysSpanFromStart, keysSpanLater, segmentsMerged).Scan(&b.KeyRule)
 	return MaySegment(b), err
 }
 
@@ -109,7 +109,7 @@ func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) er
 		if err := registry.Resegment(ctx, tx, ref, 1); err != nil {
 			return err
 		}
-		if err := update(ctx, tx, ref, "key_rule = $3, "+restartWorkers, segmentsMerged); err != nil {
+		if err := update(ctx, tx, ref, "partition_rule = $3, "+restartWorkers, segmentsMerged); err != nil {
 			return err
 		}
 		cut, err := registry.ReadCut(ctx, tx, ref)

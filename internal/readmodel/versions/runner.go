@@ -22,7 +22,7 @@ func (b Build) Runnable() bool { return b.Prepared && b.Segments > 0 && !MustMer
 // lease.
 func IsCurrent(ctx context.Context, db pgsql.DB, b Build) (current bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND generation::text = $3 AND key_rule NOT IN ($5, $6))
+SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND generation::text = $3 AND partition_rule NOT IN ($5, $6))
    AND (SELECT count(*) FROM {schema}.segments WHERE consumer = $1 AND version = $2) = $4`, b.Store),
 		b.Name, b.Version, b.Generation.String(), b.Segments, keysSpanFromStart, keysSpanLater).Scan(&current)
 	return current, err

@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -109,12 +108,12 @@ SELECT FROM {schema}.projection_checks WHERE consumer = $1 AND version = $2 AND 
 
 func (w Worker) serve(ctx context.Context, condition string) error {
 	c := &check{Worker: w, request: Request{store: w.Build.Store}}
-	err := pgsql.ReadCommitted(w.Pool.Background).QueryRow(ctx, tenantsql.Own(w.sql(`
+	err := pgsql.ReadCommitted(w.Pool.Background).QueryRow(ctx, w.sql(`
 UPDATE {schema}.projection_checks SET attempt = attempt + 1, done = 0, report = NULL, expires_at = `+leaseEnd+`
  WHERE id = (SELECT id FROM {schema}.projection_checks
               WHERE consumer = $1 AND version = $2 AND ended_at IS NULL AND expires_at < clock_timestamp() AND `+condition+`
               LIMIT 1 FOR UPDATE SKIP LOCKED)
-RETURNING id::text, attempt, repair_key, scope`)), w.Build.Name, w.Build.Version).Scan(&c.request.id, &c.attempt, &c.key, &c.width)
+RETURNING id::text, attempt, repair_key, scope`), w.Build.Name, w.Build.Version).Scan(&c.request.id, &c.attempt, &c.key, &c.width)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	} else if err != nil {

@@ -202,6 +202,6 @@ func (t *Term) release(ctx context.Context) {
 }
 
 // timelineSQL records a failover that has not been recorded yet.
-const timelineSQL = `SELECT {schema}.ensure_timeline(), {schema}.wal_timeline()`
+const timelineSQL = `SELECT {schema}.ensure_timeline(), {schema}.server_timeline()`
 
 var aheadSQL = registry.AheadSQL("$1", "$2") + " AND partition BETWEEN $3 AND $4"

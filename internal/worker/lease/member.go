@@ -274,19 +274,19 @@ const (
 	heartbeatSQL = `
 WITH gone AS (
   DELETE FROM {schema}.members d USING (
-    SELECT m.member FROM {schema}.members m
-     WHERE m.consumer = $1 AND m.version = $2 AND m.member <> $3
+    SELECT m.owner FROM {schema}.members m
+     WHERE m.consumer = $1 AND m.version = $2 AND m.owner <> $3
        AND (m.expires_at < clock_timestamp() OR m.expires_at > clock_timestamp() + interval '25 hours')
-     ORDER BY m.member FOR UPDATE SKIP LOCKED) g
-   WHERE d.consumer = $1 AND d.version = $2 AND d.member = g.member)
-INSERT INTO {schema}.members (consumer, version, member, expires_at) VALUES ($1, $2, $3, clock_timestamp() + make_interval(secs => $4))
-ON CONFLICT (consumer, version, member) DO UPDATE SET expires_at = excluded.expires_at`
+     ORDER BY m.owner FOR UPDATE SKIP LOCKED) g
+   WHERE d.consumer = $1 AND d.version = $2 AND d.owner = g.owner)
+INSERT INTO {schema}.members (consumer, version, owner, expires_at) VALUES ($1, $2, $3, clock_timestamp() + make_interval(secs => $4))
+ON CONFLICT (consumer, version, owner) DO UPDATE SET expires_at = excluded.expires_at`
 
 	membersSQL = `
-SELECT ARRAY(SELECT m.member FROM {schema}.members m
+SELECT ARRAY(SELECT m.owner FROM {schema}.members m
               WHERE m.consumer = $1 AND m.version = $2 AND m.expires_at BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'
-              ORDER BY m.member),
+              ORDER BY m.owner),
        ` + registry.UnownedSQL
 
-	leaveSQL = `DELETE FROM {schema}.members WHERE consumer = $1 AND version = $2 AND member = $3`
+	leaveSQL = `DELETE FROM {schema}.members WHERE consumer = $1 AND version = $2 AND owner = $3`
 )

@@ -28,7 +28,7 @@ func TestTakeCountsRestartsWithoutProgress(t *testing.T) {
 		{name: "outage", before: expire, outage: true, restarts: 2},
 		{name: "outdated worker", before: expire + ", owner = '" + registry.NeedsNewerCode + "'", restarts: 2},
 		{name: "crash after a commit", before: expire + ", committed_at = clock_timestamp()", crashed: true, restarts: 1},
-		{name: "crash after a long term", before: expire + ", settles_at = restarted_at", crashed: true, restarts: 1},
+		{name: "crash after a long term", before: expire + ", restarts_settle_at = restarted_at", crashed: true, restarts: 1},
 	} {
 		livetest.Exec(t, db, "UPDATE daybook.segments SET "+step.before)
 		claim.Owner, claim.AfterOutage = service.OwnerName(), step.outage

@@ -40,7 +40,7 @@ type Takeover struct {
 const (
 	// RestartsSQL is the number of restarts without progress of a segment s: takeovers in a row of a lease that was not
 	// released. A commit resets it. So does an owner that keeps the lease for two durations, and at least five seconds.
-	RestartsSQL = `(CASE WHEN s.committed_at > s.restarted_at OR s.expires_at > s.settles_at THEN 0 ELSE s.restarts END)`
+	RestartsSQL = `(CASE WHEN s.committed_at > s.restarted_at OR s.expires_at > s.restarts_settle_at THEN 0 ELSE s.restarts END)`
 
 	// SuspectedSQL is the most deaths that count against one message of the consumer of a segment s, including a call in
 	// progress. Among consumers that restart together, the likely cause has the highest value.
@@ -72,7 +72,7 @@ u AS (
      SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5),
          restarts = `+RestartsSQL+` + `+crashedSQL+`::int,
          restarted_at = CASE WHEN `+crashedSQL+` THEN statement_timestamp() ELSE s.restarted_at END,
-         settles_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5::float8 + greatest(2 * $5::float8, 5)) ELSE s.settles_at END
+         restarts_settle_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5::float8 + greatest(2 * $5::float8, 5)) ELSE s.restarts_settle_at END
     FROM c
    WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused' AND (`+leaseEnded+` OR s.owner = $4)
   RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition, s.restarts, s.restarted_at = statement_timestamp()),

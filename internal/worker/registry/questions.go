@@ -93,7 +93,7 @@ func RestartingSQL(suspects bool) string {
 		deaths, isolated = SuspectedSQL, IsolatedSQL
 	}
 	// Other messages may succeed between the deaths on one. The last of its deaths may be a call in progress.
-	restarts := `greatest(` + RestartsSQL + `, CASE WHEN s.expires_at <= s.settles_at THEN ` + deaths + ` - 1 END)`
+	restarts := `greatest(` + RestartsSQL + `, CASE WHEN s.expires_at <= s.restarts_settle_at THEN ` + deaths + ` - 1 END)`
 	return `
 SELECT consumer, version, max(` + restarts + `), max(` + deaths + `) FROM {schema}.segments s
  WHERE ` + restarts + ` > 0 AND (NOT ` + isolated + ` OR ` + deaths + ` > 1) GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`

@@ -123,7 +123,7 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 	return fallback, ""
 }
 
-// roleObject begins the object of a refused login. Earlier releases show such a failure as an outage.
+// roleObject begins the object of a refused login.
 const roleObject = "role "
 
 // refusedRole returns the role whose login the server has refused, or "".

@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/command/ability"
+	"github.com/daybook-go/daybook/internal/pg/schema"
 )
 
 // maxResults is the number of results in a row. Those with faults come first.
@@ -15,43 +16,43 @@ const maxResults = 500
 const resultKind Kind = "result"
 
 // element is an element of the column workers: a worker, or a result. A result keeps its error where a worker does, so
-// that erasures find it. Release b93cd91c takes a consumer without a format for one of an older release.
+// that erasures find it.
 type element struct {
 	Worker
-	Format int     `json:"format"`
 	Result *Result `json:"result,omitempty"`
-	// SpeedupsOff belongs to the process, and is stored in the first element. Release b93cd91c ignores an unknown key, but
-	// would list an element of a new kind as a worker.
+	// SchemaVersion is that of the program. The migrator reads it to find the processes that must stop. It belongs to the
+	// process, and is stored in the first element, because a process can write that on any version of the table.
+	SchemaVersion int `json:"schema_version,omitempty"`
+	// SpeedupsOff belongs to the process, and is stored in the first element.
 	SpeedupsOff []ability.Off `json:"speedups_off,omitempty"`
 	// Growing is stored like SpeedupsOff.
 	Growing []Backlog `json:"growing,omitempty"`
 	// Verdicts is stored like SpeedupsOff.
 	Verdicts []Verdicts `json:"verdicts,omitempty"`
-	// Attempts stands beside a Result without counts, so that release b93cd91c takes it for no worker and no failing work.
+	// Attempts takes the place of Result for the counts of first attempts or of retries.
 	Attempts *Result `json:"attempts,omitempty"`
 }
 
 func (d *Delivery) elements() []element {
-	const format = 2
 	all := make([]element, 0, len(d.workers)+len(d.results))
 	for _, w := range d.workers {
-		all = append(all, element{Worker: w, Format: format})
+		all = append(all, element{Worker: w})
 	}
 	for _, r := range d.results {
 		w := Worker{Kind: resultKind, Name: r.Name, State: "counting", LastError: r.LastError}
 		r.LastError = nil
-		e := element{Worker: w, Format: format, Result: &r}
+		e := element{Worker: w, Result: &r}
 		if r.ofAttempts {
-			e.Attempts = &r
-			e.Result = &Result{Work: Work{Kind: r.Kind, Name: r.Name}}
+			e.Attempts, e.Result = &r, nil
 		}
 		all = append(all, e)
 	}
 	if len(all) == 0 && len(d.verdicts) > 0 { // a stopped process has no workers, so an empty result carries them
 		work := Work{Kind: CommandWork, Name: d.verdicts[0].Type}
-		all = append(all, element{Worker: Worker{Kind: resultKind, Name: work.Name}, Format: format, Result: &Result{Work: work}})
+		all = append(all, element{Worker: Worker{Kind: resultKind, Name: work.Name}, Result: &Result{Work: work}})
 	}
 	if len(all) > 0 { // the report of an App always has its appends
+		all[0].SchemaVersion = schema.Version
 		all[0].SpeedupsOff = d.off
 		all[0].Growing = d.growing
 		all[0].Verdicts = d.verdicts

@@ -31,9 +31,4 @@ func TestLaterSpeedupsUpdateAReport(t *testing.T) {
 			return len(all) == 1 && slices.Equal(all[0].SpeedupsOff, c.List())
 		})
 	}
-	// Release b93cd91c takes every element without a result for a worker.
-	kinds := livetest.QueryColumn[string](t, pool, `SELECT coalesce(w ->> 'kind', '') FROM daybook.processes, jsonb_array_elements(workers) w WHERE w ? 'speedups_off'`)
-	if !slices.Equal(kinds, []string{"append"}) {
-		t.Errorf("got the elements %q, want only that of the appends", kinds)
-	}
 }

@@ -34,7 +34,7 @@ SELECT m.position, m.position, (CASE WHEN m.owned THEN m.tenant_hash ELSE m.key_
                       $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[], $13::bytea[], $14::text[], $15::text[], $16::text[], $17::boolean[])
                AS u(topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data, key_hash,
                     tenant_key, tenant_hash, accepted)
-         WHERE CASE WHEN safe.tenants THEN {schema}.admit_message(u.tenant, u.accepted IS TRUE) ELSE true END` + filter + `
+         WHERE CASE WHEN safe.tenants THEN {schema}.admits_message(u.tenant, u.accepted IS TRUE) ELSE true END` + filter + `
         OFFSET 0) AS m`
 }
 

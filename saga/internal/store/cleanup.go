@@ -13,8 +13,8 @@ import (
 )
 
 // A removed instance or command must not come back if its event is delivered again. Up to the first blocked event,
-// saga_names.cleaned prevents that for all events. It cannot pass a blocked event, which has yet to take effect. So each
-// later event of a removed row leaves a marker, until saga_names.cleaned has passed it. A marker is a row of saga_history
+// saga_names.cleaned_through prevents that for all events. It cannot pass a blocked event, which has yet to take effect. So each
+// later event of a removed row leaves a marker, until saga_names.cleaned_through has passed it. A marker is a row of saga_history
 // without a key, whose entry is the event's position.
 
 // markersSQL selects from the markers m of the saga $1.
@@ -51,7 +51,7 @@ passed AS (
   RETURNING entry),
 known AS (
   UPDATE {schema}.saga_names n
-     SET cleaned = greatest(n.cleaned, (SELECT max(began) FROM old, safe WHERE began <= upto), (SELECT max(entry) FROM passed)),
+     SET cleaned_through = greatest(n.cleaned_through, (SELECT max(began) FROM old, safe WHERE began <= upto), (SELECT max(entry) FROM passed)),
          runs = greatest(n.runs, (SELECT max(run) FROM old))
    WHERE n.saga = $1 AND (EXISTS (SELECT FROM old) OR EXISTS (SELECT FROM passed)))`
 

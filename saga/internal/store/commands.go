@@ -124,7 +124,7 @@ SELECT u.id::uuid, $1, u.key, u.run, u.step, u.direction, u.intent, u.undoes::uu
        AS u(id, key, run, step, direction, intent, undoes, type, target, content_type, data, position, executed, closed)`
 
 const insertOnceSQL = insertCommandsSQL + `
- WHERE u.position > coalesce((SELECT n.cleaned FROM {schema}.saga_names n WHERE n.saga = $1), 0)
+ WHERE u.position > coalesce((SELECT n.cleaned_through FROM {schema}.saga_names n WHERE n.saga = $1), 0)
    AND (SELECT true` + markersSQL + ` AND m.entry = u.position) IS NULL
 ON CONFLICT (command) DO NOTHING
 RETURNING command::text`

@@ -48,7 +48,7 @@ func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(
 	for i, id := range ids {
 		idKeys[i], runs[i] = id.Key, id.Run
 	}
-	b.Queue(IndexPlans + `, ` + keepsKeysSQL)
+	b.Queue(IndexPlans)
 	b.Queue(s.sql(lockSQL), s.Saga, keys, commands, idKeys, runs).Query(func(rows pgx.Rows) error {
 		var r Row
 		var stuckSince pgtype.Timestamptz
@@ -68,9 +68,6 @@ func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(
 		return err
 	})
 }
-
-// keepsKeysSQL tells the trigger refuse_other_key that the transaction reads key_epoch.
-const keepsKeysSQL = `set_config('daybook.keeps_keys', 'on', true)`
 
 const lockSQL = `
 WITH wanted AS MATERIALIZED (
@@ -115,7 +112,7 @@ func (s Store) ReadHorizon(b *pgx.Batch, h *Horizon) {
 
 // horizonSQL looks up single positions only if the saga has a marker, which is rare.
 const horizonSQL = `
-SELECT coalesce($2::timestamptz, clock_timestamp()), coalesce(n.cleaned, 0), coalesce(n.runs, 0),
+SELECT coalesce($2::timestamptz, clock_timestamp()), coalesce(n.cleaned_through, 0), coalesce(n.runs, 0),
        CASE WHEN (SELECT true` + markersSQL + ` LIMIT 1) THEN ARRAY(SELECT m.entry` + markersSQL + ` AND m.entry = ANY ($3::bigint[])) END
   FROM (SELECT 1) o LEFT JOIN {schema}.saga_names n ON n.saga = $1`
 

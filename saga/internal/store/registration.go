@@ -37,7 +37,7 @@ func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Positio
 	if ok, err := s.Registered(ctx, tx); ok || err != nil { // an insert would wait for running batches
 		return s.wrap("read the registration", err)
 	}
-	tag, err := tx.Exec(ctx, s.sql(`INSERT INTO {schema}.saga_names (saga, cleaned) VALUES ($1, $2) ON CONFLICT DO NOTHING`), s.Saga, start.Ordinal())
+	tag, err := tx.Exec(ctx, s.sql(`INSERT INTO {schema}.saga_names (saga, cleaned_through) VALUES ($1, $2) ON CONFLICT DO NOTHING`), s.Saga, start.Ordinal())
 	if tag.RowsAffected() == 0 {
 		start = eventstore.Position{}
 	}

@@ -41,7 +41,7 @@ SELECT array_agg(position), max(position), min(partition), min(partition_key), m
 const (
 	updateStreamPrefix = `
 WITH h AS (
-  UPDATE {schema}.streams SET version = version + $2::int, last_event = ($4::uuid[])[$2::int]
+  UPDATE {schema}.streams SET version = version + $2::int, last_event_id = ($4::uuid[])[$2::int]
    WHERE stream_id = $1 AND version = `
 	updateStreamSuffix = `::bigint AND version > 0 AND NOT closed AND ` + noStoredIDs + `
      AND ` + followsSQL + `
@@ -49,12 +49,12 @@ WITH h AS (
 
 	createStreamPrefix = `
 WITH h AS (
-  INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, last_event)
+  INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, last_event_id)
   VALUES ($1, $2::int, `
 	createStreamMiddle = `::int, `
 	createStreamSuffix = `::text, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0), ($4::uuid[])[$2::int])
   ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version, partition = excluded.partition,
-         partition_key = excluded.partition_key, floor_position = excluded.floor_position, last_event = excluded.last_event
+         partition_key = excluded.partition_key, floor_position = excluded.floor_position, last_event_id = excluded.last_event_id
      WHERE s.version = 0 AND NOT s.closed
   RETURNING 0::bigint AS base, s.partition, s.partition_key, coalesce($3::timestamptz, clock_timestamp()) AS at),`
 )
@@ -78,22 +78,22 @@ const (
 const insertManySQL = `
 WITH w AS MATERIALIZED (
   SELECT u.ord, u.stream_id, u.n, u.partition, u.partition_key, s.version AS actual, s.closed,
-         CASE WHEN s.version = u.expected AND coalesce(u.followed, s.last_event) IS DISTINCT FROM s.last_event
+         CASE WHEN s.version = u.expected AND coalesce(u.followed, s.last_event_id) IS DISTINCT FROM s.last_event_id
               THEN NOT {schema}.is_event(u.stream_id, s.version, u.followed, ($position::bigint[])[u.ord]) ELSE false END AS replaced,
          CASE u.kind WHEN 0 THEN s.version = u.expected WHEN 1 THEN s.version > 0 ELSE true END
          AND NOT (s.closed AND u.n > 0) AS ok
     FROM unnest($1::text[], $2::int[], $3::bigint[], $4::int[], $5::int[], $6::text[], $followed::uuid[]) WITH ORDINALITY
          AS u(stream_id, kind, expected, n, partition, partition_key, followed, ord)
-    LEFT JOIN LATERAL (SELECT x.version, x.closed, x.last_event FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s ON true),
+    LEFT JOIN LATERAL (SELECT x.version, x.closed, x.last_event_id FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s ON true),
 verdict AS MATERIALIZED (
   SELECT coalesce(bool_and(coalesce(w.ok, false) AND NOT w.replaced), false) AND ` + noStoredIDs + ` AS ok,
          coalesce($7::timestamptz, clock_timestamp()) AS at,
          coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) AS drawn
     FROM w),
 h AS (
-  INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, last_event)
+  INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, last_event_id)
   SELECT w.stream_id, w.n, w.partition, w.partition_key, v.drawn, ($last::uuid[])[w.ord] FROM w, verdict v WHERE v.ok AND w.n > 0
-  ON CONFLICT (stream_id) DO UPDATE SET version = s.version + excluded.version, last_event = excluded.last_event,
+  ON CONFLICT (stream_id) DO UPDATE SET version = s.version + excluded.version, last_event_id = excluded.last_event_id,
          partition      = CASE WHEN s.version = 0 THEN excluded.partition      ELSE s.partition      END,
          partition_key  = CASE WHEN s.version = 0 THEN excluded.partition_key  ELSE s.partition_key  END,
          floor_position = CASE WHEN s.version = 0 THEN excluded.floor_position ELSE s.floor_position END

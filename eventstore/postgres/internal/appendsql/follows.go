@@ -11,11 +11,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Every append stores the ID of its last event in streams.last_event, and checks the event that it follows against that
-// column. Older releases do not always set the column, so a mismatch is decided by is_event, which reads the log.
+// Every append stores the ID of its last event in streams.last_event_id, and checks the event that it follows against that
+// column. Earlier releases did not always set the column, so a mismatch is decided by is_event, which reads the log.
 
 // followsSQL is that check in an update of one stream. For its parameters, see [numberParameters].
-const followsSQL = `($followed::uuid IS NULL OR last_event = $followed::uuid
+const followsSQL = `($followed::uuid IS NULL OR last_event_id = $followed::uuid
           OR {schema}.is_event(stream_id, version, $followed::uuid, $position::bigint))`
 
 // Followed returns the ID of the event that w must follow, which is not valid if w has no such condition. A wrapper of the

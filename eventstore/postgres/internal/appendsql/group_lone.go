@@ -19,7 +19,7 @@ SELECT array_agg(s.stream_id),
        set_config('daybook.group_ready', (count(*) = cardinality($1::text[]) AND pg_try_advisory_xact_lock(($4::bigint[])[1]) IS NOT FALSE)::text, true)
   FROM (SELECT stream_id FROM {schema}.streams
          WHERE stream_id = ANY ($1::text[]) AND NOT closed AND version = ($2::bigint[])[array_position($1::text[], stream_id)]
-           AND (coalesce(($3::uuid[])[array_position($1::text[], stream_id)], last_event) IS NOT DISTINCT FROM last_event
+           AND (coalesce(($3::uuid[])[array_position($1::text[], stream_id)], last_event_id) IS NOT DISTINCT FROM last_event_id
                 OR {schema}.is_event(stream_id, version, ($3::uuid[])[array_position($1::text[], stream_id)],
                                      ($5::bigint[])[array_position($1::text[], stream_id)]))
            FOR NO KEY UPDATE SKIP LOCKED) s`
@@ -40,7 +40,7 @@ WITH accepted AS (
 	// lateral subquery keeps the events in their order.
 	loneInsertSQL = `
 h AS (
-  UPDATE {schema}.streams SET version = ($2::bigint[])[array_position($1::text[], stream_id)], last_event = ($3::uuid[])[array_position($1::text[], stream_id)]
+  UPDATE {schema}.streams SET version = ($2::bigint[])[array_position($1::text[], stream_id)], last_event_id = ($3::uuid[])[array_position($1::text[], stream_id)]
    WHERE stream_id = ANY ($1::text[]) AND EXISTS (SELECT FROM accepted)
   RETURNING stream_id, partition, partition_key)
 INSERT INTO {schema}.events (stream_id, version, id, type, data, partition, partition_key, recorded_at,

@@ -47,12 +47,12 @@ WITH w AS MATERIALIZED (
               ELSE (SELECT coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)) END AS floor_position,
          s.stream_id IS NOT DISTINCT FROM u.stream_id AND s.version BETWEEN u.lowest AND u.highest
            AND CASE WHEN s.closed THEN u.n = 0 AND NOT {schema}.is_deleted(s.stream_id) ELSE true END
-           AND (u.last_before IS NULL OR s.last_event = u.last_before
+           AND (u.last_before IS NULL OR s.last_event_id = u.last_before
                 OR {schema}.is_event(s.stream_id, s.version, u.last_before, ($27::bigint[])[u.ord])) AS ok
     FROM unnest($1::text[], $2::int[], $3::bigint[], $4::bigint[], $5::int[], $6::int[], $7::text[], current_setting('daybook.group_heads', true)::tid[],
                 $22::uuid[], $23::uuid[], $24::int[], $25::int[], $26::int[])
          WITH ORDINALITY AS u(stream_id, member, lowest, highest, n, partition, partition_key, head, last_before, last_after, earlier, next, chain, ord)
-    LEFT JOIN LATERAL (SELECT x.stream_id, x.version, x.closed, x.partition, x.partition_key, x.floor_position, x.last_event
+    LEFT JOIN LATERAL (SELECT x.stream_id, x.version, x.closed, x.partition, x.partition_key, x.floor_position, x.last_event_id
                          FROM {schema}.streams x WHERE x.ctid = u.head LIMIT 1) s ON true),`
 
 // groupFailedSQL lists the members with a write that fails its check, and those that package tagsql has vetoed.
@@ -92,7 +92,7 @@ b AS MATERIALIZED (
            ORDER BY x.ord) y),
 h AS (
   UPDATE {schema}.streams s SET version = w.base + w.n, partition = w.partition, partition_key = w.partition_key, floor_position = w.floor_position,
-         last_event = w.last_after
+         last_event_id = w.last_after
     FROM w WHERE s.ctid = w.head AND w.n > 0 AND (SELECT b.ok FROM b)[w.ord] AND (SELECT b.ok FROM b)[w.next] IS NOT TRUE),
 ins AS (
   INSERT INTO {schema}.events (version, recorded_at, partition, stream_id, partition_key, id, type, content_type, schema_version, flags,

@@ -14,7 +14,7 @@ const maxSmallEvents = 16
 // have as few plan nodes as possible.
 const (
 	updateSmallSQL = `
-  UPDATE {schema}.streams SET version = ($2::bigint[])[cardinality($2::bigint[])], last_event = ($4::uuid[])[cardinality($4::uuid[])]`
+  UPDATE {schema}.streams SET version = ($2::bigint[])[cardinality($2::bigint[])], last_event_id = ($4::uuid[])[cardinality($4::uuid[])]`
 
 	headSmallSQL = `
 WITH h AS (` + updateSmallSQL + `

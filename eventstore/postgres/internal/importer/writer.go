@@ -294,11 +294,11 @@ SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, cl
 	// advanceSQL updates the locked rows of the streams. It is an upsert because ON CONFLICT always finds rows by
 	// primary key, whereas the plan of an UPDATE might scan the table.
 	advanceSQL = `
-INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, closed, truncated_before, last_event)
+INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position, closed, truncated_before, last_event_id)
 SELECT name, version, partition, key, floor, closed, period, last
   FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[], $6::boolean[], $7::bigint[], $8::uuid[])
        u(name, version, partition, key, floor, closed, period, last)
     ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version, partition = excluded.partition,
-       partition_key = excluded.partition_key, floor_position = excluded.floor_position, last_event = coalesce(excluded.last_event, s.last_event),
+       partition_key = excluded.partition_key, floor_position = excluded.floor_position, last_event_id = coalesce(excluded.last_event_id, s.last_event_id),
        closed = s.closed OR excluded.closed, truncated_before = greatest(s.truncated_before, excluded.truncated_before)`
 )

@@ -34,6 +34,7 @@ type Migration struct {
 
 // servesPattern matches the line that declares a migration compatible with older programs, which can then keep running
 // and restart during a rolling deployment. Without that line, a migration requires its own release or a newer one.
+// It is refused while a process lives that it does not serve.
 // servesPattern starts with a line break instead of ^, because only a literal prefix is searched for quickly.
 var servesPattern = regexp.MustCompile(`(?m)\n-- Serves programs from version (\d+) on\.$`)
 

@@ -24,24 +24,26 @@ const (
 	longestRound = 8 * time.Second
 )
 
-// Run applies the migrations, each in a transaction of its own. It logs the sessions that it has to wait for.
+// Run applies the migrations, each in a transaction of its own. It logs the sessions that it has to wait for. It applies
+// none of them while a process lives that cannot run beside all.
 func Run(ctx context.Context, db pgsql.Conn, list []Migration, cfg Settings, logger *slog.Logger) error {
+	oldest := OldestServed(list)
 	for _, m := range list {
-		if err := m.run(ctx, db, cfg, logger); err != nil {
+		if err := m.run(ctx, db, oldest, cfg, logger); err != nil {
 			return fmt.Errorf("postgres: migration %s: %w", m.Name, err)
 		}
 	}
 	return nil
 }
 
-func (m Migration) run(ctx context.Context, db pgsql.Conn, cfg Settings, logger *slog.Logger) error {
+func (m Migration) run(ctx context.Context, db pgsql.Conn, oldest int, cfg Settings, logger *slog.Logger) error {
 	deadline, limited := ctx.Deadline()
 	if !limited {
 		deadline = time.Now().Add(patience)
 	}
 	var blocked *pgconn.PgError
 	for round := firstRound; ; round = min(2*round, longestRound) {
-		err := m.apply(ctx, db, cfg, min(round, time.Until(deadline)))
+		err := m.apply(ctx, db, oldest, cfg, min(round, time.Until(deadline)))
 		timeout, ok := errors.AsType[*pgconn.PgError](err)
 		switch {
 		case ok && timeout.Code == pgsql.LockNotAvailable:
@@ -66,7 +68,7 @@ func gaveUp(blocked *pgconn.PgError) error {
 }
 
 // apply runs the migration, unless another process has run it.
-func (m Migration) apply(ctx context.Context, db pgsql.Conn, cfg Settings, wait time.Duration) error {
+func (m Migration) apply(ctx context.Context, db pgsql.Conn, oldest int, cfg Settings, wait time.Duration) error {
 	// The check for the migration follows the wait for the advisory lock, so it needs a snapshot from after the wait.
 	return pgsql.Transact(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, preambleSQL(cfg), pgx.QueryExecModeSimpleProtocol); err != nil {
@@ -76,7 +78,7 @@ func (m Migration) apply(ctx context.Context, db pgsql.Conn, cfg Settings, wait 
 		if err := tx.QueryRow(ctx, Expand(migrateDoneSQL, cfg.Schema), pgx.QueryExecModeExec, m.version).Scan(&done); err != nil || done {
 			return err
 		}
-		_, err := tx.Exec(ctx, upgradeSQL([]Migration{m}, cfg, wait), pgx.QueryExecModeSimpleProtocol)
+		_, err := tx.Exec(ctx, upgradeSQL([]Migration{m}, oldest, cfg, wait), pgx.QueryExecModeSimpleProtocol)
 		return err
 	})
 }
@@ -94,7 +96,7 @@ func Script(list []Migration, cfg Settings) string {
 			b.WriteString(m.script(cfg))
 		}
 	default:
-		b.WriteString("\n" + upgradeSQL(list, cfg, patience) + ";\n")
+		b.WriteString("\n" + upgradeSQL(list, OldestServed(list), cfg, patience) + ";\n")
 	}
 	return b.String()
 }

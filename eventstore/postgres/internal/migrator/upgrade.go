@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -54,8 +55,9 @@ func appendTables(tables []string, pattern *regexp.Regexp, sql string) []string 
 }
 
 // upgradeSQL returns one statement that applies the migrations. If other sessions keep it from getting its locks for
-// the time of patience, it changes nothing and fails with a lock timeout that names one of them.
-func upgradeSQL(list []Migration, cfg Settings, patience time.Duration) string {
+// the time of patience, it changes nothing and fails with a lock timeout that names one of them. It also changes nothing
+// while a process lives that was built for an earlier schema version than oldest, and names that process.
+func upgradeSQL(list []Migration, oldest int, cfg Settings, patience time.Duration) string {
 	var body strings.Builder
 	for _, m := range list {
 		fmt.Fprintf(&body, "\nEXECUTE $migration$%s$migration$;\n", m.script(cfg))
@@ -68,6 +70,7 @@ func upgradeSQL(list []Migration, cfg Settings, patience time.Duration) string {
 	head, tail, _ := strings.Cut(upgradeTemplate, "{migrations}")
 	head = strings.NewReplacer(
 		"{patience}", fmt.Sprintf("%g seconds", patience.Seconds()),
+		"{oldest}", strconv.Itoa(oldest),
 		"{check}", checkVersionSQL(list[0].version-1),
 		"{no_access}", noAccessSQL,
 		"{no_writes}", relationsSQL(noWrites),

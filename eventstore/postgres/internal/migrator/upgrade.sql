@@ -14,6 +14,11 @@ DECLARE
   pending   regclass;    -- the relation that is being locked
   began     timestamptz;
   blocker   text;
+  -- Programs that were built for an earlier schema version than this cannot run beside the pending migrations.
+  oldest    constant int := {oldest};
+  installed int;
+  reports   jsonb;
+  survivors text;
 BEGIN
   PERFORM set_config('lock_timeout', '0', true);
   PERFORM pg_advisory_xact_lock(hashtextextended('daybook migrate {tag}', 0));
@@ -33,6 +38,34 @@ BEGIN
       EXIT WHEN awaited IS NULL OR clock_timestamp() > deadline;
       PERFORM pg_sleep(0.05);
     END LOOP;
+
+    -- A process counts as alive while its report does, or while it holds a lease if it has no report. No program starts
+    -- on an earlier schema than its own, so one that does not state its version has the installed one at most.
+    installed := (SELECT coalesce(max(version), 0) FROM {schema}.migrations);
+    reports := '[]';
+    IF to_regclass('{schema}.processes') IS NOT NULL THEN
+      reports := (SELECT coalesce(jsonb_agg(p), '[]') FROM (
+        SELECT id, coalesce((workers #>> '{0,schema_version}')::int, installed) AS built_for, expires_at,
+               NOT stopped AND clock_timestamp() BETWEEN seen_at AND expires_at AS alive FROM {schema}.processes) p);
+    END IF;
+    IF to_regclass('{schema}.segments') IS NOT NULL THEN
+      WITH reported AS (
+        SELECT substring(r.id FROM '^(.*/[0-9]+)/') AS process, r.*
+          FROM jsonb_to_recordset(reports) r(id text, built_for int, expires_at timestamptz, alive boolean)),
+      living AS (
+        SELECT coalesce(r.process, r.id) AS process, r.expires_at FROM reported r WHERE r.alive AND r.built_for < oldest
+        UNION ALL
+        SELECT holder, g.expires_at FROM {schema}.segments g, substring(g.owner FROM '^([^ ]*/[0-9]+)/') holder
+         WHERE installed < oldest AND holder IS NOT NULL AND NOT EXISTS (SELECT FROM reported r WHERE r.process = holder)
+           AND g.expires_at BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours')
+      SELECT string_agg(format('%s (for another %s s)', regexp_replace(p.process, '^(.*)/([0-9]+)$', 'process \2 on host \1'),
+                               ceil(extract(epoch FROM p.expires_at - clock_timestamp()))), ', ' ORDER BY p.process) INTO survivors
+        FROM (SELECT l.process, max(l.expires_at) AS expires_at FROM living l GROUP BY l.process) p;
+    END IF;
+    IF survivors IS NOT NULL THEN
+      RAISE EXCEPTION 'processes of an earlier release cannot run beside schema version %, and these count as alive: %: %', oldest, survivors,
+        'stop them and migrate again; if one was killed, wait for the time that is shown' USING ERRCODE = 'object_in_use';
+    END IF;
     EXIT WHEN awaited IS NOT NULL;
 
     -- An attempt that fails releases all its locks. It ends before the server would look for a deadlock.

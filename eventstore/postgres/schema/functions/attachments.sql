@@ -71,7 +71,7 @@ BEGIN
              CASE g.tgenabled WHEN 'D' THEN ' DISABLE' WHEN 'R' THEN ' ENABLE REPLICA' WHEN 'A' THEN ' ENABLE ALWAYS' END || ' TRIGGER ' || quote_ident(g.tgname)),
            format('DROP TRIGGER %I ON %s', g.tgname, it), false, false
       FROM pg_trigger g WHERE g.tgrelid = rel AND NOT g.tgisinternal AND g.tgparentid = 0
-       AND g.tgname NOT IN ('guard_inline', 'daybook_truncate', 'daybook_tenant', 'daybook_tenant_new', 'daybook_tenant_all')
+       AND g.tgname NOT IN ('daybook_truncate', 'daybook_tenant', 'daybook_tenant_new', 'daybook_tenant_all')
     UNION ALL
     SELECT 3, 'rule', quote_ident(r.rulename), '', pg_get_ruledef(r.oid), format('DROP RULE %I ON %s', r.rulename, it), false, false
       FROM pg_rewrite r WHERE r.ev_class = rel AND r.rulename <> '_RETURN'

@@ -1,12 +1,3 @@
--- A worker of an older program, which knows of no sequences that are set aside, must not go on.
-CREATE OR REPLACE FUNCTION {schema}.commit_batch(p_consumer text, p_version integer, p_segment integer, p_epoch bigint, p_parked_rev bigint, p_old_floor bigint, p_new_floor bigint, p_topics text[], p_partitions integer[], p_old bigint[], p_new bigint[])
- RETURNS void
- LANGUAGE plpgsql
-AS $function$
-BEGIN
-  RAISE EXCEPTION 'daybook: this program is older than the schema, which was migrated while it ran: restart it with the new release' USING ERRCODE = 'DB006';
-END $function$;
-
 CREATE OR REPLACE FUNCTION {schema}.commit_batch(p_consumer text, p_version integer, p_segment integer, p_epoch bigint, p_parked_rev bigint, p_old_floor bigint, p_new_floor bigint, p_topics text[], p_partitions integer[], p_old bigint[], p_new bigint[], p_raise boolean)
  RETURNS void
  LANGUAGE plpgsql

@@ -43,7 +43,6 @@ BEGIN
    WHERE i.run = 0 AND i.saga = ANY (ARRAY(SELECT n.saga FROM {schema}.saga_names n))
      AND i.input = ANY (ARRAY(SELECT d.position FROM {schema}.deleted_events d WHERE d.stream_id = ANY (p_streams)));
   DELETE FROM {schema}.stream_snapshots WHERE stream_id = ANY (p_streams);
-  DELETE FROM {schema}.snapshots WHERE stream_id = ANY (p_streams);
 
   -- A deletion does not wait for a build that is not active, which may therefore have failed at one of the events.
   UPDATE {schema}.consumers c SET reason = '[erased]' FROM {schema}.projection_versions v

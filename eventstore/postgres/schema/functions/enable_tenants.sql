@@ -14,10 +14,6 @@ BEGIN
   CREATE TRIGGER check_tenant BEFORE INSERT ON {schema}.events FOR EACH ROW EXECUTE FUNCTION {schema}.check_tenant();
   DROP TRIGGER IF EXISTS check_outcome ON {schema}.outcomes;
   CREATE TRIGGER check_outcome BEFORE INSERT ON {schema}.outcomes FOR EACH ROW WHEN (0 = ALL (NEW.events)) EXECUTE FUNCTION {schema}.check_outcome();
-  DROP TRIGGER IF EXISTS fence_backlogs ON {schema}.timers;
-  CREATE TRIGGER fence_backlogs AFTER UPDATE OF owner ON {schema}.timers
-    FOR EACH ROW WHEN (NEW.tenant <> '' AND starts_with(NEW.queue, 'saga:') AND NEW.owner ~ '/[0-9]+/[0-9a-f]{12}$') EXECUTE FUNCTION {schema}.fence_backlogs();
   UPDATE {schema}.store SET tenants = true;
-  UPDATE {schema}.migrations SET serves = 27 WHERE version = 27 AND serves < 27;
   RETURN true;
 END $function$;

@@ -3,6 +3,6 @@ CREATE OR REPLACE FUNCTION {schema}.ensure_timeline()
  RETURNS bigint
  LANGUAGE sql
 AS $function$
-  SELECT {schema}.ensure_ranges(2) FROM {schema}.store s WHERE s.singleton AND {schema}.wal_timeline() NOT IN (0, s.timeline);
+  SELECT {schema}.ensure_ranges(2) FROM {schema}.store s WHERE s.singleton AND {schema}.server_timeline() NOT IN (0, s.timeline);
   SELECT s.timeline_start FROM {schema}.store s WHERE s.singleton;
 $function$;

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION {schema}.fence_timeline()
 AS $function$
 BEGIN
   IF NEW.epoch = OLD.epoch THEN RETURN NULL; END IF;
-  NEW.timeline := {schema}.wal_timeline();
+  NEW.timeline := {schema}.server_timeline();
   NEW.epoch := NEW.epoch + floor(random() * 1e12)::bigint;
   RETURN NEW;
 END $function$;

@@ -1,5 +1,5 @@
--- Whether a version of a stream is this event. Appends call it only if streams.last_event names another one. With the
--- right position, it locks a single table partition.
+-- Whether a version of a stream is this event. Appends call it only if streams.last_event_id names another one. With
+-- the right position, it locks a single table partition.
 CREATE OR REPLACE FUNCTION {schema}.is_event(p_stream text, p_version bigint, p_id uuid, p_position bigint)
  RETURNS boolean
  LANGUAGE plpgsql

@@ -11,7 +11,6 @@ DECLARE
   kept text[] := ARRAY(SELECT c.consumer FROM {schema}.consumers c, {schema}.tenants t WHERE c.kind = 'inbox' AND t.name = gone AND t.state = 'left');
 BEGIN
   PERFORM {schema}.purge_tenant_letters(gone, kept);
-  DELETE FROM {schema}.command_offers c USING {schema}.outbox e WHERE e.first_position = c.position AND e.tenant = gone;
   WITH operations AS (DELETE FROM {schema}.operations o WHERE o.scope >= lo AND o.scope < hi RETURNING o.id),
   failed AS (DELETE FROM {schema}.failed_commands f WHERE f.tenant = gone RETURNING f.id)
   DELETE FROM {schema}.command_actions a WHERE a.tenant = gone OR a.command IN (

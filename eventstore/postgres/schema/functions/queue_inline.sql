@@ -14,7 +14,6 @@ BEGIN
      AND string_to_array(split_part(split_part(encode(e.headers, 'escape'), '(' || e.type || '<', 2), ')', 1), ',') && v.types
    WHERE v.tracked;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  PERFORM set_config('daybook.inline_unclaimed', '1', true);
   -- Now and then, stop queueing for versions that are no longer deployed. Returning to one rebuilds it.
   IF EXISTS (SELECT FROM appended e WHERE e.position % 10007 = 0) THEN
     UPDATE {schema}.projection_versions SET tracked = false, backfilled = 0, target = greatest(target, 1)

@@ -1,6 +1,5 @@
 -- The argument is the projection's name. Setup, handlers and OnForget may truncate the tables of their own version, whose
--- schema is then in the setting daybook.entered. Release b12a9cb only puts that schema first in the search path, in
--- quotes that SET would leave out.
+-- schema is then in the setting daybook.entered.
 CREATE OR REPLACE FUNCTION {schema}.refuse_truncate()
  RETURNS trigger
  LANGUAGE plpgsql
@@ -8,8 +7,7 @@ AS $function$
 DECLARE
   storage text := '"' || TG_TABLE_SCHEMA || '"';
 BEGIN
-  IF lower(current_setting('daybook.allow_truncate', true)) IN ('on', 'true') OR current_setting('daybook.entered', true) = storage
-     OR starts_with(TG_TABLE_SCHEMA, TG_ARGV[0] || '_v') AND starts_with(current_setting('search_path'), storage) THEN
+  IF lower(current_setting('daybook.allow_truncate', true)) IN ('on', 'true') OR current_setting('daybook.entered', true) = storage THEN
     RETURN NULL;
   END IF;
   RAISE EXCEPTION 'daybook: TRUNCATE of %.% refused: the projection would continue without its earlier events: run `daybook projection rebuild %` to replace the rows; %',

@@ -16,7 +16,7 @@ DECLARE
 BEGIN
   IF coalesce(current_setting('daybook.registered_{tag}', true), '') <> '1' THEN
     SELECT s.timeline, q.log_cnt INTO recorded, reserved FROM {schema}.store s, {schema}.log_position q WHERE s.singleton;
-    IF recorded <> nullif({schema}.wal_timeline(), 0) OR reserved = 0 AND {schema}.sequence_behind() THEN
+    IF recorded <> nullif({schema}.server_timeline(), 0) OR reserved = 0 AND {schema}.sequence_behind() THEN
       RAISE EXCEPTION 'daybook: the position sequence must be advanced after a failover, restore or copy'
         USING ERRCODE = 'check_violation', TABLE = TG_TABLE_NAME, HINT = 'Call ensure_ranges(2), then retry the transaction.';
     END IF;

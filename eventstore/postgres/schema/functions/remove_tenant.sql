@@ -42,7 +42,7 @@ BEGIN
         SELECT x.first_position, x.topic FROM {schema}.outbox x WHERE x.topic <> 'commands' AND {schema}.tenant_of(x.key) = owner LIMIT most) RETURNING o.*)
     SELECT count(*) < most, array_agg(m.first_position) FILTER (WHERE m.data IS NOT NULL) INTO done, gone FROM messages m;
     FOR place IN VALUES ('outcomes', $s$scope >= $1 || '/' AND scope < $1 || '0'$s$),
-      ('stream_snapshots', '{schema}.tenant_of(stream_id) = $1'), ('snapshots', '{schema}.tenant_of(stream_id) = $1')
+      ('stream_snapshots', '{schema}.tenant_of(stream_id) = $1')
     LOOP
       EXECUTE format('DELETE FROM {schema}.%1$I WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM {schema}.%1$I WHERE %2$s LIMIT $2)',
         place.column1, place.column2) USING owner, most;

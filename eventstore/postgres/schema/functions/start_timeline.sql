@@ -9,7 +9,7 @@ CREATE OR REPLACE FUNCTION {schema}.start_timeline()
  LANGUAGE plpgsql
 AS $function$
 DECLARE
-  found_on bigint := {schema}.wal_timeline();
+  found_on bigint := {schema}.server_timeline();
   s        record;
   survived bigint;
   cut_at   timestamptz;

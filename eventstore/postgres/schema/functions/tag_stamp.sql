@@ -8,7 +8,7 @@ AS $function$
 BEGIN
   RETURN (SELECT hashtextextended(format('%s/%s/%s/%s/%s/%s/%s/%s/%s',
            -- Restores and failovers. A crash of one backend leaves the start time as it is, but resets the statistics.
-           s.epoch, {schema}.wal_timeline(), (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()),
+           s.epoch, {schema}.server_timeline(), (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()),
            pg_relation_filenode('{schema}.event_tags'::regclass),
            extract(epoch FROM pg_postmaster_start_time()), extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()),
            -- Erasures and deletions.

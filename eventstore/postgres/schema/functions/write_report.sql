@@ -30,10 +30,10 @@ BEGIN
     SELECT id FROM {schema}.processes WHERE expires_at < seen - interval '1 day'
         OR id IN (SELECT id FROM {schema}.processes WHERE expires_at < seen ORDER BY expires_at DESC OFFSET 99)
        FOR UPDATE SKIP LOCKED);
-  INSERT INTO {schema}.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, stopped, workers, skew, erased_at, knows_queue)
+  INSERT INTO {schema}.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, stopped, workers, skew, erased_at)
   VALUES (r->>'id', r->>'host', (r->>'pid')::int, r->>'build', r->>'version', ARRAY(SELECT jsonb_array_elements_text(r->'roles')),
           (r->>'started')::timestamptz + ahead, seen, expires, (r->>'stopped')::boolean,
-          {schema}.without_errors(r->'workers', erased - ahead), ahead, erased, r->'knows_queue' IS NOT NULL);
+          {schema}.without_errors(r->'workers', erased - ahead), ahead, erased);
   RETURN '';
 EXCEPTION WHEN OTHERS THEN
   DECLARE

@@ -1,6 +1,6 @@
 -- Reports whether to store an outbox message, or refuses it as check_tenant refuses an event. A message that continues
 -- accepted work shares its transaction with other tenants, so it is never refused. It is dropped if its tenant is deleted.
-CREATE OR REPLACE FUNCTION {schema}.admit_message(tenant text, accepted boolean)
+CREATE OR REPLACE FUNCTION {schema}.admits_message(tenant text, accepted boolean)
  RETURNS boolean
  LANGUAGE plpgsql
 AS $function$

@@ -1,6 +1,6 @@
 -- The timeline that the server writes to. It is 0 on a standby and on services that hide the write-ahead log.
 -- pg_control_checkpoint() would report the old timeline until the first checkpoint after a promotion.
-CREATE OR REPLACE FUNCTION {schema}.wal_timeline()
+CREATE OR REPLACE FUNCTION {schema}.server_timeline()
  RETURNS bigint
  LANGUAGE plpgsql
  STABLE

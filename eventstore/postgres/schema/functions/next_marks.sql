@@ -1,5 +1,5 @@
 -- The next marks of one state. The tenants take turns, from the one after p_after. Each gives its oldest marks, or its newest.
-CREATE OR REPLACE FUNCTION {schema}.due_marks(p_mirror text, p_state text, p_after text, p_newest boolean, p_most integer)
+CREATE OR REPLACE FUNCTION {schema}.next_marks(p_mirror text, p_state text, p_after text, p_newest boolean, p_most integer)
  RETURNS SETOF {schema}.mirror_marks
  LANGUAGE plpgsql
  STABLE ROWS 100
