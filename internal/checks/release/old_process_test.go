@@ -31,8 +31,8 @@ const (
 )
 
 var tellerBuilds = map[string]func() (string, error){
-	oldRelease: buildOnce(oldRelease, teller),
-	workingTree:       buildOnce(workingTree, teller),
+	oldRelease:  buildOnce(oldRelease, teller),
+	workingTree: buildOnce(workingTree, teller),
 }
 
 // tellerStore is a store that the teller of release 0.7 has installed.
