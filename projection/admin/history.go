@@ -20,8 +20,6 @@ import (
 
 // As returns a copy of p that records an actor and a reason, of at most 200 and 4,000 bytes, with each change. The
 // record is permanent, so leave personal data out. Without As, the actor is the database user.
-//
-// Before schema version 14, a change with a reason is refused, and others are not recorded.
 func (p *Projections) As(actor, reason string) *Projections {
 	return &Projections{pool: p.pool, schema: p.schema, actor: actor, reason: reason}
 }
@@ -73,7 +71,7 @@ SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FR
 			err = p.readRebuild(ctx, &all[i])
 		}
 	}
-	if err != nil && !pgsql.IsMissing(err) {
+	if err != nil {
 		return nil, fmt.Errorf("projection: history of %q: %w", name, err)
 	}
 	return append([]Action{}, all...), nil
