@@ -74,7 +74,7 @@ BEGIN
        SET due_at = excluded.due_at, visible_at = excluded.visible_at, attempts = excluded.attempts, does = excluded.does, error = excluded.error;
   END IF;
 
-  -- Commands return to the outbox, as in `daybook command hand-back`. Their operations have their failed attempts.
+  -- Commands return to the outbox. Their operations have their failed attempts.
   IF items ? 'commands' THEN
     DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT x.id FROM jsonb_to_recordset(items -> 'commands') x(id uuid)));
     INSERT INTO {schema}.operations
