@@ -21,7 +21,7 @@ func workerListCommand(s *settings) *cobra.Command {
 		Short: "List processes with their build, roles, leases and last error",
 		Long: `List the application's processes. A process is alive, stopped after a clean
 shutdown, or lost after 30s without a report. Ended processes are listed for a
-day. Processes of releases that write no report are missing.
+day.
 
 The last error of each worker follows the table, and so do the failed attempts of
 queued commands and jobs. The errors may contain sensitive data.`,
