@@ -83,10 +83,19 @@ func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("%s; %s", text, helpHint(cmd))
 }
 
-// rejectEmptyFilters rejects a filter flag whose value is empty. A script with an unset variable would otherwise select
-// everything.
-func rejectEmptyFilters(cmd *cobra.Command) error {
-	for _, name := range []string{"consumer", "saga", "category", "group", "since", "until", "topic", "sequence", "type", "kind", "state", "reason-is", "outcome", "step", "tenant", "shard"} {
+// selectingFlags are the flags that choose what a command works on.
+var selectingFlags = []string{
+	"category", "child", "code", "consumer", "error", "group", "kind", "module", "outcome", "password-file", "reason-is", "saga", "schema",
+	"sequence", "shard", "since", "slot", "state", "step", "stream", "target", "tenant", "topic", "type", "until",
+}
+
+// rejectEmptyFlags rejects a selecting flag whose value is empty. A script with an unset variable would otherwise select
+// everything, or a default.
+func rejectEmptyFlags(cmd *cobra.Command) error {
+	if f := cmd.Flag("database"); f.Changed && f.Value.String() == "" {
+		return errors.New("--database is empty: write --database " + urlForm)
+	}
+	for _, name := range selectingFlags {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && (f.Value.String() == "" || f.Value.String() == "[]") {
 			return fmt.Errorf("--%s is empty: give it a value, or leave it out", name)
 		}

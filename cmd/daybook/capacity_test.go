@@ -1,17 +1,31 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// A repeated flag overrides the value in these command lines.
+// [lastValues] lets a case replace a flag of these command lines.
 const (
 	workerLoad  = "plan workers --rate 2000 --duration 150ms --utilization 0.7 --slots 20 --backlog 600000 "
 	storageLoad = "plan storage --rate 20000 --bytes 1000 --days 7 --replicas 3 --groups 6 --replay-mbps 200 "
 )
+
+// lastValues splits a command line, and keeps only the last of each repeated flag.
+func lastValues(line string) []string {
+	parts := strings.Split(line, " --")
+	name := func(part string) string { return part[:strings.IndexAny(part+" ", " =")] }
+	var kept []string
+	for i, part := range parts {
+		if !slices.ContainsFunc(parts[i+1:], func(later string) bool { return name(later) == name(part) }) {
+			kept = append(kept, part)
+		}
+	}
+	return strings.Fields(strings.Join(kept, " --"))
+}
 
 func TestCapacityEstimates(t *testing.T) {
 	t.Parallel()
@@ -39,7 +53,7 @@ func TestCapacityEstimates(t *testing.T) {
 		"plan storage --rate 1 --bytes 999.9 --days 0.5": {"(1 kB/s)", "43.2 MB"},
 	} {
 		t.Run(args, func(t *testing.T) {
-			out, err := run(t, strings.Fields(args)...) // fails the test if it looks for a database
+			out, err := run(t, lastValues(args)...)
 			livetest.Check(t, err)
 			wantContains(t, out, want...)
 		})
@@ -74,7 +88,7 @@ func TestCapacityErrorsNameFlagValueAndRemedy(t *testing.T) {
 		}
 	}
 	for args, want := range cases {
-		if out, err := run(t, strings.Fields(args)...); err == nil || out != "" || !strings.Contains(err.Error(), want) {
+		if out, err := run(t, lastValues(args)...); err == nil || out != "" || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v and %q, want %q", args, err, out, want)
 		}
 	}

@@ -68,7 +68,6 @@ func (a *commandAction) command(short string) *cobra.Command {
 		return a.applyToAll(cmd.Context(), a.waits() && cmd.Flags().Changed("wait"))
 	}}
 	a.filter.addFlags(cmd)
-	refuseRepeats(cmd, "state", "type", "tenant", "target", "code", "error", "since", "until")
 	a.addAuditFlags(cmd, false)
 	a.addBulkFlags(cmd)
 	cmd.Flags().Float64Var(&a.rate, "rate", 0, "selected commands to process per second (default unlimited)")
@@ -82,7 +81,7 @@ func (a *commandAction) applyToOne(ctx context.Context, arg string) error {
 	if err != nil {
 		return err
 	}
-	return a.withCommand(ctx, true, id, func(admin commandadmin.Admin) error {
+	return a.withCommand(ctx, id, func(admin commandadmin.Admin) error {
 		if a.dryRun {
 			c, err := admin.Get(ctx, id)
 			if err == nil {
@@ -130,7 +129,7 @@ func (a *commandAction) applyToAll(ctx context.Context, wait bool) error {
 	} else if a.reason == "" && !a.dryRun {
 		return errors.New(reasonMissing)
 	}
-	return a.withCommands(ctx, true, func(admin commandadmin.Admin) error {
+	return a.withCommands(ctx, func(admin commandadmin.Admin) error {
 		sel, err := admin.Select(ctx, a.verb, q, 0)
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@ func commandTypesCommand(s *settings) *cobra.Command {
 	var tenant string
 	cmd := &cobra.Command{Use: "types", Short: "Show how many commands of each type wait, and why", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
 		s.require(browse.TenantNames, tenant)
-		return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) error {
+		return s.withCommands(cmd.Context(), func(a commandadmin.Admin) error {
 			types, err := a.Types(cmd.Context(), tenant)
 			return printResult(s, commandTypes{types}, err, printCommandTypes)
 		})
@@ -86,7 +86,7 @@ func (s *settings) commandSwitchCommand(verb, short string, check func(browse.Na
 			return errors.New(reasonMissing)
 		}
 		check(browse.CommandTypeNames, args[0])
-		return s.withCommands(cmd.Context(), true, func(a commandadmin.Admin) error {
+		return s.withCommands(cmd.Context(), func(a commandadmin.Admin) error {
 			action, err := change(a, cmd.Context(), args[0], act.options().Actor, act.reason)
 			return printResult(s, action, err, printActionResult)
 		})

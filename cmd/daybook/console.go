@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -56,17 +55,13 @@ Any other address, and any proxy, needs a password of at least 12 characters in
 DAYBOOK_CONSOLE_PASSWORD or --password-file. The console serves plain HTTP, so
 put a TLS proxy in front of it.
 
-Actions need --database or DAYBOOK_DATABASE_URL. With shards, one console shows
-all of them. To see aggregate state, or to use your own login, mount
-package console in your application.`,
+With shards, one console shows all of them. To see aggregate state, or to use
+your own login, mount package console in your application.`,
 		Example: `  daybook console
   daybook console --read-only --hide-payloads
   daybook console --listen :8420 --password-file /run/secrets/console`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("password-file") && f.passwordFile == "" {
-				return errors.New("--password-file is empty: give a path, or leave the flag out")
-			}
 			password, err := consolePassword(f.passwordFile, os.LookupEnv)
 			if err != nil {
 				return err
@@ -127,13 +122,9 @@ func checkListen(address string, authenticated bool) error {
 }
 
 // access returns the console's authorizer, and a description of the access that it grants.
-func (f consoleFlags) access(password string, namedDatabase bool) (console.Authorizer, string) {
+func (f consoleFlags) access(password string) (console.Authorizer, string) {
 	user, rights := console.User{Role: console.Viewer, Payloads: !f.hidePayloads}, "read-only"
-	switch {
-	case f.readOnly:
-	case !namedDatabase:
-		rights += " (actions need --database or DAYBOOK_DATABASE_URL)"
-	default:
+	if !f.readOnly {
 		user.Role, rights = console.Operator, "actions allowed"
 	}
 	if password == "" {
@@ -149,7 +140,7 @@ func (f consoleFlags) open(ctx context.Context, s *settings, password string) er
 	s.reportsWaits = true // on its pages
 	logs := slog.NewTextHandler(s.errOut, nil)
 	cfg := daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}}
-	authorize, access := f.access(password, s.hasExplicitDatabase())
+	authorize, access := f.access(password)
 	if s.allShards() {
 		return s.withShards(ctx, func(c *placement.Cluster) error {
 			shards := daybook.NewShards(c.Pools, cfg, func(*daybook.App) {})
@@ -161,7 +152,7 @@ func (f consoleFlags) open(ctx context.Context, s *settings, password string) er
 			return f.serve(ctx, s.out, logs, ui, "shards "+strings.Join(c.Names(), ", "), access)
 		})
 	}
-	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		pool.Close() // the console uses only the pool's configuration, and pool_min_conns would keep connections open
 		app := daybook.New(pool, cfg)
 		defer app.Close()
@@ -169,7 +160,7 @@ func (f consoleFlags) open(ctx context.Context, s *settings, password string) er
 		if err != nil {
 			return err
 		}
-		return f.serve(ctx, s.out, logs, ui, s.describeDatabase(pool), access)
+		return f.serve(ctx, s.out, logs, ui, databaseAddress(pool.Config()), access)
 	})
 }
 

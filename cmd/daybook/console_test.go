@@ -54,17 +54,16 @@ func TestConsoleAccess(t *testing.T) {
 	for _, c := range []struct {
 		flags    consoleFlags
 		password string
-		named    bool
 		want     console.User
 	}{
-		{consoleFlags{}, "right", true, console.User{Name: "admin", Role: console.Operator, Payloads: true}},
-		{consoleFlags{}, "other", true, console.User{}},
-		{consoleFlags{}, "", false, console.User{Name: whoami(), Role: console.Viewer, Payloads: true}},
-		{consoleFlags{user: "ada", readOnly: true, hidePayloads: true}, "", true, console.User{Name: "ada", Role: console.Viewer}},
+		{consoleFlags{}, "right", console.User{Name: "admin", Role: console.Operator, Payloads: true}},
+		{consoleFlags{}, "other", console.User{}},
+		{consoleFlags{}, "", console.User{Name: whoami(), Role: console.Operator, Payloads: true}},
+		{consoleFlags{user: "ada", readOnly: true, hidePayloads: true}, "", console.User{Name: "ada", Role: console.Viewer}},
 	} {
 		r := &http.Request{Host: "localhost", RemoteAddr: "127.0.0.1:1", Header: http.Header{}}
 		r.SetBasicAuth("admin", "right")
-		authorize, _ := c.flags.access(c.password, c.named)
+		authorize, _ := c.flags.access(c.password)
 		if got, _ := authorize(httptest.NewRecorder(), r); got != c.want {
 			t.Errorf("%+v: got %+v", c, got)
 		}

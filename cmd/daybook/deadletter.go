@@ -43,13 +43,13 @@ was stopped, was cancelled or had failures, 130 the wait was interrupted.`,
 }
 
 // withDeadLetters calls f with the store's dead-letter API. See withDatabase for requireExplicit.
-func (s *settings) withDeadLetters(ctx context.Context, requireExplicit bool, f func(*deadletter.Letters) error) error {
-	return s.withSelectedLetters(ctx, requireExplicit, nil, &deadLetterFilter{}, f)
+func (s *settings) withDeadLetters(ctx context.Context, f func(*deadletter.Letters) error) error {
+	return s.withSelectedLetters(ctx, nil, &deadLetterFilter{}, f)
 }
 
 // withSelectedLetters is like withDeadLetters for the dead letter whose ID is in args, or for those that sel selects. It
 // finds the shard of the ID and checks its tenant. It adds the tenant to the partition key in sel.
-func (s *settings) withSelectedLetters(ctx context.Context, requireExplicit bool, args []string, sel *deadLetterFilter, f func(*deadletter.Letters) error) error {
+func (s *settings) withSelectedLetters(ctx context.Context, args []string, sel *deadLetterFilter, f func(*deadletter.Letters) error) error {
 	prepare := func(pool *pgxpool.Pool) error { return sel.addTenantToKey(ctx, pool, s.schema) }
 	if len(args) == 1 {
 		id, err := parseID("dead letter", args[0])
@@ -62,7 +62,7 @@ func (s *settings) withSelectedLetters(ctx context.Context, requireExplicit bool
 		prepare = func(pool *pgxpool.Pool) error { return s.checkOwner(ctx, pool, s.ownedLetter(id)) }
 	}
 	byTenant := s.allShards()
-	return s.withDatabase(ctx, requireExplicit, func(pool *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		if err := prepare(pool); err != nil {
 			return err
 		}
@@ -96,7 +96,7 @@ operator acts.`,
 				return err
 			}
 			s.required = sel.names()
-			return s.withSelectedLetters(cmd.Context(), false, nil, &sel, func(letters *deadletter.Letters) error {
+			return s.withSelectedLetters(cmd.Context(), nil, &sel, func(letters *deadletter.Letters) error {
 				f.Sequence = sel.sequence
 				all, next, err := readPages(pages, func(after string, limit int) ([]deadletter.Letter, string, error) {
 					f.After, f.Limit = after, limit
@@ -129,7 +129,7 @@ GROUP column to --group to list, redrive or discard that group.`,
 				return err
 			}
 			f.Limit, s.required = limit, sel.names()
-			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
 				return printResult(s, groups, err, printGroups)
 			})
@@ -156,7 +156,7 @@ in base64.`,
 			if err != nil {
 				return err
 			}
-			return s.withSelectedLetters(cmd.Context(), false, args, nil, func(letters *deadletter.Letters) error {
+			return s.withSelectedLetters(cmd.Context(), args, nil, func(letters *deadletter.Letters) error {
 				d, err := letters.Show(cmd.Context(), id)
 				switch {
 				case err != nil:
@@ -204,7 +204,7 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 		Example: examples(`deadletter status -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
 				return printResult(s, status, err, printBlockedKeys)
 			})

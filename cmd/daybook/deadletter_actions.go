@@ -47,7 +47,7 @@ needs confirmation. The application's workers must be running.`,
 			case maxFailures == 0:
 				maxFailures = -1 // the API's value for no limit
 			}
-			return s.withSelectedLetters(cmd.Context(), true, args, &sel, func(letters *deadletter.Letters) error {
+			return s.withSelectedLetters(cmd.Context(), args, &sel, func(letters *deadletter.Letters) error {
 				selection, err := sel.selection(args, time.Now())
 				if err != nil {
 					return err
@@ -176,7 +176,7 @@ the next message of each partition key. The events stay in the log.`,
 			if act.reason == "" && !act.dryRun {
 				return errors.New(reasonMissing)
 			}
-			return s.withSelectedLetters(cmd.Context(), true, args, &sel, func(letters *deadletter.Letters) error {
+			return s.withSelectedLetters(cmd.Context(), args, &sel, func(letters *deadletter.Letters) error {
 				selection, err := sel.selection(args, time.Now())
 				if err != nil {
 					return err
@@ -218,7 +218,7 @@ refused once a later message with that key has been processed.`,
 			if err != nil {
 				return err
 			}
-			return s.withSelectedLetters(cmd.Context(), true, args, nil, func(letters *deadletter.Letters) error {
+			return s.withSelectedLetters(cmd.Context(), args, nil, func(letters *deadletter.Letters) error {
 				if err := letters.Undo(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}
@@ -281,7 +281,7 @@ letters are left unchanged.`,
 				return err
 			}
 			s.suggest(browse.RedriveNames, id.String())
-			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
+			return s.withDeadLetters(cmd.Context(), func(letters *deadletter.Letters) error {
 				if err := letters.Cancel(cmd.Context(), id, act.options()); err != nil {
 					return err
 				}

@@ -16,7 +16,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -90,25 +89,6 @@ func TestDeadLetterShowSanitizesPayload(t *testing.T) {
 	}
 	f.wantError(exitRefused, "not found", "show", uuid.NewString())
 	f.wantError(1, "is not a dead letter ID", "show", "1")
-}
-
-func TestDeadLetterChangesRequireExplicitDatabase(t *testing.T) {
-	t.Setenv(pgserver.RunVariable, "")
-	f := newDeadLetterFixture(t, "x")
-	id := f.ids[0].String()
-	for _, args := range [][]string{{"redrive", id}, {"discard", id, "--reason", "x"}, {"undo", id}, {"cancel", uuid.NewString()}} {
-		const want = "no database: give --database URL or set DAYBOOK_DATABASE_URL"
-		if _, err := runWithDevServer(t, f.url, append([]string{"deadletter"}, args...)...); err == nil || err.Error() != want {
-			t.Errorf("%s: got %v, want %s", args, err, want)
-		}
-	}
-	if out, err := runWithDevServer(t, f.url, "deadletter", "list"); err != nil || !strings.Contains(out, id) {
-		t.Errorf("list did not fall back to the development server: %v\n%s", err, out)
-	}
-	t.Setenv(pgserver.RunVariable, f.url)
-	if _, err := runWithDevServer(t, f.url, "deadletter", "discard", id, "--reason", "x"); err != nil || f.state(f.ids[0]) != "discarded" {
-		t.Errorf("discard with the variable set: got %v and state %s, want discarded", err, f.state(f.ids[0]))
-	}
 }
 
 func TestBulkDiscardNeedsConfirmation(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
@@ -61,7 +60,7 @@ func devCommand(s *settings) *cobra.Command {
 }
 
 func develop(ctx context.Context, s settings, f consoleFlags, program []string) error {
-	own := s.hasExplicitDatabase()
+	own := s.url != "" || os.Getenv(pgserver.RunVariable) != ""
 	url, err := s.prepareDevDatabase(ctx, "")
 	if err != nil {
 		return err
@@ -95,7 +94,7 @@ func (s settings) prepareDevDatabase(ctx context.Context, module string) (url st
 			return "", err
 		}
 	}
-	return s.url, s.withPool(ctx, true, func(pool *pgxpool.Pool) error {
+	return s.url, s.withPool(ctx, func(pool *pgxpool.Pool) error {
 		marked, err := development.IsMarked(ctx, pool)
 		if err != nil {
 			return err
@@ -130,24 +129,6 @@ func createModuleDatabase(ctx context.Context, out io.Writer, module string) (st
 	return pgserver.CreateDatabase(ctx, server.URL(), pgserver.ModuleDatabase(ctx))
 }
 
-// findLocalDatabase returns the development database of the working directory's module, if `daybook dev` has created it.
-// Otherwise it returns the local server's default database.
-func findLocalDatabase(ctx context.Context, out io.Writer) (url string, release func(), err error) {
-	var server strings.Builder
-	url, release, err = pgserver.ForRun(ctx, &server)
-	if err != nil {
-		return "", nil, err
-	}
-	name := pgserver.ModuleDatabase(ctx)
-	own, err := pgserver.FindDatabase(ctx, url, name)
-	if own == "" {
-		printVerbatim(out, server.String())
-		return url, release, err
-	}
-	printf(out, "Database: %s, the development database of this module\n", name)
-	return own, release, nil
-}
-
 func devURLCommand(s *settings) *cobra.Command {
 	var module string
 	var shared bool
@@ -157,8 +138,6 @@ func devURLCommand(s *settings) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
-			case cmd.Flags().Changed("module") && module == "":
-				return errors.New("--module is empty: give a module path such as example.com/shop, or leave the flag out")
 			case shared && module != "":
 				return errors.New("--module and --shared name different databases: give one of them")
 			case (shared || module != "") && (s.url != "" || os.Getenv(pgserver.RunVariable) != ""):
@@ -178,8 +157,8 @@ func devURLCommand(s *settings) *cobra.Command {
 	return withHelp(cmd, `Prepare the development database as "daybook dev" does, print its URL with the
 password, and exit. Use it for a debugger, for psql, or for DAYBOOK_DATABASE_URL.
 
-Daybook's own examples store their data in the database of --shared. The command
-neither migrates that database nor marks it for development.`, "dev url", "dev url --module example.com/shop")
+The make targets of Daybook's repository use the database of --shared. The
+command neither migrates that database nor marks it for development.`, "dev url", "dev url --module example.com/shop")
 }
 
 func (s settings) printSharedURL(ctx context.Context) error {
@@ -215,7 +194,7 @@ func devUnmarkCommand(s *settings) *cobra.Command {
 		Short: "Turn a development database into an ordinary one",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withPool(cmd.Context(), true, func(pool *pgxpool.Pool) error {
+			return s.withPool(cmd.Context(), func(pool *pgxpool.Pool) error {
 				if err := development.Unmark(cmd.Context(), pool); err != nil {
 					return err
 				}

@@ -168,7 +168,7 @@ func TestDevGivesEachModuleADatabase(t *testing.T) {
 	})
 	local := func(args ...string) (string, error) {
 		var out livetest.LogBuffer
-		cmd := rootCommand(&settings{out: &out, errOut: io.Discard, findDevServer: findLocalDatabase})
+		cmd := rootCommand(&settings{out: &out, errOut: io.Discard})
 		cmd.SetArgs(args)
 		err := cmd.ExecuteContext(t.Context())
 		return out.String(), err
@@ -179,10 +179,12 @@ func TestDevGivesEachModuleADatabase(t *testing.T) {
 		out, err := local("dev", "--listen", "127.0.0.1:0", "--", "printenv", pgserver.RunVariable)
 		livetest.Check(t, err)
 		wantContains(t, out, "@127.0.0.1:", "/"+database)
-		out, err = local("status")
+		url, err := local("dev", "url")
+		livetest.Check(t, err)
+		out, err = local("status", "--database", strings.TrimSpace(url))
 		livetest.Check(t, err)
 		wantContains(t, out, "for development")
-		out, err = local("reset", "--confirm", database)
+		out, err = local("reset", "--confirm", database, "--database", strings.TrimSpace(url))
 		livetest.Check(t, err)
 		wantContains(t, out, "/"+database+" is a development database", "Dropped:")
 	}

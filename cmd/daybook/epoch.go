@@ -78,7 +78,7 @@ func (s *settings) suspectLoss(ctx context.Context, pool *pgxpool.Pool) {
 // acceptLoss accepts a loss of commits, by its name or the ID of its finding.
 func (s *settings) acceptLoss(ctx context.Context, name string) error {
 	name = strings.TrimPrefix(name, findingstore.CommitsLost+":")
-	return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		found, err := losses.Accept(ctx, pgsql.ReadCommitted(pool), s.schema, name)
 		if err != nil {
 			return fmt.Errorf("accept loss %q: %w", name, err)
@@ -91,7 +91,7 @@ func (s *settings) acceptLoss(ctx context.Context, name string) error {
 
 // runEpoch applies action, unless it is 0, and prints the epoch.
 func (s *settings) runEpoch(ctx context.Context, action postgres.EpochAction) error {
-	return s.withDatabase(ctx, action != 0, func(pool *pgxpool.Pool) (err error) {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) (err error) {
 		var info postgres.EpochInfo
 		if action == 0 {
 			info, err = postgres.ReadEpoch(ctx, pool, s.schema)

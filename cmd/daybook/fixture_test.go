@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -22,22 +21,9 @@ import (
 
 func run(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	return runWithDevServer(t, "", args...)
-}
-
-// runWithDevServer runs a command with devURL as the development server. If devURL is empty, looking for that server
-// fails the test.
-func runWithDevServer(t *testing.T, devURL string, args ...string) (string, error) {
-	t.Helper()
 	var out bytes.Buffer
 	var errOut livetest.LogBuffer
-	cmd := rootCommand(&settings{out: &out, errOut: &errOut, findDevServer: func(context.Context, io.Writer) (string, func(), error) {
-		if devURL == "" {
-			t.Errorf("%v looked for the development server", args)
-			return "", nil, errors.New("no development server")
-		}
-		return devURL, func() {}, nil
-	}})
+	cmd := rootCommand(&settings{out: &out, errOut: &errOut})
 	cmd.SetArgs(args)
 	err := cmd.ExecuteContext(context.Background())
 	return out.String(), err

@@ -28,8 +28,8 @@ const (
 	exitUnknownSubject = 5
 )
 
-func (s *settings) withErasures(ctx context.Context, requireExplicit bool, f func(*erasure.Erasures) error) error {
-	return s.withDatabase(ctx, requireExplicit, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
+func (s *settings) withErasures(ctx context.Context, f func(*erasure.Erasures) error) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error { return f(erasure.New(pool, s.schema)) })
 }
 
 func forgetCommand(s *settings) *cobra.Command {
@@ -56,7 +56,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 		if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
-		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+		return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 			if hasTenants, _, _ := (tenantsql.Table{DB: pool, Schema: s.schema}).Mode(ctx); hasTenants && tenant == "" {
 				return errors.New("--tenant is required, because the store has tenants: see `daybook tenant list`")
 			}
@@ -162,7 +162,7 @@ one object per erasure.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s.require(browse.TenantNames, tenant)
-			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e, tenant) })
+			return s.withErasures(cmd.Context(), func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e, tenant) })
 		},
 	}
 	list.Flags().StringVar(&tenant, "tenant", "", "list only the erasures of this tenant")
@@ -174,8 +174,8 @@ one object per erasure.`,
 either format.`,
 		Example: examples(`erasure export > erasures.jsonl`),
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { // an export of the development server must not overwrite a real one
-			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return e.Export(cmd.Context(), s.out) })
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return s.withErasures(cmd.Context(), func(e *erasure.Erasures) error { return e.Export(cmd.Context(), s.out) })
 		},
 	}
 	s.addOutputFlag(export)
@@ -191,7 +191,7 @@ other lines, names the tenant and exits with 1.`,
 		Example: examples(`erasure import erasures.jsonl`),
 		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0], w.waits()) })
+			return s.withErasures(cmd.Context(), func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0], w.waits()) })
 		},
 	}
 	w.addWaitFlags(importList, "all pending erasures", false)

@@ -17,9 +17,8 @@ func setUpHelp(root *cobra.Command) {
 	root.Short = "Inspect and operate a Daybook event store"
 	root.Long = root.Short + `.
 
-Select the database with --database or DAYBOOK_DATABASE_URL. Without either,
-migrate and most read commands use the local development server. Every read
-command takes -o json.
+Select the database with --database or DAYBOOK_DATABASE_URL. Only dev works
+without either. Every read command takes -o json.
 
 For shards, list NAME=URL for each in DAYBOOK_SHARD_URLS, separated by spaces.
 Status, console and tenant cover all shards. Other commands need --shard, or
@@ -32,6 +31,11 @@ Status, console and tenant cover all shards. Other commands need --shard, or
 	groupCommands(root, "Move events", "export", "import")
 	groupCommands(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
+	usage := root.UsageFunc()
+	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		watchRepeats(cmd) // cobra adds --help and --version only when a command runs
+		return usage(cmd)
+	})
 	root.Version = readBuildVersion().String()
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetFlagErrorFunc(explainFlagError)

@@ -31,6 +31,9 @@ func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 		if cmd.HasParent() && len(cmd.Parent().Groups()) > 0 && cmd.GroupID == "" && path != "version" {
 			t.Errorf("%q is in no group", path)
 		}
+		if strings.Contains(out, "[=") || strings.Contains(out, "(default 0s)") {
+			t.Errorf("%q shows a value after a switch, or a zero as a default:\n%s", path, out)
+		}
 		for line := range strings.SplitSeq(out, "\n") {
 			if len([]rune(line)) > 100 {
 				t.Errorf("%q has a line of more than 100 characters: %s", path, line)

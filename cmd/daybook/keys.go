@@ -39,7 +39,7 @@ every process first. Events are not rewritten.`,
 		Example: examples(`keys rotate keyset.json`),
 		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.withDatabase(cmd.Context(), true, func(pool *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(pool *pgxpool.Pool) error {
 				keys, err := privacy.Open(cmd.Context(), pool, privacy.Config{Schema: s.schema, KMS: privacy.LocalKeyset(args[0])})
 				if err != nil {
 					return err

@@ -1,9 +1,7 @@
 // Command daybook installs, inspects and operates a Daybook event store in PostgreSQL. Run "daybook --help" for the
 // list of commands.
 //
-// The flag --database or the variable DAYBOOK_DATABASE_URL selects the database. Without either, migrate and most read
-// commands use the local development server that "daybook dev" starts. So does reset, which asks for the database's name.
-// The other commands that change data require an explicit database.
+// The flag --database or the variable DAYBOOK_DATABASE_URL selects the database. Only "daybook dev" works without either.
 package main
 
 import (
@@ -12,10 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -29,7 +25,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/scheduleadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projectionadmin "github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -38,7 +33,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, interactive: stdinIsTerminal, findDevServer: findLocalDatabase}
+	s := &settings{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, interactive: stdinIsTerminal}
 	if err := rootCommand(s).ExecuteContext(ctx); err != nil {
 		printError(os.Stderr, err)
 		os.Exit(exitCode(err))
@@ -66,8 +61,6 @@ type settings struct {
 	pollInterval time.Duration
 	// required and suggested are the names that withDatabase looks up.
 	required, suggested []givenName
-	// findDevServer returns the URL of the development server, which is used if no database is given.
-	findDevServer func(ctx context.Context, out io.Writer) (url string, release func(), err error)
 }
 
 func rootCommand(s *settings) *cobra.Command {
@@ -77,10 +70,7 @@ func rootCommand(s *settings) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("database") && s.url == "" { // usually an unset shell variable
-				return errors.New("--database is empty: give a URL, or leave the flag out for the development server")
-			}
-			return cmp.Or(rejectConflicts(cmd), rejectEmptyFilters(cmd), s.readShards(cmd, args, shardURLs))
+			return cmp.Or(rejectConflicts(cmd), rejectEmptyFlags(cmd), s.readShards(cmd, args, shardURLs))
 		},
 	}
 	root.SetOut(s.out)
@@ -102,68 +92,30 @@ func rootCommand(s *settings) *cobra.Command {
 	return root
 }
 
-// hasExplicitDatabase reports whether the flag or the environment variable selects a database.
-func (s *settings) hasExplicitDatabase() bool {
-	return s.url != "" || len(s.shards) > 0 || os.Getenv(pgserver.RunVariable) != ""
-}
-
-// describeDatabase names the database of pool for messages, without the user and password.
-func (s *settings) describeDatabase(pool *pgxpool.Pool) string {
-	text := databaseAddress(pool.Config())
-	if !s.hasExplicitDatabase() {
-		text += " (the local development server)"
-	}
-	return text
-}
-
-func databaseAddress(cfg *pgxpool.Config) string {
-	c := cfg.ConnConfig
-	return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))) + "/" + c.Database
-}
-
-// connectTimeout applies unless the URL sets connect_timeout.
-const connectTimeout = 10 * time.Second
-
-// withDatabase connects and calls f with the pool. Commands that change data set requireExplicit, which forbids the
-// fallback to the development server.
-func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f func(*pgxpool.Pool) error) error {
-	return s.withPool(ctx, requireExplicit, func(pool *pgxpool.Pool) error { return s.withNames(ctx, pool, f) })
+// withDatabase connects and calls f with the pool.
+func (s *settings) withDatabase(ctx context.Context, f func(*pgxpool.Pool) error) error {
+	return s.withPool(ctx, func(pool *pgxpool.Pool) error { return s.withNames(ctx, pool, f) })
 }
 
 // withPool is like withDatabase, but reads no table before it calls f.
-func (s *settings) withPool(ctx context.Context, requireExplicit bool, f func(*pgxpool.Pool) error) error {
-	if requireExplicit && !s.hasExplicitDatabase() {
-		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
-	}
+func (s *settings) withPool(ctx context.Context, f func(*pgxpool.Pool) error) error {
 	if err := s.selectShard(ctx); err != nil {
 		return err
 	}
-	url, source := s.url, "--database"
-	if len(s.shards) > 0 {
-		url, source = s.shards[s.shard], "the URL of shard "+s.shard
-	} else if s.shard != "" && !s.hasExplicitDatabase() {
-		return fmt.Errorf("shard %q has no URL: give --shard-url NAME=URL or set %s", s.shard, shardsVariable)
-	} else if url == "" {
-		url, source = os.Getenv(pgserver.RunVariable), pgserver.RunVariable
-	}
-	if url == "" {
-		found, release, err := s.findDevServer(ctx, s.errOut)
-		if err != nil {
-			return err
-		}
-		defer release()
-		url = found
+	url, source, err := s.databaseURL()
+	if err != nil {
+		return err
 	}
 	cfg, err := poolConfig(url)
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", source, err)
 	}
 	stopWatch := s.watchWaits(ctx, cfg, s.shard)
 	defer stopWatch()
 	if s.pooler, err = awaitServer(ctx, cfg); s.sessionPooler {
 		s.pooler = false
 	}
-	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok && s.hasExplicitDatabase() {
+	if failure, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		remedy := "check that PostgreSQL is running and that " + source + " is correct"
 		if pgsql.MetLimit(err) {
 			remedy = "if the application has taken all connections, " + pgsql.LimitRemedy + "; otherwise " + remedy
@@ -198,20 +150,6 @@ func (s *settings) withNames(ctx context.Context, pool *pgxpool.Pool, f func(*pg
 	return err
 }
 
-func poolConfig(url string) (*pgxpool.Config, error) {
-	cfg, err := pgxpool.ParseConfig(url)
-	if err != nil {
-		return nil, errors.New("invalid database URL: use the form postgres://user:password@host:5432/name") // the cause may quote the password
-	}
-	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
-		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
-	}
-	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
-	pgsql.FailCancelledWaits(cfg)
-	pgsql.RaiseTimeouts(cfg)
-	return cfg, nil
-}
-
 // awaitServer calls [postgres.AdaptToPooler], and retries until the connect timeout while the server is starting.
 func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
 	const cannotConnectNow = "57P03"
@@ -225,7 +163,7 @@ func awaitServer(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err err
 
 // withStore runs f with an open store and its pool.
 func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgres.Store) error) error {
-	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		store, err := s.openStore(ctx, pool)
 		if err != nil {
 			return err

@@ -37,21 +37,18 @@ func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 	cfg := pgtest.Empty(t).Config().ConnConfig
 	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
 	in := fmt.Sprintf(", in %s:%d/%s", cfg.Host, cfg.Port, cfg.Database)
-	inDevServer := in + " (the local development server)"
 	newest := newestVersion(t)
 	for _, c := range []struct {
 		variable string
 		args     []string
 		want     string
 	}{
-		{"", []string{"migrate"}, `schema "daybook" installed, version ` + newest + inDevServer},
-		{"", []string{"migrate"}, `schema "daybook" is up to date, version ` + newest + inDevServer},
-		{"", []string{"migrate", "--database", url}, `schema "daybook" is up to date, version ` + newest + in},
+		{"", []string{"migrate", "--database", url}, `schema "daybook" installed, version ` + newest + in},
 		{url, []string{"migrate"}, `schema "daybook" is up to date, version ` + newest + in},
 		{url, []string{"migrate", "--schema", "other"}, `schema "other" installed, version ` + newest + in},
 	} {
 		t.Setenv(pgserver.RunVariable, c.variable)
-		out, err := runWithDevServer(t, url, c.args...)
+		out, err := run(t, c.args...)
 		if err != nil || lastLine(out) != c.want {
 			t.Errorf("%s: %v\n got %s\nwant %s", c.args, err, lastLine(out), c.want)
 		}
@@ -59,34 +56,23 @@ func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 			t.Errorf("%s shows the password", c.args)
 		}
 	}
-	if out, err := runWithDevServer(t, url, "migrate", "--database", ""); err == nil || !strings.Contains(err.Error(), "--database is empty") {
-		t.Errorf("empty --database: got %v and %q, want an error", err, out)
-	}
 	if got, want := describeMigration(1, 3), "updated from version 1 to 3"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// A fallback would change the epoch of the development database, and leave the moved database unchanged.
-func TestEpochChangesRequireExplicitDatabase(t *testing.T) {
-	t.Setenv(pgserver.RunVariable, "")
+func TestEpochNewChangesTheEpoch(t *testing.T) {
 	pool := pgtest.New(t)
 	url := pgtest.URL(pool)
 	before, err := postgres.ReadEpoch(t.Context(), pool, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, subcommand := range []string{"keep", "new"} {
-		const want = "no database: give --database URL or set DAYBOOK_DATABASE_URL"
-		if _, err := runWithDevServer(t, url, "epoch", subcommand); err == nil || err.Error() != want {
-			t.Errorf("epoch %s: got %v, want %s", subcommand, err, want)
-		}
-	}
-	if out, err := runWithDevServer(t, url, "epoch"); err != nil || !strings.Contains(out, before.Epoch.String()) {
+	t.Setenv(pgserver.RunVariable, url)
+	if out, err := run(t, "epoch"); err != nil || !strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch: got %v, want the unchanged epoch:\n%s", err, out)
 	}
-	t.Setenv(pgserver.RunVariable, url)
-	if out, err := runWithDevServer(t, url, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
+	if out, err := run(t, "epoch", "new"); err != nil || strings.Contains(out, before.Epoch.String()) {
 		t.Errorf("epoch new with the variable set: got %v, want a new epoch:\n%s", err, out)
 	}
 }

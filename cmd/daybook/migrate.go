@@ -59,7 +59,7 @@ one.`,
 				}
 				return err
 			}
-			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(pool *pgxpool.Pool) error {
 				cfg.Logger = slog.New(slog.NewTextHandler(s.errOut, nil))
 				return s.migrate(cmd.Context(), pool, cfg, timeout, index)
 			})
@@ -93,7 +93,7 @@ func (s *settings) migrate(ctx context.Context, pool *pgxpool.Pool, cfg postgres
 		return err
 	}
 	err = printf(s.out, "epoch %s, %d partitions\nschema %q %s, in %s\n",
-		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), s.describeDatabase(pool))
+		info.Epoch, info.Partitions, s.schema, describeMigration(before, after), databaseAddress(pool.Config()))
 	if err == nil && index.correlations {
 		if err = postgres.IndexCorrelations(ctx, pool, s.schema); err == nil {
 			err = printLine(s.out, "events are indexed by correlation ID")

@@ -118,6 +118,7 @@ func (s *settings) addOutputFlag(cmd *cobra.Command) { s.addOutputFlagTo(cmd.Fla
 func (s *settings) addOutputFlagTo(flags *pflag.FlagSet) {
 	flags.VarP((*outputFormat)(&s.json), "output", "o", "output format: text or json")
 	flags.BoolVar(&s.json, "json", false, "same as -o json")
+	flags.Lookup("json").Annotations = map[string][]string{excludesKey: {"give one of them", "output"}}
 }
 
 // outputFormat is the value of -o. It is true for JSON.

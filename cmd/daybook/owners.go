@@ -66,7 +66,6 @@ func (s *settings) ownedLetter(id uuid.UUID) owned {
 // addOwnerFlag adds --tenant to a command that names one thing.
 func addOwnerFlag(cmd *cobra.Command, noun string) {
 	cmd.Flags().String("tenant", "", "the "+noun+" belongs to the tenant with this `NAME`")
-	refuseRepeats(cmd, "tenant")
 }
 
 // storedKey returns the stored key of an instance of the tenant that --tenant names.

@@ -53,7 +53,7 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 // plansCommand turns cmd into the command "plans [PLAN]". owners are the consumers or sagas that filter the list, and ids
 // are the plans. connect opens the API that kind adapts.
 func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids browse.NameKind,
-	connect func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
+	connect func(context.Context, func(API) error) error, kind func(API) planKind[P],
 ) *cobra.Command {
 	owner := cmd.Flags().String(owners.Noun, "", "filter by "+owners.Noun)
 	running := cmd.Flags().Bool("running", false, "list only running plans")
@@ -68,7 +68,7 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids brows
 			if w.waits() {
 				return errors.New("--wait needs a plan ID")
 			}
-			return connect(ctx, false, func(api API) error {
+			return connect(ctx, func(api API) error {
 				plans, err := kind(api).list(ctx, *owner, *running)
 				return printResult(s, plans, err, kind(api).printList)
 			})
@@ -78,7 +78,7 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids brows
 			return err
 		}
 		s.suggest(ids, id.String())
-		return connect(ctx, false, func(api API) error {
+		return connect(ctx, func(api API) error {
 			plan, err := kind(api).read(ctx, id)
 			if err == nil && w.waits() {
 				return kind(api).wait(ctx, s, id, plan)

@@ -77,8 +77,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 	if operands != "" {
 		cmd.Args = namedArgs(operands)
 	}
-	readOnly := verb == "list" || verb == "show" || verb == "history"
-	if !readOnly {
+	if verb != "list" && verb != "show" && verb != "history" {
 		c.audit.addAuditFlags(cmd, false)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -97,8 +96,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], helpHint(cmd))
 			}
 		}
-		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair") && c.audit.reason == "" && c.waits()
-		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
+		err = c.withDatabase(cmd.Context(), func(pool *pgxpool.Pool) error {
 			c.pool = pool
 			c.ops = admin.New(pool, c.schema).As(c.audit.options().Actor, c.audit.reason)
 			for _, step := range steps {
@@ -129,11 +127,6 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	var cancel bool
 	var scope admin.Scope
 	cmd = c.waitingCommand("rebuild NAME", "Rebuild a projection from the log", func(ctx context.Context) error {
-		for _, flag := range []string{"stream", "tenant"} { // an unset shell variable must not rebuild everything
-			if f := cmd.Flag(flag); f.Changed && f.Value.String() == "" {
-				return fmt.Errorf("--%s is empty: name a %[1]s, or leave the flag out to rebuild everything", flag)
-			}
-		}
 		if scope != (admin.Scope{}) {
 			return c.rebuildScope(ctx, scope)
 		}
@@ -152,7 +145,6 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the pending rebuild, switch or rollback")
 	cmd.Flags().StringVar(&scope.Stream, "stream", "", "rebuild only the row of the stream with this `ID`")
 	cmd.Flags().StringVar(&scope.Tenant, "tenant", "", "rebuild only the rows of the tenant with this `NAME`")
-	refuseRepeats(cmd, "stream", "tenant")
 	exclude(cmd, "cancel", []string{"stream", "tenant", "rate"}, "give --cancel alone, which ends all pending rebuilds of streams and tenants, or else the pending build")
 	exclude(cmd, "rate", []string{"stream", "tenant"}, "leave out --rate, which limits only a rebuild of everything")
 	return cmd

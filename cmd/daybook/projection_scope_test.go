@@ -15,39 +15,19 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestRepeatedFlagsOfEarlierReleasesKeepTheirLastValue(t *testing.T) {
-	t.Parallel()
-	for line, want := range map[string]string{
-		"forget ann --tenant a --tenant b":             `only "b" is used`,
-		"deadletter redrive --consumer a --consumer b": `only "b" is used`,
-		"deadletter list --version 1 --version 2":      `only "2" is used`,
-	} {
-		var warnings strings.Builder
-		cmd, args, err := rootCommand(&settings{out: io.Discard, errOut: &warnings}).Find(strings.Fields(line))
-		if err == nil {
-			err = cmd.ParseFlags(args)
-		}
-		if err == nil {
-			err = rejectConflicts(cmd)
-		}
-		if err != nil || !strings.Contains(warnings.String(), want) {
-			t.Errorf("%s: got %v and the warnings %q, want only a warning with %s", line, err, &warnings, want)
-		}
-	}
-}
-
 func TestFlagsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"projection rebuild v --stream a-1 --stream a-2":    "--stream is given more than once",
-		"projection rebuild v --tenant a --tenant b":        "--tenant is given more than once",
-		"stream delete a-1 --tenant a --tenant b":           "--tenant is given more than once",
-		"projection rebuild v --tenant a --cancel":          "--cancel cannot be combined with --tenant: give --cancel alone",
-		"projection rebuild v --stream a-1 --rate 5":        "--rate cannot be combined with --stream",
-		"projection rebuild v --wait --no-wait":             "--wait cannot be combined with --no-wait",
-		"tail --last 1 --after 1":                           "--last cannot be combined with --after",
-		"projection verify v x --repair a --repair b":       "unexpected argument",
-		"stream delete a-1 --tenant a --tenant a --reason=": "--reason is required",
+		"projection rebuild v --stream a-1 --stream a-2": "--stream is given more than once",
+		"projection rebuild v --tenant a --tenant b":     "--tenant is given more than once",
+		"stream delete a-1 --tenant a --tenant b":        "--tenant is given more than once",
+		"projection rebuild v --tenant a --cancel":       "--cancel cannot be combined with --tenant: give --cancel alone",
+		"projection rebuild v --stream a-1 --rate 5":     "--rate cannot be combined with --stream",
+		"projection rebuild v --wait --no-wait":          "--wait cannot be combined with --no-wait",
+		"tail --last 1 --after 1":                        "--last cannot be combined with --after",
+		"projection verify v x --repair a --repair b":    "unexpected argument",
+		"stream delete a-1 --tenant a --reason=":         "--reason is required",
+		"status -o text --json":                          "--json cannot be combined with --output",
 	} {
 		if _, err := run(t, strings.Fields(line)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)

@@ -37,7 +37,7 @@ func resetCommand(s *settings) *cobra.Command {
 		Example: examples("reset", "reset --confirm example_com_shop"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withPool(cmd.Context(), false, func(pool *pgxpool.Pool) error {
+			return s.withPool(cmd.Context(), func(pool *pgxpool.Pool) error {
 				if ifDevelopment {
 					if err := requireDevelopment(cmd.Context(), pool); err != nil {
 						return err
@@ -92,9 +92,6 @@ func (s *settings) reset(ctx context.Context, pool *pgxpool.Pool, confirmed stri
 	cause := "--confirm is missing"
 	if confirmed != "" {
 		cause = fmt.Sprintf("--confirm %q is not the name of the database", confirmed)
-	}
-	if confirmed != "" && !s.hasExplicitDatabase() {
-		return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: to reset another one, run this in its module, or give --database URL", cause)}
 	}
 	return &exitError{exitRefused, fmt.Errorf("nothing was dropped, because %s: run `%s`", cause, s.resetCommandLine(plan.Database))}
 }

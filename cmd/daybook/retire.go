@@ -39,7 +39,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			if act.reason == "" {
 				return errors.New("--reason is missing: say why the consumer was removed")
 			}
-			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				kind, retired, err := registry.Retire(cmd.Context(), db, s.schema, args[0], act.options().Actor, act.reason)
 				switch {
 				case pgsql.IsMissing(err):

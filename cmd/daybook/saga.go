@@ -161,7 +161,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 		Args: namedArgs("[SAGA]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+				return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 					names, err := admin.Names(cmd.Context(), db, admin.InSchema(s.schema))
 					if err != nil {
 						return err
@@ -187,7 +187,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 			}
 			s.require(browse.SagaNames, args[0])
 			s.require(browse.TenantNames, tenant)
-			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) (err error) {
 				var page admin.Page
 				page.Sagas, page.Next, err = readPages(pages, func(after string, limit int) ([]admin.Summary, string, error) {
 					f := filter

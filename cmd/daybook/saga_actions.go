@@ -95,7 +95,7 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 			}
 			s.require(browse.SagaNames, args[0])
 			s.require(browse.TenantNames, a.tenant)
-			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(ctx, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
 				preview, err := o.Preview(ctx, sel)
 				if len(args) > 1 && exitCode(err) == exitRefused {

@@ -38,7 +38,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 				return errors.New("--newest is missing: give the deployed version, from 1")
 			}
 			s.suggest(browse.SagaNames, args[0])
-			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
 				}
@@ -68,7 +68,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 				return errors.New(reasonMissing)
 			}
 			s.suggest(browse.SagaNames, args[0])
-			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Retire(cmd.Context(), args[0]); err != nil {
 					return err
 				}

@@ -34,7 +34,7 @@ func (s *settings) explainInstance(ctx context.Context, saga, key string, q inst
 	}
 	s.require(browse.SagaNames, saga)
 	s.require(browse.TenantNames, s.tenant)
-	err = s.withDatabase(ctx, false, func(db *pgxpool.Pool) error {
+	err = s.withDatabase(ctx, func(db *pgxpool.Pool) error {
 		explain := func(stored string) (err error) {
 			e, err = admin.Explain(ctx, db, saga, stored, append(options, admin.OfRun(q.run), admin.InSchema(s.schema))...)
 			return err

@@ -54,7 +54,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 				return errors.New(reasonMissing)
 			}
 			s.suggest(browse.SagaPlanNames, id.String())
-			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)
 				if err != nil {
 					return err

@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -248,18 +247,4 @@ func TestSagaWhyExplainsFinishedInstance(t *testing.T) {
 		VALUES (gen_random_uuid(), 'checkout', '4', 1, 'pay', 'do', 1, 'TakePayment', '42', '', '', true)`)
 	wantContains(t, d.run("why", "checkout", "4"), "because pay was given up (attempts_exhausted: the bank is down)", "\ndone         -\n", "\ncompensated  stock\n",
 		"\nother        pay (given up: attempts_exhausted: the bank is down)\n", "; its step has ended, but it may have run or may still be running (")
-}
-
-func TestSagaChangesRequireExplicitDatabase(t *testing.T) {
-	t.Setenv(pgserver.RunVariable, "")
-	d := newSagaFixture(t)
-	for _, args := range [][]string{{"retry", "checkout", "1", "--reason", "x"}, {"cancel-plan", uuid.NewString(), "--reason", "x"}} {
-		const want = "no database: give --database URL or set DAYBOOK_DATABASE_URL"
-		if _, err := runWithDevServer(t, d.url, append([]string{"saga"}, args...)...); err == nil || err.Error() != want {
-			t.Errorf("%s: got %v, want %s", args, err, want)
-		}
-	}
-	if out, err := runWithDevServer(t, d.url, "saga", "list", "checkout"); err != nil || !strings.Contains(out, "an answer to pay") {
-		t.Errorf("list did not fall back to the development server: %v\n%s", err, out)
-	}
 }

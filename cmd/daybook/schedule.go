@@ -23,8 +23,8 @@ func scheduleCommand(s *settings) *cobra.Command {
 		scheduleRunCommand(s), schedulePauseCommand(s), scheduleResumeCommand(s), scheduleRemoveCommand(s))
 }
 
-func (s *settings) withSchedules(ctx context.Context, requireExplicit bool, f func(scheduleadmin.Admin) error) error {
-	return s.addRemedy(s.withDatabase(ctx, requireExplicit, func(db *pgxpool.Pool) error { return f(scheduleadmin.Admin{DB: db, Schema: s.schema}) }))
+func (s *settings) withSchedules(ctx context.Context, f func(scheduleadmin.Admin) error) error {
+	return s.addRemedy(s.withDatabase(ctx, func(db *pgxpool.Pool) error { return f(scheduleadmin.Admin{DB: db, Schema: s.schema}) }))
 }
 
 type schedulePage struct {
@@ -43,7 +43,7 @@ func scheduleListCommand(s *settings) *cobra.Command {
 		if len(args) > 0 {
 			f.Job = args[0]
 		}
-		return s.withSchedules(cmd.Context(), false, func(a scheduleadmin.Admin) error {
+		return s.withSchedules(cmd.Context(), func(a scheduleadmin.Admin) error {
 			list, next, err := readPages(p, func(after string, limit int) ([]scheduleadmin.Schedule, string, error) {
 				f.After = after
 				f.Limit = limit
@@ -125,7 +125,7 @@ func scheduleShowCommand(s *settings) *cobra.Command {
 		if err := p.validate(); err != nil {
 			return err
 		}
-		return s.withSchedules(cmd.Context(), false, func(a scheduleadmin.Admin) error {
+		return s.withSchedules(cmd.Context(), func(a scheduleadmin.Admin) error {
 			d, err := readJobDetail(cmd.Context(), a, scheduleadmin.Filter{Job: args[0], Tenant: tenant, Limit: p.limit})
 			return printResult(s, d, err, s.printJobDetail)
 		})

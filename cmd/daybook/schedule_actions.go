@@ -26,7 +26,6 @@ func newScheduleAction(s *settings, verb scheduleadmin.Verb, short string) (*sch
 	a := &scheduleAction{settings: s, request: scheduleadmin.Request{Verb: verb}}
 	cmd := &cobra.Command{Use: string(verb) + " JOB --reason WHY", Short: short, Args: namedArgs("JOB"), RunE: a.run}
 	cmd.Flags().StringVar(&a.request.Tenant, "tenant", "", "only the schedule of the tenant with this `NAME` (default all)")
-	refuseRepeats(cmd, "tenant")
 	a.addAuditFlags(cmd, true)
 	s.addOutputFlag(cmd)
 	return a, cmd
@@ -36,7 +35,6 @@ func scheduleRunCommand(s *settings) *cobra.Command {
 	a, cmd := newScheduleAction(s, scheduleadmin.Start, "Repeat a job's failed run, or start an extra one")
 	cmd.Flags().StringVar(&a.slot, "slot", "", "repeat the failed run for this `TIME`, as \"schedule show\" prints it")
 	cmd.Flags().BoolVar(&a.request.Extra, "extra", false, "start an extra run, even if the last one has failed")
-	refuseRepeats(cmd, "slot")
 	exclude(cmd, "extra", []string{"slot"}, "give one of them")
 	a.addBulkFlags(cmd)
 	a.addWaitFlags(cmd, "the run", false)
@@ -98,7 +96,7 @@ func (a *scheduleAction) run(cmd *cobra.Command, args []string) error {
 		}
 		a.request.Slot = slot
 	}
-	return a.withSchedules(cmd.Context(), true, func(admin scheduleadmin.Admin) error { return a.apply(cmd.Context(), admin) })
+	return a.withSchedules(cmd.Context(), func(admin scheduleadmin.Admin) error { return a.apply(cmd.Context(), admin) })
 }
 
 // schedulePreview is the result of a dry run.

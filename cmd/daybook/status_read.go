@@ -19,7 +19,7 @@ const identifyTimeout = time.Second
 // read takes the reading before it opens the store, because only the reading never waits for a lock.
 func (f *statusFlags) read(ctx context.Context, s *settings) (report statusReport, err error) {
 	s.reportsWaits = true
-	err = s.withPool(ctx, false, func(pool *pgxpool.Pool) error {
+	err = s.withPool(ctx, func(pool *pgxpool.Pool) error {
 		var monitor overview.Monitor
 		read := func() (overview.Reading, error) { return monitor.Read(ctx, pool, s.schema) }
 		reading, readErr := measure(ctx, read, f.over, f.auto)

@@ -35,7 +35,7 @@ func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Read
 	if err := pgsql.CheckSchema(s.schema); err != nil {
 		return err
 	}
-	err := s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error { return f(browse.Reader{DB: pool, Schema: s.schema}) })
+	err := s.withDatabase(ctx, func(pool *pgxpool.Pool) error { return f(browse.Reader{DB: pool, Schema: s.schema}) })
 	if pgsql.IsMissing(err) {
 		return fmt.Errorf("no Daybook store in schema %q: check --database and --schema, or run `daybook migrate`", s.schema)
 	}
@@ -50,7 +50,6 @@ func (s *settings) requireCategories(names ...string) {
 // addStreamTenantFlag adds the flag that [settings.storedStream] applies.
 func addStreamTenantFlag(cmd *cobra.Command) {
 	cmd.Flags().String("tenant", "", "the stream belongs to the tenant with this `NAME`, so its ID needs no tenant")
-	refuseRepeats(cmd, "tenant")
 }
 
 // storedStream returns the stored name of a stream of the tenant that --tenant names. It leaves a name as it is if that

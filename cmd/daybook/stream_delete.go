@@ -41,7 +41,7 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 		if err := s.findShard(ctx, stream); err != nil {
 			return err
 		}
-		if err := s.withDatabase(ctx, true, func(db *pgxpool.Pool) error { return s.requireOwner(ctx, db, stream) }); err != nil {
+		if err := s.withDatabase(ctx, func(db *pgxpool.Pool) error { return s.requireOwner(ctx, db, stream) }); err != nil {
 			return err
 		}
 		s.require(browse.TenantNames, s.tenant)
@@ -59,7 +59,7 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 
 // delete asks for confirmation, and deletes a stream or a tenant.
 func (s *settings) delete(ctx context.Context, request erasure.Request, question string, act actionFlags, w waitFlags) error {
-	return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		e := erasure.New(pool, s.schema)
 		if !act.yes {
 			if err := s.askYesNo(ctx, question, "a deletion cannot be undone", "confirm"); err != nil {

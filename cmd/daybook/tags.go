@@ -59,7 +59,7 @@ that does not declare it. The events do not change.`, func(a tagadmin.Admin, ctx
 
 // runTags applies change, unless it is nil, and prints all names.
 func (s *settings) runTags(ctx context.Context, change func(tagadmin.Admin) error) error {
-	return s.withDatabase(ctx, change != nil, func(pool *pgxpool.Pool) (err error) {
+	return s.withDatabase(ctx, func(pool *pgxpool.Pool) (err error) {
 		admin := tagadmin.Admin{DB: pool, Schema: s.schema}
 		list, err := admin.List(ctx)
 		if pgsql.IsMissing(err) {

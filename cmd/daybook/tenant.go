@@ -53,7 +53,7 @@ left after it; deleting or deleted; held or outdated after the restore of a shar
 			if s.allShards() {
 				return s.withShards(ctx, func(c *placement.Cluster) error { return s.listAllTenants(ctx, c) })
 			}
-			return s.withDatabase(ctx, false, func(db *pgxpool.Pool) error {
+			return s.withDatabase(ctx, func(db *pgxpool.Pool) error {
 				rows, shard, err := s.readTenants(ctx, db)
 				if shard != s.shard && err == nil {
 					printf(s.errOut, "This is only shard %s: give all shards in %s or --shard-url.\n", shard, shardsVariable)
@@ -175,7 +175,7 @@ func tenantStateCommand(s *settings, verb, short, long string, change func(tenan
 
 // changeTenant calls change, and prints the tenant's state afterwards.
 func (s *settings) changeTenant(ctx context.Context, name string, change func(tenantsql.Table) error) error {
-	return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
+	return s.withDatabase(ctx, func(db *pgxpool.Pool) error {
 		table := tenantsql.Table{DB: db, Schema: s.schema}
 		if err := change(table); err != nil {
 			return s.addRemedy(err)

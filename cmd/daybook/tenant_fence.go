@@ -36,7 +36,7 @@ moved, two shards then take its writes until a process sees both. With TENANT,
 			if s.allShards() {
 				return s.shardMissing()
 			}
-			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
+			return s.withDatabase(ctx, func(db *pgxpool.Pool) error {
 				table := tenantsql.Table{DB: db, Schema: s.schema}
 				copies, err := table.Fenced(ctx, s.tenant)
 				if err != nil {

@@ -86,7 +86,6 @@ copy is still to be removed, 130 interrupted.`,
 	c.audit.addAuditFlags(cmd, false)
 	cmd.Flag("reason").Usage += " (required with --to)"
 	c.addWaitFlags(cmd, "the move", true)
-	refuseRepeats(cmd, "to")
 	exclude(cmd, "cancel", []string{"to", "max-pause"}, "give --cancel alone")
 	s.addOutputFlag(cmd)
 	return cmd

@@ -20,7 +20,7 @@ import (
 
 // withTransfer runs f on an explicitly selected store, and shows its progress on standard error.
 func (s *settings) withTransfer(ctx context.Context, f func(transfer.Database, *progressBar) error) error {
-	err := s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+	err := s.withDatabase(ctx, func(pool *pgxpool.Pool) error {
 		store, err := postgres.New(ctx, pool, postgres.Config{
 			Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler,
 			Logger: slog.New(slog.DiscardHandler), // the result has the warnings of an import

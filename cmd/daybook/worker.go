@@ -28,7 +28,7 @@ queued commands and jobs. The errors may contain sensitive data.`,
 		Example: examples("worker list", "worker list -o json"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				processes, err := report.Read(cmd.Context(), db, s.schema)
 				return printResult(s, pgsql.NotNull(processes), s.addRemedy(err), printProcesses)
 			})

@@ -34,7 +34,7 @@ The latest fault of each follows the table. It may contain sensitive data.`,
 			if kind != "" && !slices.Contains(report.WorkKinds, report.WorkKind(kind)) {
 				return fmt.Errorf("--kind %q is unknown: use %s", kind, kinds)
 			}
-			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+			return s.withDatabase(cmd.Context(), func(db *pgxpool.Pool) error {
 				results, err := overview.ReadResults(cmd.Context(), db, s.schema, report.WorkKind(kind))
 				return printResult(s, results, s.addRemedy(err), printResults)
 			})

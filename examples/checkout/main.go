@@ -65,9 +65,8 @@ type settings struct {
 const usage = `usage: checkout [-orders N] [-seed N] [-chaos [-outage TIME]] [-review TIME] [-broker] [-v] [FILE]
 
 Checkout places N generated orders, or those of a .csv or .json file, and runs a
-saga for each. DAYBOOK_DATABASE_URL names the database. Without it, a local
-server is started and left running. Each run also finishes the orders of earlier
-runs that were interrupted.
+saga for each. DAYBOOK_DATABASE_URL names the database. Each run also finishes
+the orders of earlier runs that were interrupted.
 `
 
 // workCommand, as the first argument, runs the program as one of the workers that -chaos starts.

@@ -30,7 +30,6 @@ import (
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/examples/shared/database"
-	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/telemetry"
 )
@@ -62,11 +61,10 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer listener.Close()
-	url, release, err := pgserver.ForRun(ctx, os.Stderr)
+	url, err := database.Find(ctx, os.Stderr)
 	if err != nil {
 		return err
 	}
-	defer release()
 	pool, err := database.Connect(ctx, url, nil)
 	if err != nil {
 		return err

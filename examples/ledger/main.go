@@ -83,8 +83,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 		Short: "Double-entry accounts in an event store",
 		Long: `Double-entry accounts in an event store.
 
-Data is stored in the PostgreSQL database at DAYBOOK_DATABASE_URL. If that is
-unset, a local development server is started, which keeps its data between runs.`,
+Data is stored in the PostgreSQL database at DAYBOOK_DATABASE_URL.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}

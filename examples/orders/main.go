@@ -54,7 +54,7 @@ type program struct {
 func (p *program) command() *cobra.Command {
 	root := &cobra.Command{
 		Use: "orders", SilenceErrors: true, SilenceUsage: true,
-		Long: "Import an order log and report on it.\n\nDAYBOOK_DATABASE_URL names the database. Without it, a local server is started.",
+		Long: "Import an order log and report on it.\n\nDAYBOOK_DATABASE_URL names the database.",
 	}
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.PersistentFlags().StringVar(&p.schema, "schema", defaultSchema, "PostgreSQL schema of the event store")

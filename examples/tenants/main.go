@@ -1,8 +1,8 @@
 // Tenants runs two tenants with the same account ID on two shards, and then moves one to the shard of the other.
 //
-//	go run ./examples/tenants
+//	DAYBOOK_DATABASE_URL=$(go run ./cmd/dev url) go run ./examples/tenants
 //
-// The shards are two temporary databases on the server of DAYBOOK_DATABASE_URL, or on a local server if that is not set.
+// The shards are two temporary databases on the server of DAYBOOK_DATABASE_URL.
 // In production, each shard has its own server.
 package main
 

@@ -17,6 +17,11 @@ import (
 // Variable is the environment variable that holds the URL of the database.
 const Variable = "DAYBOOK_DATABASE_URL"
 
+const howToSet = Variable + ` is not set: write one of these lines first:
+  export ` + Variable + `=postgres://user:password@host:5432/name
+  export ` + Variable + `=$(go run ./cmd/dev url)      # in a clone of Daybook
+  export ` + Variable + `=$(go tool daybook dev url)   # in your own module`
+
 const (
 	// announcedVariable is 1 if a parent process, such as `daybook dev`, has already described the server.
 	announcedVariable = "DAYBOOK_SERVER_ANNOUNCED"
@@ -26,15 +31,13 @@ const (
 	cannotConnectNow = "57P03"
 )
 
-// Find returns the URL in DAYBOOK_DATABASE_URL, once that server has answered. If the variable is not set, Find asks the
-// daybook command for a local server, which keeps running until `daybook dev stop`. The program then gets the same
-// database in every working directory: that of the module from which it was built.
+// Find returns the URL in DAYBOOK_DATABASE_URL, once that server has answered.
 //
 // Find describes the server in one line to out. Do not print the URL, which contains the password.
 func Find(ctx context.Context, out io.Writer) (url string, err error) {
 	url = os.Getenv(Variable)
 	if url == "" {
-		return askCLI(ctx, out)
+		return "", errors.New(howToSet)
 	}
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil { // the parser's error may quote the password
@@ -44,7 +47,7 @@ func Find(ctx context.Context, out io.Writer) (url string, err error) {
 	address := net.JoinHostPort(server.Host, strconv.Itoa(int(server.Port))) + "/" + server.Database
 	version, err := serverVersion(ctx, config)
 	if err != nil {
-		return "", fmt.Errorf("database: %s: connect to %s: %w; start that server or unset the variable", Variable, address, err)
+		return "", fmt.Errorf("database: %s: connect to %s: %w; start that server, or correct the variable", Variable, address, err)
 	}
 	if os.Getenv(announcedVariable) != "1" {
 		fmt.Fprintf(out, "PostgreSQL: %s, version %s at %s\n", Variable, version, address)

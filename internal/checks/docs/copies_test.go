@@ -58,8 +58,7 @@ func (term terminal) run(t *testing.T, script string, texts ...string) {
 	}
 }
 
-// TestReferenceApplications runs them without DAYBOOK_DATABASE_URL: in the repository, and as copies that follow
-// examples/README.md.
+// TestReferenceApplications runs them in the repository, and as copies that follow examples/README.md.
 func TestReferenceApplications(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -92,14 +91,12 @@ func TestReferenceApplications(t *testing.T) {
 			if testscale.Factor() >= 0.1 || app.name == "orders" { // a small run tests one copy
 				module.run(t, copyStep(t, "\n(go test .+)")+" -vet=off") // it would analyse all dependencies again
 			}
-			module.run(t, copyStep(t, app.name+" [|] `(go run [^`]+)"), app.prints)
-			module.run(t, `"$BIN/daybook" status`, "example_com_my"+app.name)
-
-			// The binary finds the same data from another directory, without the go command.
-			module.run(t, `go run -exec "$BIN/keep" . program-$APP`)
-			repository.in(t.TempDir()).run(t, `PATH="$BIN"; program-`+app.name+" "+app.next, app.nextPrints)
-			repository.in(t.TempDir()).run(t, `! PATH="$PWD" "$BIN/program-`+app.name+`" `+app.next,
-				"DAYBOOK_DATABASE_URL is not set", "go get -tool", "go install")
+			export := strings.Replace(copyStep(t, "\n(export .+go tool daybook dev url.)"), "go tool daybook", `"$BIN/daybook"`, 1) + "\n"
+			first := copyStep(t, app.name+" [|] `(go run [^`]+)")
+			module.run(t, "! "+first, "DAYBOOK_DATABASE_URL is not set", "go tool daybook dev url")
+			module.run(t, export+first, app.prints)
+			module.run(t, export+`"$BIN/daybook" status`, "for development")
+			module.run(t, export+"go run . "+app.next, app.nextPrints)
 		})
 	}
 }
@@ -138,17 +135,13 @@ func copyStep(t *testing.T, pattern string) string {
 
 func checkExamplesInRepository(t *testing.T, repository terminal) {
 	const balance = "1891.57"
-	repository.run(t, "go run ./cmd/dev run", balance) // it chooses the database as the examples of earlier releases did
-	repository.run(t, "go run ./examples/ledger balances", balance, "PostgreSQL: persistent server")
+	repository.run(t, "go run ./cmd/dev run", balance)
+	repository.run(t, copyStep(t, "\n(export .+cmd/dev url.)")+"\ngo run ./examples/ledger balances", balance)
 	repository.run(t, `go run -exec "$BIN/keep" ./examples/ledger ledger`)
 
 	elsewhere := repository.in(t.TempDir())
-	elsewhere.run(t, `PATH="$BIN"; ledger balances`, balance)
-	elsewhere.run(t, `PATH="$PWD" "$BIN/ledger" balances`, balance)
-	elsewhere.run(t, `DAYBOOK_DATABASE_URL="$("$BIN/daybook" dev url --shared)&pool_max_conns=20" PATH="$PWD" "$BIN/ledger" balances`,
+	elsewhere.run(t, `! "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not set", "go run ./cmd/dev url")
+	elsewhere.run(t, `DAYBOOK_DATABASE_URL="$("$BIN/daybook" dev url --shared)&pool_max_conns=20" "$BIN/ledger" balances`,
 		balance, "PostgreSQL: DAYBOOK_DATABASE_URL")
 	elsewhere.run(t, `! DAYBOOK_DATABASE_URL=nonsense "$BIN/ledger" balances`, "DAYBOOK_DATABASE_URL is not a connection URL")
-
-	elsewhere.run(t, `printf '#!/bin/sh\necho "unknown flag" >&2; exit 1\n' > daybook; chmod +x daybook`)
-	elsewhere.run(t, `! PATH="$PWD" "$BIN/ledger" balances`, "unknown flag", "update that command")
 }

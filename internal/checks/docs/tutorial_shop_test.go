@@ -131,7 +131,7 @@ func (s *shop) runScript(t *testing.T, step tutorialStep) string {
 		case develops:
 			command = `"$CLI" dev --database "$DATABASE" --listen 127.0.0.1:0 -- ` + program
 		case strings.HasPrefix(command, "go tool daybook "):
-			command = `DAYBOOK_DATABASE_URL="$DATABASE" "$CLI"` + strings.TrimPrefix(command, "go tool daybook")
+			command = `"$CLI"` + strings.TrimPrefix(command, "go tool daybook")
 		case command == "go test":
 			command += " -vet=off" // vet would analyse all dependencies first
 		}

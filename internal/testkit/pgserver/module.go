@@ -51,19 +51,6 @@ func CreateDatabase(ctx context.Context, serverURL, name string) (string, error)
 	return withDatabase(serverURL, name), nil
 }
 
-// FindDatabase returns the URL of another database on a local server, or "" if there is no such database.
-func FindDatabase(ctx context.Context, serverURL, name string) (string, error) {
-	conn, err := pgx.Connect(ctx, serverURL)
-	if err != nil {
-		return "", fmt.Errorf("pgserver: find database %q: %w", name, err)
-	}
-	defer conn.Close(ctx)
-	if exists, err := hasDatabase(ctx, conn, name); !exists {
-		return "", err
-	}
-	return withDatabase(serverURL, name), nil
-}
-
 func withDatabase(serverURL, name string) string {
 	u, _ := url.Parse(serverURL) // localURL has made it
 	u.Path = "/" + name
