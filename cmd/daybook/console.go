@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 )
@@ -90,7 +91,7 @@ func consolePassword(path string, lookupEnv func(string) (string, bool)) (string
 			return "", fmt.Errorf("--password-file: %w", err)
 		}
 		defer file.Close()
-		content, err := io.ReadAll(io.LimitReader(file, 2*maxPasswordBytes))
+		content, err := io.ReadAll(io.LimitReader(file, 4*maxPasswordBytes))
 		if err != nil {
 			return "", fmt.Errorf("--password-file: %w", err)
 		}
@@ -98,9 +99,10 @@ func consolePassword(path string, lookupEnv func(string) (string, bool)) (string
 	} else if !set {
 		return "", nil
 	}
-	password = strings.TrimSpace(strings.TrimPrefix(password, "\uFEFF"))
+	text, err := input.Decode([]byte(password))
+	password = strings.TrimSpace(string(text))
 	switch {
-	case safetext.Printable(password) != password:
+	case err != nil || safetext.Printable(password) != password:
 		return "", fmt.Errorf("%s: the password must be one line of UTF-8 text without invisible characters", source)
 	case len(password) < minPasswordBytes || len(password) > maxPasswordBytes:
 		return "", fmt.Errorf("%s: the password must have %d to %d bytes: create one with `openssl rand -hex 16`", source, minPasswordBytes, maxPasswordBytes)

@@ -37,8 +37,8 @@ func TestConsolePassword(t *testing.T) {
 	const secret = "twelve bytes"
 	path := filepath.Join(t.TempDir(), "password")
 	for content, want := range map[string]string{
-		secret: secret, "\uFEFF" + secret + " \r\n": secret,
-		"": "", "short": "", "twelve\u00a0bytes": "", secret + "\nmore": "", "\xff\xfe" + secret: "", strings.Repeat(secret, 500): "",
+		secret: secret, "\uFEFF" + secret + " \r\n": secret, "\xfe\xff\x00" + strings.Join(strings.Split(secret, ""), "\x00"): secret,
+		"": "", "short": "", "twelve\u00a0bytes": "", secret + "\nmore": "", "\xe9" + secret: "", strings.Repeat(secret, 500): "",
 	} {
 		livetest.Check(t, os.WriteFile(path, []byte(content), 0o600))
 		for file, variable := range map[string]string{"": content, path: "the file takes precedence"} {

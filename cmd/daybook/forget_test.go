@@ -113,7 +113,12 @@ func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 		{line + line[:30], 1, "line 2"},
 		{line + `{"id":"7"}`, 1, "Subject"},
 		{strings.Replace(line, "ë", "\xeb", 1), 1, "save the file as UTF-8"},
-		{"\ufeff" + line + " \r\n" + line, 0, "1 erasure added"},
+		{wide[2:], 1, "line 1: the text is not UTF-8"},
+		{strings.Replace(wide, "\xeb\x00", "\x00\xd8", 1), 1, "line 1: the text is not UTF-8"},
+		{strings.Replace(line, "ë", `\ud800`, 1), 1, "half of a surrogate pair"},
+		{strings.Replace(line, "{", `{"subject":"ann",`, 1), 1, "a field twice"},
+		{strings.Replace(line, "05Z", "05", 1), 1, `requested_at "2025-01-02T03:04:05" is not valid: give a time with a zone`},
+		{"\ufeff" + strings.Replace(line, "T03:04:05Z", " 04:04:05+01", 1) + " \r\n" + line, 0, "1 erasure added"},
 		{wide, 0, "0 erasures added"},
 	} {
 		livetest.Check(t, os.WriteFile(path, []byte(c.text), 0o600))

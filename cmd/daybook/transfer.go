@@ -124,7 +124,7 @@ func importCommand(s *settings) *cobra.Command {
 		Use:   "import FILE",
 		Short: "Store the events of a JSON Lines file",
 		Long: `Store the events of "daybook export", or of another system. Use - as FILE to read
-standard input. The file may be in UTF-16 or compressed with gzip.
+standard input. The file may be compressed with gzip.
 
 Every line is checked first, so a bad line stores nothing. Stored events are
 skipped, so the same command resumes an interrupted import. Nothing is published.

@@ -212,12 +212,15 @@ func TestImportReadsFilesAsPeopleSaveThem(t *testing.T) {
 		{strings.Join(lines[:2], "") + strings.Join(lines[3:], ""), "end counts 3 events"},
 		{file + file, "import each file by itself"},
 		{zipped.String()[:zipped.Len()-4], "unexpected EOF"},
+		{utf16(unicode.LittleEndian, unicode.IgnoreBOM), "line 1: the text is not UTF-8"},
+		{strings.Replace(utf16(unicode.BigEndian, unicode.UseBOM), "\x00\xeb", "\xd8\x00", 1), "the text is not UTF-8"},
+		{strings.Replace(file, "ë", `\ud800`, 1), "stream has half of a surrogate pair"},
 	} {
 		wantContains(t, target.fail(c.text, "import", "-"), c.want)
 	}
 	for _, text := range []string{
 		"\ufeff" + strings.ReplaceAll(file, "\n", "\r\n \r\n"), strings.TrimSpace(file), zipped.String(),
-		utf16(unicode.LittleEndian, unicode.UseBOM), utf16(unicode.BigEndian, unicode.UseBOM), utf16(unicode.LittleEndian, unicode.IgnoreBOM),
+		utf16(unicode.LittleEndian, unicode.UseBOM), utf16(unicode.BigEndian, unicode.UseBOM),
 	} {
 		wantContains(t, target.run(text, "import", "-", "--json"), `"events": 3`)
 		target.wantContentOf(source)

@@ -13,6 +13,8 @@ import (
 	"github.com/tink-crypto/tink-go/v2/insecurecleartextkeyset"
 	"github.com/tink-crypto/tink-go/v2/keyset"
 	"github.com/tink-crypto/tink-go/v2/tink"
+
+	"github.com/daybook-go/daybook/internal/base/input"
 )
 
 // KMS is a key management service, which holds the wrapping key outside the database. It has the methods of
@@ -54,14 +56,18 @@ func (l LocalKeyset) read() (*keyset.Handle, tink.AEAD, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("read keyset: %w", err)
 	}
-	handle, err := insecurecleartextkeyset.Read(keyset.NewJSONReader(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff")))))
+	data, err = input.Decode(data)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read keyset %q: %w", string(l), err)
+	}
+	handle, err := insecurecleartextkeyset.Read(keyset.NewJSONReader(bytes.NewReader(data)))
 	if err == nil {
 		if cipher, err := aead.New(handle); err == nil {
 			return handle, cipher, nil
 		}
 	}
 	// The parser's error could quote key material.
-	return nil, nil, fmt.Errorf("file %q is not a cleartext Tink AEAD keyset in UTF-8 JSON: restore it from a backup, or correct the path", string(l))
+	return nil, nil, fmt.Errorf("file %q is not a cleartext Tink AEAD keyset in JSON: restore it from a backup, or correct the path", string(l))
 }
 
 // AddLocalKey adds a new primary key to the [LocalKeyset] at path. If there is no file, it creates one that only its

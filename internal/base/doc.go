@@ -4,6 +4,7 @@
 //
 //   - backoff: delays.
 //   - safetext: text that is safe to store and print.
+//   - input: the text and the times of files.
 //   - roundtrip: the JSON fields of a struct, walks over values, and checks that encoding loses nothing.
 //   - sentinel: errors that commandhttp matches without importing pgx.
 //   - outage: recognizing a database outage.

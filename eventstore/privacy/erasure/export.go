@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -11,12 +12,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
+	"time"
 
 	"github.com/jackc/pgx/v5"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
@@ -72,27 +72,24 @@ func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err erro
 
 const maxLine = 1 << 20
 
-// readRequests calls each for every request in r. It accepts blank lines, and the byte order marks and UTF-16 that
-// Windows shells write.
+// readRequests calls each for every request in r. It skips blank lines.
 func readRequests(r io.Reader, each func(Request) error) error {
-	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
+	text := input.NewText(r)
+	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, maxLine)
 	n, empty := 1, true
 	var unknown unknownFields
 	for ; lines.Scan(); n++ {
-		line := strings.TrimSpace(strings.TrimLeft(lines.Text(), "\ufeff"))
+		line := strings.TrimSpace(lines.Text())
 		if line == "" {
 			continue
 		}
 		empty = false
-		var request Request
-		err := json.Unmarshal([]byte(line), &request)
-		switch {
-		case !utf8.ValidString(line): // decoding would change the subject
-			err = errors.New("the text is not UTF-8: save the file as UTF-8")
-		case err != nil:
-			err = fmt.Errorf("%w: use one JSON object per line, as `daybook erasure export` writes", err)
-		default:
+		if err := text.Check(lines.Bytes()); err != nil {
+			return fmt.Errorf("line %d: %w", n, err)
+		}
+		request, err := parseRequest([]byte(line))
+		if err == nil {
 			unknown.warn(n, line)
 			err = each(request)
 		}
@@ -106,6 +103,25 @@ func readRequests(r io.Reader, each func(Request) error) error {
 		return errors.New("the list is empty, as after a failed export: skip the import only if no subject was ever forgotten")
 	}
 	return nil
+}
+
+func parseRequest(line []byte) (Request, error) {
+	var parsed struct {
+		Request
+		At json.RawMessage `json:"requested_at"`
+	}
+	if err := json.Unmarshal(line, &parsed); err != nil {
+		return Request{}, fmt.Errorf("%w: use one JSON object per line, as `daybook erasure export` writes", err)
+	}
+	if !jsontext.Value(line).IsValid() { // decoding would change or drop a subject
+		return Request{}, errors.New("the object has half of a surrogate pair, or a field twice: write one erasure per line, as `daybook erasure export` does")
+	}
+	var at input.Time
+	if parsed.At != nil && json.Unmarshal(parsed.At, &at) != nil {
+		return Request{}, fmt.Errorf("requested_at %s is not valid: give %s", safetext.Shorten(string(parsed.At), 100), input.TimeForm)
+	}
+	parsed.RequestedAt = time.Time(at)
+	return parsed.Request, nil
 }
 
 // requestFields are the JSON names of the fields of [Request].

@@ -8,7 +8,7 @@
 //
 // A CSV file has a header with the columns account, sku, quantity, cents, card and country, in any order. Fields are
 // separated by commas, semicolons or tabs. The case of the header, title lines and blank rows are ignored. A JSON file
-// is an array of objects with the same field names. Both may be UTF-8 or UTF-16.
+// is an array of objects with the same field names. Both may be UTF-8, or UTF-16 with a byte order mark.
 //
 // Each row is a line, and cents is the price of the whole line. Rows with the same value in the optional column order
 // form one basket. After its first row, account, card and country may be blank. If order and account are both blank,

@@ -30,8 +30,9 @@
 // The header must name the columns txnidx, date, description, account, amount and commodity, in any order. Other columns
 // are allowed, and a warning names those that are not read.
 //
-// The text is UTF-8 or UTF-16, separated by commas, semicolons or tabs. Header case, title lines, blank rows
-// and spaces around a field are ignored. A header without rows is an empty journal; a file without a header is an error.
+// The text is UTF-8, or UTF-16 with a byte order mark. Fields are separated by commas, semicolons or tabs. Header case,
+// title lines, blank rows and spaces around a field are ignored.
+// A header without rows is an empty journal; a file without a header is an error.
 // The commodity may be empty, as hledger prints it for a bare number. The rows of an entry must agree on date and
 // description. Accents are composed (Unicode NFC), so both ways to write é give the same name.
 //

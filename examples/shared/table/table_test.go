@@ -45,21 +45,19 @@ func TestEquivalentFormatsReadTheSame(t *testing.T) {
 		text string
 		line int
 	}{
-		"BOM":              {"\ufeff" + plain, 3},
-		"UTF-16LE":         {utf16(t, plain, unicode.LittleEndian, unicode.UseBOM), 3},
-		"UTF-16BE":         {utf16(t, plain, unicode.BigEndian, unicode.UseBOM), 3},
-		"UTF-16LE, no BOM": {utf16(t, plain, unicode.LittleEndian, unicode.IgnoreBOM), 3},
-		"UTF-16BE, no BOM": {utf16(t, plain, unicode.BigEndian, unicode.IgnoreBOM), 3},
-		"CRLF":             {strings.ReplaceAll(plain, "\n", "\r\n"), 3},
-		"CR":               {strings.ReplaceAll(plain, "\n", "\r"), 3},
-		"semicolons":       {"sep=;\n" + strings.ReplaceAll(plain, ",", ";"), 4},
-		"tabs":             {strings.ReplaceAll(plain, ",", "\t"), 3},
-		"padded":           {" name , unit-price\n thé 🍵\u00a0,\t2 \n jam , 3 ", 3},
-		"padded quotes":    {` "name" ; "unit-price" ` + "\n" + `  "thé 🍵"  ; " 2" ` + "\n" + `"jam" ;"3" `, 3},
-		"header case":      {" NAME,Unit Price \n" + body, 3},
-		"exact name wins":  {"Name,name,unit-price\nx,thé 🍵,2\nx,jam,3", 3},
-		"blank rows":       {"name,unit-price\n,\n  \n" + body + ",,,\n", 5},
-		"title":            {"Prices of 5\" jars; May\nName,shop\n\n" + plain, 6},
+		"BOM":             {"\ufeff" + plain, 3},
+		"UTF-16LE":        {utf16(t, plain, unicode.LittleEndian, unicode.UseBOM), 3},
+		"UTF-16BE":        {utf16(t, plain, unicode.BigEndian, unicode.UseBOM), 3},
+		"CRLF":            {strings.ReplaceAll(plain, "\n", "\r\n"), 3},
+		"CR":              {strings.ReplaceAll(plain, "\n", "\r"), 3},
+		"semicolons":      {"sep=;\n" + strings.ReplaceAll(plain, ",", ";"), 4},
+		"tabs":            {strings.ReplaceAll(plain, ",", "\t"), 3},
+		"padded":          {" name , unit-price\n thé 🍵\u00a0,\t2 \n jam , 3 ", 3},
+		"padded quotes":   {` "name" ; "unit-price" ` + "\n" + `  "thé 🍵"  ; " 2" ` + "\n" + `"jam" ;"3" `, 3},
+		"header case":     {" NAME,Unit Price \n" + body, 3},
+		"exact name wins": {"Name,name,unit-price\nx,thé 🍵,2\nx,jam,3", 3},
+		"blank rows":      {"name,unit-price\n,\n  \n" + body + ",,,\n", 5},
+		"title":           {"Prices of 5\" jars; May\nName,shop\n\n" + plain, 6},
 	} {
 		got, line, err := read(c.text)
 		if err != io.EOF || line != c.line || !slices.Equal(got, []string{"thé 🍵", "2", "jam", "3"}) {
@@ -74,15 +72,27 @@ func TestErrorsNameTheCause(t *testing.T) {
 		"above the header":            body + "name,unit-price\n",
 		"twice":                       "NAME,Name,unit-price\n",
 		`line 2, column "unit-price"`: "Prices\nname;cost\n",
-		"not UTF-8":                   plain + "th\xe9,1\n",
-		"not UTF-16":                  utf16(t, plain+"tea,1", unicode.LittleEndian, unicode.UseBOM) + "0",
-		"UTF-32":                      "\xff\xfe\x00\x00n\x00\x00\x00",
 		"workbook":                    "PK\x03\x04\x14\x00",
 		"contains ',' in quotes":      plain + "tea,1,50\n",
 	} {
 		var bad *table.Error
 		if _, _, err := read(text); !errors.As(err, &bad) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestTextThatIsNotUTF8IsRefused(t *testing.T) {
+	t.Parallel()
+	for name, text := range map[string]string{
+		"Latin-1":          plain + "th\xe9,1\n",
+		"cut UTF-16":       utf16(t, plain+"tea,1", unicode.LittleEndian, unicode.UseBOM) + "0",
+		"UTF-16LE, no BOM": utf16(t, plain, unicode.LittleEndian, unicode.IgnoreBOM),
+		"UTF-16BE, no BOM": utf16(t, plain, unicode.BigEndian, unicode.IgnoreBOM),
+		"UTF-32":           "\xff\xfe\x00\x00n\x00\x00\x00",
+	} {
+		if _, _, err := read(text); !errors.As(err, new(*table.Error)) || !strings.Contains(err.Error(), "save the file as UTF-8") {
+			t.Errorf("%s: got %v, want the advice to save it as UTF-8", name, err)
 		}
 	}
 }

@@ -207,7 +207,7 @@ func TestGoldenFileAfterEditing(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                   "line 1",
 		"[\n<<<<<<< HEAD\n":  "line 2",
-		"\xff\xfe[\x00]\x00": "not UTF-8",
+		"[\x00]\x00":         "not UTF-8",
 		`[{"name": "tree"}]`: `entry 1 ("tree") needs`,
 		`[{"shape": 3}]`:     "malformed",
 	} {

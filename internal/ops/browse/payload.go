@@ -21,6 +21,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -93,11 +94,12 @@ func fromUnknown(data []byte) ([]byte, error) {
 
 // fromJSON preserves the order of keys and the digits of numbers.
 func fromJSON(data []byte) (out []byte, err error) {
-	if !utf8.Valid(data) {
+	text, err := input.Decode(data)
+	if err != nil {
 		return nil, errors.New("invalid UTF-8")
 	}
 	var compact bytes.Buffer
-	if err := json.Compact(&compact, bytes.TrimPrefix(data, []byte("\ufeff"))); err != nil {
+	if err := json.Compact(&compact, text); err != nil {
 		return nil, err
 	}
 	depth, quoted, escaped := 0, false, false

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
 )
@@ -85,7 +85,10 @@ func addOmission(all []omission, o omission) []omission {
 
 func parseManifest(data []byte) (*manifest, error) {
 	m := new(manifest)
-	err := json.Unmarshal(bytes.TrimPrefix(data, []byte("\ufeff")), m)
+	text, err := input.Decode(data)
+	if err == nil {
+		err = json.Unmarshal(text, m)
+	}
 	if m.Format > format {
 		return nil, fmt.Errorf("%s has format %d, and this release writes format %d: upgrade Daybook, or choose another directory", manifestName, m.Format, format)
 	}

@@ -7,41 +7,37 @@ import (
 	"compress/gzip"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/daybook-go/daybook/eventstore"
+	textinput "github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// scanLines returns the lines of r in UTF-8. It detects gzip and UTF-16.
-func scanLines(r io.Reader) (*bufio.Scanner, error) {
+// openText returns the text of r, which may be compressed with gzip.
+func openText(r io.Reader) (textinput.Text, error) {
 	in := bufio.NewReader(r)
-	if start, _ := in.Peek(2); string(start) == "\x1f\x8b" { // a read error recurs in the scanner
-		unzipped, err := gzip.NewReader(in)
-		if err != nil {
-			return nil, fmt.Errorf("read gzip: %w: copy the file again", err)
-		}
-		in = bufio.NewReader(unzipped)
+	if start, _ := in.Peek(2); string(start) != "\x1f\x8b" { // a read error recurs in the scanner
+		return textinput.NewText(in), nil
 	}
-	var fallback transform.Transformer = transform.Nop
-	switch start, _ := in.Peek(2); bytes.IndexByte(start, 0) {
-	case 0:
-		fallback = unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewDecoder()
-	case 1:
-		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
+	unzipped, err := gzip.NewReader(in)
+	if err != nil {
+		return textinput.Text{}, fmt.Errorf("read gzip: %w: copy the file again", err)
 	}
-	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(fallback)))
+	return textinput.NewText(unzipped), nil
+}
+
+func scanLines(r io.Reader) *bufio.Scanner {
+	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxLine)
 	searched := 0 // bufio.ScanLines would search a long line from its start after each read, which takes minutes
 	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
@@ -52,7 +48,7 @@ func scanLines(r io.Reader) (*bufio.Scanner, error) {
 		searched = 0
 		return bufio.ScanLines(data, atEOF)
 	})
-	return lines, nil
+	return lines
 }
 
 func invalid(field string, value any, reason, remedy string) error {
@@ -60,19 +56,6 @@ func invalid(field string, value any, reason, remedy string) error {
 }
 
 func missing(field, remedy string) error { return fmt.Errorf("%s is missing: %s", field, remedy) }
-
-// timestamp is a time in RFC 3339, or as SQL databases print it: with a space, or with a shorter offset.
-type timestamp time.Time
-
-// UnmarshalText implements [encoding.TextUnmarshaler].
-func (t *timestamp) UnmarshalText(text []byte) (err error) {
-	for _, zone := range []string{"Z07:00", "Z0700", "Z07"} {
-		if *(*time.Time)(t), err = time.Parse("2006-01-02T15:04:05"+zone, strings.Replace(string(text), " ", "T", 1)); err == nil {
-			break
-		}
-	}
-	return err
-}
 
 // line is a parsed line, which is either an event or a record.
 type line struct {
@@ -95,7 +78,7 @@ func (l *line) field(name string) (target any, want string) {
 	case "schema_version":
 		return &l.SchemaVersion, number
 	case "recorded_at":
-		return (*timestamp)(&l.RecordedAt), `a time with a zone, such as "2006-01-02T15:04:05Z"`
+		return (*textinput.Time)(&l.RecordedAt), textinput.TimeForm
 	case "position":
 		return &l.Position, number
 	case "partition_key":
@@ -143,8 +126,6 @@ func (l *line) field(name string) (target any, want string) {
 // parseLine decodes a line. Its errors never quote a payload or a key, so they do not wrap those of encoding/json.
 func parseLine(text []byte) (l line, _ error) {
 	switch {
-	case !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0:
-		return l, errors.New("the text is not UTF-8: save the file as UTF-8, and put binary payloads into data_base64")
 	case bytes.Contains(text, []byte("}\r{")):
 		return l, errors.New("lines end with CR only: save the file with LF or CRLF")
 	case text[0] == '[':
@@ -174,6 +155,8 @@ func parseLine(text []byte) (l line, _ error) {
 			return l, invalid("field", name, "occurs twice", "remove one")
 		case dec.Decode(&raw) != nil:
 			return l, malformed(name)
+		case name != "data" && !jsontext.Value(raw).IsValid(): // decoding would write U+FFFD, or drop a value
+			return l, fmt.Errorf("%s has half of a surrogate pair, or a name twice: correct the program that wrote the file", name)
 		}
 		names = append(names, name)
 		if err := json.Unmarshal(raw, target); err != nil && slices.Contains([]string{"data_base64", "keyring", "subject_key"}, name) {

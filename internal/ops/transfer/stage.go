@@ -90,17 +90,21 @@ SELECT `+tenantsql.HasTenantsSQL+`, NOT EXISTS (SELECT FROM {schema}.streams) AN
 			in.tagged[f.Type] = append(in.tagged[f.Type], f)
 		}
 	}
-	lines, err := scanLines(r)
+	text, err := openText(r)
 	if err != nil {
 		return err
 	}
+	lines := scanLines(text)
 	var lineErr error // not returned to COPY, which would send it to the server's log
 	columns := strings.Fields(stageColumns)
 	_, err = im.conn.CopyFrom(ctx, pgx.Identifier{"lines"}, columns, pgx.CopyFromFunc(func() ([]any, error) {
 		for lineErr == nil && lines.Scan() {
 			in.line++
+			if lineErr = text.Check(lines.Bytes()); lineErr != nil {
+				break
+			}
 			var row []any
-			if row, lineErr = in.add(bytes.Trim(lines.Bytes(), " \t\r\ufeff")); row != nil && lineErr == nil {
+			if row, lineErr = in.add(bytes.Trim(lines.Bytes(), " \t\r")); row != nil && lineErr == nil {
 				return append(row, make([]any, len(columns)-len(row))...), nil
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/base/safetext"
 )
 
@@ -81,8 +82,9 @@ func readPassword(file string) (string, error) {
 	if err != nil && !os.IsNotExist(err) {
 		return "", err
 	}
-	password := strings.TrimSpace(strings.TrimPrefix(string(text), "\uFEFF"))
-	if password == "" || safetext.Printable(password) != password {
+	text, err = input.Decode(text)
+	password := strings.TrimSpace(string(text))
+	if err != nil || password == "" || safetext.Printable(password) != password {
 		return newPassword(), nil
 	}
 	return password, nil

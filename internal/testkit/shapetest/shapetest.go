@@ -16,8 +16,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
+	"github.com/daybook-go/daybook/internal/base/input"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 )
 
@@ -115,8 +115,9 @@ func read(path string) (records []record, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if data = bytes.TrimPrefix(data, []byte("\ufeff")); !utf8.Valid(data) {
-		return nil, errors.New("the text is not UTF-8")
+	data, err = input.Decode(data)
+	if err != nil {
+		return nil, err
 	}
 	if err := json.Unmarshal(data, &records); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
