@@ -31,16 +31,17 @@ func TestProjectionHistoryRecordsOnlyChanges(t *testing.T) {
 	wantContains(t, w.run("projection history tills", 0, "pause v1"), "audit�")
 }
 
-func TestProjectionCommandsWorkWithoutTheHistoryTable(t *testing.T) {
+func TestActionThatCannotBeRecordedChangesNothing(t *testing.T) {
 	t.Parallel()
 	w := newTillFixture(t)
 	w.install(1)
-	_, err := w.pool.Exec(t.Context(), "DROP TABLE daybook.projection_actions")
-	livetest.Check(t, err)
-	w.wantVersions("pause tills", "1 active paused")
-	w.run("projection resume tills --reason audit", exitRefused, "daybook migrate")
-	w.wantVersions("show tills", "1 active paused")
-	w.run("projection history tills", 0, "no actions")
+	owner := w.pool
+	w.pool = livetest.RuntimeRole(t, owner, "daybook")
+	livetest.Exec(t, owner, "REVOKE INSERT ON daybook.projection_actions FROM "+livetest.QueryValue[string](t, w.pool, "SELECT quote_ident(current_user)"))
+	w.run("projection pause tills", 1, "daybook grants")
+	if out := w.run("projection show tills", 0, "active"); strings.Contains(out, "paused") {
+		t.Errorf("got %s, want a projection that is not paused", out)
+	}
 }
 
 func TestVerifyWithoutWaitingRecordsItsReason(t *testing.T) {

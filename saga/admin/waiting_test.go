@@ -71,8 +71,4 @@ func TestExplainAndListSayWhatAWaitingCommandWaitsFor(t *testing.T) {
 		}
 	}
 
-	w.exec(`DROP TABLE daybook.queued_commands`)
-	if e := w.explain(now); e.Commands[0].Where != WhereUnknown {
-		t.Errorf("in a schema without the table, the command is %q", e.Commands[0].Where)
-	}
 }

@@ -20,9 +20,8 @@ func TestTargetCleansWhatAnEarlierDeletionHasMissed(t *testing.T) {
 	stream := apptest.OrderType.Stream("deleted")
 	_, err := s.Apps()["s1"].DeleteStream(acme, stream, "ops", "test")
 	livetest.Check(t, err)
-	// Without the function, the source does not clean up itself.
+	// The source has looked for such erasures at its start, and does so again only after ten minutes.
 	livetest.Exec(t, pools["s1"], `
-DROP FUNCTION daybook.erase_statistics;
 UPDATE daybook.erasures SET statistics_due = NULL, statistics_kept = NULL;
 INSERT INTO daybook.operations (id, scope, type, state, reason, stream, finished_at)
 VALUES (gen_random_uuid(), 'acme/', 'order.place', 'refused', 'no credit for Ann', 'order-deleted', now())`)
