@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -113,7 +114,7 @@ func (im *importer) checkEnable(ctx context.Context) error {
 		return nil
 	}
 	var allowed bool
-	err := im.Pool.QueryRow(ctx, im.sql("SELECT has_function_privilege('{schema}.enable_tenants()'::text, 'EXECUTE')")).Scan(&allowed)
+	err := im.Pool.QueryRow(ctx, "SELECT has_function_privilege($1::text, 'EXECUTE')", pgsql.Quote(im.Schema, "enable_tenants")+"()").Scan(&allowed)
 	if err != nil || allowed {
 		return err
 	}
