@@ -54,7 +54,7 @@ func TestHeadersAreLimitedUnlessAStoreHasThem(t *testing.T) {
 	// Earlier releases had no limit.
 	encoded, err := eventstore.EncodeHeaders(numberedHeaders(2000, 1000))
 	livetest.Check(t, err)
-	livetest.Exec(t, source.pool, `ALTER TABLE daybook.events DISABLE TRIGGER USER`)
+	livetest.Exec(t, source.pool, `ALTER TABLE daybook.events DISABLE TRIGGER refuse_change`)
 	livetest.Exec(t, source.pool, `UPDATE daybook.events SET headers = $1 WHERE stream_id = 'a-128'`, encoded)
 	imported, copied := newTransferStore(t), newTransferStore(t)
 	imported.run(source.run("", "export"), "import", "-", "--run-sagas")
