@@ -27,7 +27,8 @@ import (
 // waits until ctx ends. A migration of the schema waits for at most a minute if ctx has no deadline.
 //
 // It installs no projection or saga if the code would lose stored data, or has a [Finding] that is not accepted. Its error
-// lists all such problems. A finding does not stop a release that has started on this store before.
+// lists all such problems. A finding does not stop a release that has started on this store before. Migrate looks for the
+// findings that need a change of the code before it upgrades the schema, too.
 //
 // On a development database, which only `daybook dev` can make, Migrate follows the edits of the program. It rebuilds the
 // projections for each new build without a new version, enforces new unique keys, starts new sagas from now, and retires
@@ -43,6 +44,9 @@ func (a *App) Migrate(ctx context.Context) error {
 }
 
 func (a *App) migrate(ctx context.Context, pool *pgxpool.Pool) error {
+	if err := a.checks.BeforeUpgrade(ctx, pool); err != nil {
+		return err
+	}
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema, Logger: a.cfg.Logger}); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (c *Checker) judge(ctx context.Context, in input, now occasion) (judgement,
 		if ctx.Err() != nil {
 			return j, ctx.Err()
 		}
-		if failure != nil {
+		if failure != nil && now != beforeUpgrade {
 			in.Logger.Warn("daybook: a start-up check cannot run", "check", row.name, "error", ExplainDenied(failure).Error())
 			found = append(found, failedFinding(row))
 		}

@@ -18,7 +18,7 @@ import (
 
 func TestEveryRowIsComplete(t *testing.T) {
 	t.Parallel()
-	const gates = beforeMigrate | onEdit | onMigrate | beforeStart | onStart | onRerun | onRehearsal
+	const gates = beforeUpgrade | beforeMigrate | onEdit | onMigrate | beforeStart | onStart | onRerun | onRehearsal
 	seen := map[string]bool{}
 	firstOfList := map[findingstore.Kind]check{}
 	for _, row := range table {
@@ -38,12 +38,12 @@ func TestEveryRowIsComplete(t *testing.T) {
 		}
 		require(row.refuse == nil && row.find != nil && row.list != "", "set find and list, and not refuse")
 		if row.stops == firstStart {
-			require(row.when&^afterMigrate == startUp, "use startUp")
+			require(row.when&^(beforeUpgrade|afterMigrate) == startUp, "use startUp")
 		} else {
 			require(row.when&gates == 0, "an audit does not run before the start")
 		}
 		if first, ok := firstOfList[row.list]; ok && row.list != unlisted {
-			require(row.when&^(onErasure|afterMigrate) == first.when && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
+			require(row.when&^(onErasure|beforeUpgrade|afterMigrate) == first.when&^beforeUpgrade && row.needsBroker == first.needsBroker, "it must run whenever its list is replaced")
 		} else {
 			firstOfList[row.list] = row
 		}

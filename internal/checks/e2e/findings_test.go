@@ -2,17 +2,21 @@ package e2e_test
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -156,4 +160,30 @@ func TestFindingsReflectCurrentState(t *testing.T) {
 		livetest.Check(t, err)
 		return len(found) == 1 && found[0].Code == "events-not-published"
 	})
+}
+
+func TestFindingStopsMigrateBeforeTheSchemaChanges(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := pgtest.New(t)
+	version := func() int { return livetest.QueryValue[int](t, pool, "SELECT max(version) FROM old.migrations") }
+	script, err := postgres.MigrationScript(postgres.MigrateConfig{Schema: "old"})
+	livetest.Check(t, err)
+	script, _, _ = strings.Cut(script, fmt.Sprintf("\n-- %03d_", schema.Version))
+	livetest.Exec(t, pool, script, pgx.QueryExecModeSimpleProtocol)
+
+	migrate := func(opts ...eventstore.TypeOption) error {
+		app := daybook.New(pool, daybook.Config{Schema: "old"})
+		defer app.Close()
+		registerUsers(opts...)(app)
+		return app.Migrate(t.Context())
+	}
+	apptest.WantError(t, migrate(), "tag-omitted:email:user.email-changed")
+	if got := version(); got != schema.Version-1 {
+		t.Errorf("the refused release has left the schema at version %d", got)
+	}
+	livetest.Check(t, migrate(eventstore.Claims(uniqueEmail, func(e addressChanged) string { return e.Email })))
+	if got := version(); got != schema.Version {
+		t.Errorf("the corrected release has left the schema at version %d", got)
+	}
 }
