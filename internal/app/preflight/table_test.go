@@ -86,7 +86,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	_, err = c.Migrate(ctx, f.Pool)
 	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "list start", "list queue")
 	want(c.AfterMigrate(ctx, f.Pool), "list start")
-	want(c.BeforeStart(ctx, f.Pool), "tenancy")
+	want(c.BeforeStart(ctx, f.Pool), "grants of the role", "tenancy")
 	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "list start", "list queue", "record")
 	want(c.Rerun(ctx, f.Pool), "imported data")
 	_, err = c.Rehearse(ctx, f.Pool, false)

@@ -97,7 +97,7 @@ func TestRenamedCallStepNamesItsRemedy(t *testing.T) {
 	awaitRow(t, app, "daybook.operations WHERE failures > 0")
 	err := redeploy(t, app, cfg, callingSaga(1, "pay", lookedUp, nil)).Migrate(t.Context())
 	if !errors.Is(err, daybook.ErrIncompatibleChange) || !strings.Contains(err.Error(), "restore the step's name") ||
-		strings.Contains(err.Error(), "daybook.Command") || strings.Contains(err.Error(), "Config.Accept") || strings.Contains(err.Error(), "register it") {
+		strings.Contains(err.Error(), "daybook.Command") || strings.Contains(err.Error(), "renamed-command") || strings.Contains(err.Error(), "register it") {
 		t.Errorf("got %v, want an incompatible change with only the remedy for a step", err)
 	}
 }

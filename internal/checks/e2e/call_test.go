@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -322,10 +323,8 @@ func TestSendChangedToCallIsReported(t *testing.T) {
 	defer changed.Close()
 	daybook.Aggregate(changed, CustomerType)
 	changed.Sagas(signupSaga(saga.Step[signup]{Name: "admit", Do: saga.Call(calls.record, nil), Pivot: true}))
-	found, err := changed.Findings(t.Context())
-	if !slices.ContainsFunc(found, func(f daybook.Finding) bool { return strings.Contains(f.Cause, "between Send and Call") }) {
-		t.Errorf("got %v, %v; want the finding saga-steps-changed", found, err)
-	}
+	_, err := changed.Open(t.Context())
+	apptest.WantError(t, err, "saga-steps-changed", "between Send and Call")
 }
 
 func TestCallsNeedHandlersWithoutApp(t *testing.T) {

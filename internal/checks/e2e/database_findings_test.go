@@ -73,11 +73,12 @@ func TestSQLViewsThatCannotObeyRowSecurityAreReported(t *testing.T) {
 		app.Project(apptest.StatusView("rewritten"))
 	})
 	livetest.Check(t, app.Migrate(t.Context()))
+	wantFindingIDs(t, app) // the release starts
 	livetest.Exec(t, pool, `DROP VIEW readmodels.rewritten; CREATE VIEW readmodels.rewritten AS SELECT key FROM readmodels.rewritten_v1;
 		GRANT SELECT (key) ON readmodels.limited TO PUBLIC;
 		ALTER TABLE readmodels.limited_v1 ENABLE ROW LEVEL SECURITY; ALTER TABLE readmodels.rewritten_v1 ENABLE ROW LEVEL SECURITY`)
 	livetest.Check(t, app.Migrate(t.Context()))
-	wantFindingIDs(t, app, "sql-view-denied:readmodels.limited:PUBLIC", "row-security-bypassed:readmodels.rewritten")
+	wantFindingIDs(t, app, "row-security-bypassed:readmodels.rewritten", "sql-view-denied:readmodels.limited:PUBLIC")
 
 	livetest.Exec(t, pool, "REVOKE SELECT ON readmodels.limited FROM PUBLIC; ALTER VIEW readmodels.rewritten SET (security_invoker = true)")
 	wantFindingIDs(t, app)

@@ -84,7 +84,7 @@ func (fx privacyFixture) jot(app noteApp, people ...string) {
 func (fx privacyFixture) deleteNotes(app noteApp, person string) erasure.Status {
 	fx.Helper()
 	status, err := app.DeleteStream(fx.longContext(), noteType.Stream(person), "support", "ticket 7")
-	livetest.Check(fx, err)
+	wantErrorForRemains(fx.T, status, err)
 	return status
 }
 

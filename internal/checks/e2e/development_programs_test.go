@@ -45,6 +45,7 @@ func TestDevelopmentKeepsWhatAnotherProgramRunsOn(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorkbench(t)
+	w.cfg.Accept = []string{"tag-undeclared"}
 	w.restart(withOrders)
 	w.place("1")
 	w.app.Close()

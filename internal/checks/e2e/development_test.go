@@ -407,7 +407,9 @@ func TestDevelopmentRetiresWhatIsGone(t *testing.T) {
 	const setProgram = `UPDATE daybook.shapes SET record = jsonb_build_array(jsonb_set(record -> 0, '{program}', to_jsonb($1::text))) WHERE scope = 'development'`
 	program := livetest.QueryValue[string](t, w.pool, "SELECT record -> 0 ->> 'program' FROM daybook.shapes WHERE scope = 'development'")
 	livetest.Exec(t, w.pool, setProgram, "example.com/service")
+	w.cfg.Accept = []string{"events-not-published", "inline-projection-unregistered"}
 	livetest.Check(t, w.build(withOrders).Migrate(t.Context()))
+	w.cfg.Accept = nil
 	w.want("SELECT key FROM readmodels.amounts", "1")
 	livetest.Exec(t, w.pool, setProgram, program)
 

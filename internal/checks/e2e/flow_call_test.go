@@ -103,15 +103,8 @@ func TestRemovedCallOfAFlowIsReported(t *testing.T) {
 	running := daybooktest.Start(t, daybook.Config{}, calling("charge"))
 	appendPlanEvent(t, running, "plan-7", planChosen{})
 	awaitRow(t, running, "daybook.sagas WHERE stuck_step = 'charge'")
-	for name, want := range map[string]bool{"charge": false, "bill": true} {
-		app := apptest.New(t, running.Pool, calling(name))
-		livetest.Check(t, app.Migrate(t.Context()))
-		found, err := app.Findings(t.Context())
-		livetest.Check(t, err)
-		if got := slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == "saga-steps-changed" }); got != want {
-			t.Errorf("with the call %q: got the findings %v; want saga-steps-changed: %v", name, found, want)
-		}
-	}
+	livetest.Check(t, apptest.New(t, running.Pool, calling("charge")).Migrate(t.Context()))
+	apptest.WantError(t, apptest.New(t, running.Pool, calling("bill")).Migrate(t.Context()), "saga-steps-changed:membership")
 }
 
 func TestPanicInTheReactionToAResultKeepsTheResult(t *testing.T) {

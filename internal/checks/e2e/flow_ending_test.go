@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -226,10 +225,6 @@ func TestRemovedFlowWithAnOpenCommandIsReported(t *testing.T) {
 			provider.register(app)
 			app.Sagas(sagas...)
 		})
-		livetest.Check(t, app.Migrate(t.Context()))
-		found, err := app.Findings(t.Context())
-		if err != nil || !slices.ContainsFunc(found, func(f daybook.Finding) bool { return f.Code == code }) {
-			t.Errorf("got the findings %v, %v; want %s", found, err, code)
-		}
+		apptest.WantError(t, app.Migrate(t.Context()), code+":membership")
 	}
 }

@@ -371,6 +371,7 @@ func TestForgetReportsCopiesOutsideReadModels(t *testing.T) {
 	first.Close()
 
 	app := fx.newApp(windows...)
+	app.Relay(apptest.NewRecorder())
 	registerInvites(app, func(e Enrolled) taggedInvite { return taggedInvite{e.Person, e.Email} })
 	status := fx.forget(fx.start(app), "ann")
 	notErased := strings.Join(status.NotErased, "; ")

@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/base/finding"
 	inventory "github.com/daybook-go/daybook/internal/pg/schema"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
@@ -156,8 +157,18 @@ func (fx privacyFixture) enrol(app cardApp, people ...string) {
 func (fx privacyFixture) forget(app cardApp, person string) erasure.Status {
 	fx.Helper()
 	status, err := app.Forget(fx.longContext(), person, "support", "ticket 7")
-	livetest.Check(fx, err)
+	wantErrorForRemains(fx.T, status, err)
 	return status
+}
+
+// wantErrorForRemains requires ErrFinding if a completed erasure has a proven remainder, and otherwise no error.
+func wantErrorForRemains(t *testing.T, status erasure.Status, err error) {
+	t.Helper()
+	if !slices.ContainsFunc(status.Findings(), finding.Stops) {
+		livetest.Check(t, err)
+	} else if !errors.Is(err, daybook.ErrFinding) || status.CompletedAt.IsZero() {
+		t.Fatalf("got %v and the status %+v, want a completed erasure and ErrFinding", err, status)
+	}
 }
 
 // awaitPending waits until an erasure lists a pending step that contains text. It polls, so it can miss a step that is

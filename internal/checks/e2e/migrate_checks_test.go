@@ -3,7 +3,6 @@ package e2e_test
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -146,27 +145,6 @@ func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {
 		isFile := func(s eventstore.StreamID, _ eventstore.EventData) bool { return s.Category == "file" }
 		app.PublishRoute(eventstore.Route{Topic: "files", Where: isFile}, apptest.NewRecorder())
 	}).Migrate(t.Context()))
-}
-
-func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
-	testscale.Long(t)
-	t.Parallel()
-	pool, view := pgtest.New(t), apptest.StatusView("instant")
-	view.Inline = true
-	register := func(app *daybook.App) {
-		app.Project(view)
-		app.Publish("orders", apptest.NewRecorder())
-	}
-	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, apptest.New(t, pool, register))))
-	for want, register := range []func(*daybook.App){0: register, 1: func(*daybook.App) {}} {
-		app, warnings := apptest.NewLogged(t, pool)
-		register(app)
-		_, err := app.Open(t.Context())
-		livetest.Check(t, err)
-		if log := warnings(); strings.Count(log, "App.Publish") != want || strings.Count(log, "subject=instant") != want {
-			t.Errorf("want each warning %d times: %s", want, log)
-		}
-	}
 }
 
 func TestRelayPublishesOnlyEnqueuedMessages(t *testing.T) {

@@ -44,7 +44,8 @@ func TestPauseThatCannotCarryOverIsReported(t *testing.T) {
 	_, err = jobs.Apply(t.Context(), plan, "ada", "incident")
 	livetest.Check(t, err)
 
-	app, log := apptest.NewLogged(t, pool)
+	var log livetest.LogBuffer
+	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Accept: []string{"renamed-job:report"}})
 	register(app, "_new")
 	app.Sagas(refundedOrder(2, "debit", new(atomic.Int64)), saga.Define(saga.Process[chargedOrder]{
 		Name: "checkout", Version: 2, Events: apptest.Events,
@@ -81,7 +82,7 @@ func TestPauseThatCannotCarryOverIsReported(t *testing.T) {
 		t.Errorf("got findings for %q after hook was resumed", got)
 	}
 	stop()
-	if text := log(); !strings.Contains(text, "version 2 of the saga has no such call") {
+	if text := log.String(); !strings.Contains(text, "version 2 of the saga has no such call") {
 		t.Errorf("the start did not log the renamed step:\n%s", text)
 	}
 }

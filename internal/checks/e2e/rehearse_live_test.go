@@ -301,7 +301,7 @@ func TestRehearseWhatAStartTolerates(t *testing.T) {
 	t.Log("an enforced tag is removed")
 	next := deployed
 	next.events = saleEvents
-	wantProblems(t.Context(), t, next.app(t, pool), "tag-undeclared:amount:till.rung")
+	wantInReport(t, wantProblems(t.Context(), t, next.app(t, pool), "start-refused"), "tag-undeclared:amount:till.rung")
 
 	t.Log("the function of a new tag fails on a stored event")
 	next.cfg.Accept = []string{"tag-undeclared"}

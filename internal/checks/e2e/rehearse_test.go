@@ -183,7 +183,7 @@ func TestRehearseChanges(t *testing.T) {
 				v.Events = r.events
 				r.views = []projection.Definition{v}
 				r.sagas = nil
-				r.cfg.Accept = []string{"saga-stranded"}
+				r.cfg.Accept = []string{"saga-stranded", "saga-unregistered", "inline-projection-unregistered"}
 			}
 		}
 		report := next(t, withUpcaster(func(e before) (tillRung, error) { return tillRung{min(e.Cents, 1000)}, nil }), "rows-change:takings")
@@ -202,9 +202,9 @@ func TestRehearseChanges(t *testing.T) {
 			problems []string
 			text     string
 		}{
-			{nil, nil, "this version is not registered"},
-			{[]saga.Definition{reviewSaga[tillReview](2, "approve")}, nil, "this version is not registered"},
-			{[]saga.Definition{reviewSaga[tillReview](1, "decide")}, []string{"saga-steps-changed:review"}, `no longer has step "approve"`},
+			{nil, []string{"start-refused"}, "this version is not registered"},
+			{[]saga.Definition{reviewSaga[tillReview](2, "approve")}, []string{"start-refused"}, "this version is not registered"},
+			{[]saga.Definition{reviewSaga[tillReview](1, "decide")}, []string{"start-refused"}, `no longer has step "approve"`},
 			{[]saga.Definition{reviewSaga[struct{ Till int }](1, "approve")}, []string{"start-refused"}, "a state cannot be read"},
 		} {
 			report := next(t, func(r *tillRelease) { r.sagas = c.sagas }, append(c.problems, "saga-stranded:review")...)

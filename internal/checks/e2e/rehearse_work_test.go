@@ -219,7 +219,7 @@ func TestRehearseStoredWork(t *testing.T) {
 	})
 	t.Run("removed code", func(t *testing.T) {
 		report := next(t, func(r *permitRelease) { r.without = []string{"archive", "job", "reactor"} },
-			"command-stranded:permit.archive", "job-stranded:census", "saga-stranded:reactor")
+			"start-refused", "command-stranded:permit.archive", "job-stranded:census", "saga-stranded:reactor")
 		wantInReport(t, report, "3 of 3 waiting commands", "no handler", "1 unfinished firing", "1 dead letter")
 		wantInReport(t, report, livetest.QueryColumn[string](t, pool, "SELECT id::text FROM daybook.queued_commands")...)
 	})

@@ -56,10 +56,10 @@ func (f deployFixture) wantMigrateRefused(remedy string, parts ...registration) 
 	apptest.WantError(f.T, err, remedy)
 }
 
-// wantFindings deploys a release, and checks that its findings have the space-separated IDs in want.
+// wantFindings deploys a release that accepts the space-separated IDs in want, and checks that it has those findings.
 func (f deployFixture) wantFindings(want string, parts ...registration) {
 	f.Helper()
-	app := f.newApp(daybook.Config{}, parts...)
+	app := f.newApp(daybook.Config{Accept: strings.Fields(want)}, parts...)
 	defer app.Close()
 	livetest.Check(f, app.Migrate(f.Context()))
 	found, err := app.Findings(f.Context())
@@ -114,7 +114,9 @@ func TestAnotherProgramMayUseTheSameEvents(t *testing.T) {
 	f.write(finePaid[paidAmount](), paidAmount{1})
 	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate fine,programs}', '["example.com/fines"]') WHERE scope = 'names'`)
 	penalties := withAggregate[paidAmount]("penalty", "fine.paid")
-	livetest.Check(t, f.newApp(daybook.Config{}, penalties).Migrate(t.Context()))
+	if err := f.migrate(penalties); !errors.Is(err, daybook.ErrFinding) || errors.Is(err, daybook.ErrIncompatibleChange) {
+		t.Errorf("got %v, want only a possible rename", err)
+	}
 	f.wantFindings("renamed-aggregate:fine", penalties)
 }
 
@@ -127,7 +129,7 @@ func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	f.category = "note" // a category that is written without an aggregate
 	f.write(apptest.Events, apptest.Shipped{})
 
-	livetest.Check(t, f.newApp(daybook.Config{}, withOrders, tolls).Migrate(t.Context()))
+	apptest.WantError(t, f.migrate(withOrders, tolls), `"renamed-aggregate:fine"`)
 	f.wantFindings("renamed-aggregate:fine", withOrders, tolls)
 	f.category = "toll"
 	f.write(eventstore.NewCatalog(eventstore.TypeOf[paidNoted]("toll.paid")), paidNoted{})
@@ -252,7 +254,7 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 
 	f.deleteRecordedNames() // the store no longer knows which program is running
 	both := []registration{program("audit"), withMailer("billing"), withMailer("invoices")}
-	livetest.Check(t, f.newApp(daybook.Config{}, both...).Migrate(t.Context()))
+	apptest.WantError(t, f.migrate(both...), `"renamed-inbox:mail-inbox"`)
 	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
 	recordAsAnotherProgram()
 	f.wantFindings("", both...)
@@ -280,9 +282,8 @@ func TestRenamedCommandIsDetected(t *testing.T) {
 
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
 	old.Close()
-	livetest.Check(t, f.newApp(daybook.Config{}, withOrders, withCommand[settle]("fine.settle")).Migrate(ctx))
+	apptest.WantError(t, f.migrate(withOrders, withCommand[settle]("fine.settle")), "idempotency key")
 	f.wantFindings("renamed-command:fine.pay", withOrders, withCommand[settle]("fine.settle"))
-	apptest.WantError(t, errors.New(f.log.String()), "idempotency key")
 	livetest.Exec(t, f.pool, "UPDATE daybook.outcome_turn SET turn = turn + 2")
 	f.wantFindings("", withOrders, withCommand[settle]("fine.settle"))
 }
@@ -321,6 +322,7 @@ func TestRenamedTopicAndGroupAreFindings(t *testing.T) {
 	wantPayments(t, f.pool, "1 2") // checkpoints do not depend on the group
 	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
 	f.deleteRecordedNames()
+	apptest.WantError(t, f.migrate(wiring("sales", "store")), `app.Publish("orders", ...)`)
 	f.wantFindings("renamed-topic:orders unclaimed-group:shop", wiring("sales", "store"))
 	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
 }

@@ -45,7 +45,10 @@ func payUntilShippedIn(version int, step string) saga.Definition {
 func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definition) (*daybook.App, *livetest.LogBuffer) {
 	t.Helper()
 	log := new(livetest.LogBuffer)
-	app := daybook.New(pool, daybook.Config{Logger: log.Logger(), Sagas: saga.Config{Attempts: 1, Poll: 20 * time.Millisecond}})
+	app := daybook.New(pool, daybook.Config{
+		Logger: log.Logger(), Sagas: saga.Config{Attempts: 1, Poll: 20 * time.Millisecond},
+		Accept: []string{"saga-unregistered", "saga-steps-changed"}, // the tests show what such a release does
+	})
 	apptest.WithSagas(definitions...)(app)
 	return apptest.Start(t, app), log
 }
@@ -96,8 +99,8 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	livetest.Check(t, apptest.WaitIdle(t, app))
 	app.Close()
 
-	app, log := deploySagas(t, pool)
-	apptest.WantError(t, errors.New(log.String()), "unfinished work is not registered", "code=saga-unregistered subject=checkout")
+	apptest.WantError(t, apptest.New(t, pool, apptest.WithSagas()).Migrate(t.Context()), "unfinished work is not registered", "saga-unregistered:checkout")
+	app, _ = deploySagas(t, pool)
 	apptest.WantError(t, admin.Operator{DB: pool, Actor: "ann", Reason: "removed"}.Retire(t.Context(), "checkout"), "unfinished instances")
 	app.Close()
 

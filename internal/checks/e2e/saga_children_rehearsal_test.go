@@ -119,12 +119,11 @@ func TestRehearseChildren(t *testing.T) {
 	})
 	t.Run("nesting", func(t *testing.T) {
 		moved := tenderRelease{quoter: same, signer: same, closesInside: true}
-		report := wantProblems(t.Context(), t, moved.app(t, pool), "saga-steps-changed:tender", stranded)
+		report := wantProblems(t.Context(), t, moved.app(t, pool), "start-refused", stranded)
 		wantPart(t, report, "saga tender", 3, "auditing", "quoting", "signing")
 		wantInReport(t, report, "no longer has the children and their steps")
 
-		livetest.Check(t, moved.app(t, pool).Migrate(t.Context()))
-		wantStoredFindings(t, pool, stray, "saga-steps-changed:tender")
+		apptest.WantError(t, moved.app(t, pool).Migrate(t.Context()), "saga-steps-changed:tender")
 		livetest.Check(t, deployed.app(t, pool).Migrate(t.Context()))
 		wantStoredFindings(t, pool, stray)
 	})

@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -32,6 +31,5 @@ func TestStartReportsAChangedOptional(t *testing.T) {
 	app.Close()
 
 	p.Steps[0].Optional = true
-	_, log := deploySagas(t, pool, saga.Define(p))
-	apptest.WantError(t, errors.New(log.String()), "code=saga-steps-changed", "the field Optional")
+	apptest.WantError(t, apptest.New(t, pool, apptest.WithSagas(saga.Define(p))).Migrate(t.Context()), "saga-steps-changed", "the field Optional")
 }

@@ -274,8 +274,8 @@ func TestReadSagaSeparatesTenantsAndShards(t *testing.T) {
 	}
 
 	livetest.Check(t, apptest.WaitIdle(t, app))
-	_, err := app.Forget(f.acme, "customer-1", "ann", "a request")
-	livetest.Check(t, err)
+	status, err := app.Forget(f.acme, "customer-1", "ann", "a request")
+	wantErrorForRemains(t, status, err)
 	p, err := daybook.ReadSaga[trackedOrder](f.acme, app, "tracked", "42")
 	if err != nil || p.State.Email != privacy.Erased {
 		t.Errorf("got %+v and the error %v, want an erased address", p, err)

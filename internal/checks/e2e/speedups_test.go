@@ -125,6 +125,7 @@ func TestSpeedupThatIsOffIsLoggedUntilItsRemedyIsFollowed(t *testing.T) {
 				view := apptest.OrderStatus
 				view.Inline = true
 				c.view = view
+				c.Accept = []string{"inline-projection-unregistered:orders"}
 			},
 		},
 		"several causes in the store": {

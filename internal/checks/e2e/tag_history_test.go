@@ -59,7 +59,10 @@ type club struct {
 func countClubEvents(n int, _ any) int { return n + 1 }
 
 func newClub(t *testing.T, pool *pgxpool.Pool, kms privacy.KMS, types ...eventstore.AnyEventType) club {
-	app := daybook.New(pool, daybook.Config{Privacy: privacy.Config{KMS: kms}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	app := daybook.New(pool, daybook.Config{
+		Privacy: privacy.Config{KMS: kms}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Accept: []string{"tag-undeclared", "tag-omitted"}, // the tests show what such a release does
+	})
 	t.Cleanup(app.Close)
 	return club{app, t, daybook.Aggregate(app, aggregate.Define("member", countClubEvents, eventstore.NewCatalog(types...)))}
 }

@@ -8,7 +8,7 @@ import (
 
 // noteCopies are the columns in which the fixture leaves the notes of the account doomed.
 const noteCopies = `
-events.data event_tags.value stream_snapshots.data snapshots.data outcomes.reason
+events.data event_tags.value stream_snapshots.data outcomes.reason
 balances_v1.note inline_balances_v1.note deposits_v1.key history.payload receipts.note statements.note`
 
 // deleteStream deletes the account doomed.

@@ -2,6 +2,7 @@ package tenants
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -109,7 +110,8 @@ DROP TRIGGER daybook_tenant_new ON journal_v1.journal;
 DROP TRIGGER daybook_tenant_all ON journal_v1.journal;
 CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.journal FOR EACH ROW
   WHEN (OLD.tenant <> nullif(current_setting('daybook.handling', true), '')) EXECUTE FUNCTION daybook.refuse_other_tenant()`)
-	wantFindings(t, app, "tenant-reads-unconfined", "tenant-security-missing")
+	_, err := app.Open(t.Context())
+	apptest.WantError(t, err, "tenant-security-missing:journal_v1.journal")
 	reader, err := pool.Begin(t.Context())
 	livetest.Check(t, err)
 	livetest.Exec(t, reader, "SELECT FROM journal_v1.journal")
@@ -154,7 +156,7 @@ CREATE OR REPLACE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON journal_v1.jo
 	livetest.Check(t, send(exec("INSERT INTO journal SELECT 'acme', sum(n) FROM journal"))) // reads all tenants
 
 	app = confinedApp(t, pool, true, journal)
-	wantFindings(t, app, "tenant-security-missing")
+	wantFindings(t, app, "tenant-security-missing") // the same release has started before
 	livetest.Check(t, app.Migrate(t.Context()))
 	wantFindings(t, app, "backup-denied")
 	for _, f := range newRows {
@@ -238,7 +240,7 @@ func TestConfinedReadsLeaveDaybookWorking(t *testing.T) {
 	deleter := confinedApp(t, named, true, totals)
 	livetest.Check(t, deleter.Tenants().Suspend(t.Context(), "acme", "test", "test"))
 	status, err := deleter.Tenants().Delete(t.Context(), "acme", "test", "test")
-	if err != nil || !strings.Contains(fmt.Sprint(status.Unchecked), "seen_v1.seen has rows whose tenant is NULL") {
+	if !errors.Is(err, daybook.ErrFinding) || !strings.Contains(fmt.Sprint(status.Unchecked), "seen_v1.seen has rows whose tenant is NULL") {
 		t.Errorf("got %q, %v, want the row without a tenant to be reported", status.Unchecked, err)
 	}
 	want(super, "SELECT tenant FROM readmodels.totals UNION SELECT tenant FROM readmodels.seen WHERE tenant IS NOT NULL", "globex")

@@ -116,13 +116,13 @@ func TestTenantDeletionRefusesMistakesAndNamesWhatRemains(t *testing.T) {
 
 	livetest.Check(t, app.Tenants().Suspend(ctx, "acme", "ops", "ticket 7"))
 	status, err := app.Tenants().Delete(ctx, "acme", "ops", "ticket 7")
-	if found := status.Findings(); err != nil || len(found) != 1 || found[0].Subject != "outside" {
+	if found := status.Findings(); !errors.Is(err, daybook.ErrFinding) || len(found) != 1 || found[0].Subject != "outside" {
 		t.Errorf("the deletion reports %v, %v, want the projection without Tables", found, err)
 	}
 	_, err = members.Load(acme, "1")
 	wantIs(t, err, eventstore.ErrUnknownTenant)
 	wantIs(t, app.Tenants().Add(ctx, "acme"), eventstore.ErrUnknownTenant)
-	if again, err := app.Tenants().Delete(ctx, "acme", "someone", "again"); err != nil || again.Reason != "ticket 7" {
+	if again, err := app.Tenants().Delete(ctx, "acme", "someone", "again"); !errors.Is(err, daybook.ErrFinding) || again.Reason != "ticket 7" {
 		t.Errorf("repeating the deletion returned %+v, %v", again, err)
 	}
 }

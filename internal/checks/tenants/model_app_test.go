@@ -64,6 +64,7 @@ func newModelApp(t *testing.T, tenants bool) *modelApp {
 	t.Cleanup(func() { _ = broker.Close() })
 	a.App = daybook.New(a.pool, daybook.Config{
 		Tenants: tenants, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)},
+		Accept: []string{"erasure-unchecked:seats", "deletion-unchecked:seats", "deletion-unchecked:outbox-relay"},
 		Clock:  func() time.Time { return time.Now().Add(time.Duration(a.ahead.Load())) },
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
 	})

@@ -31,6 +31,7 @@ func TestUncheckedCopiesAreReportedWhereTheTenantIs(t *testing.T) {
 	cfg := moveConfig(t)
 	cfg.Privacy.KMS = newKeyset(t)
 	cfg.MaxConns += keyring.Conns
+	cfg.Accept = []string{"deletion-incomplete", "deletion-unchecked", "erasure-unchecked"}
 	register := func(app *daybook.App) {
 		daybook.Command(app, "member.join", daybook.Aggregate(app, deletionType), deletionJoin.Decide)
 		bus.Handle(app.Bus(), bus.TypeOf[moveEffect]("greet", bus.WithoutKey()), func(context.Context, moveEffect) (bus.Reply, error) {

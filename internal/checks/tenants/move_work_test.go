@@ -63,10 +63,6 @@ func testMovedSagas(t *testing.T, x *tripTenant) {
 	if want := livetest.QueryValue[int64](t, x.pool, `SELECT position FROM daybook.events WHERE id = $1`, buffered.Event.ID); buffered.Event.Position.Ordinal() != want {
 		t.Errorf("the buffered event has the position %v, want %d", buffered.Event.Position, want)
 	}
-	_, err = x.pool.Exec(t.Context(), `
-INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, content_type, data)
-VALUES (gen_random_uuid(), 'trip', 'sagas/paused', 1, 'charge', 'undo', 1, 'saga.trip.v1.charge', '', '')`)
-	apptest.WantError(t, err, "this release would change the idempotency keys")
 	x.awaitRetries(2)
 	x.answer(nil, "charge early", "welcome early")
 	x.endBackoffs()

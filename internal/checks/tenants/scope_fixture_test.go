@@ -118,7 +118,7 @@ func (w *scopeWorld) unordered(r scopeRow, e scopeEvent) scopeRow {
 }
 
 func scopeView(name string, folds ...projection.Fold[string, scopeRow]) projection.View[string, scopeRow] {
-	return projection.View[string, scopeRow]{Name: name, Version: 1, Events: scopeEvents, Folds: folds}
+	return projection.View[string, scopeRow]{Name: name, Version: 1, Events: scopeEvents, SharedIDs: true, Folds: folds}
 }
 
 func byEmail(e scopeEvent) string { return e.Payload.Email }

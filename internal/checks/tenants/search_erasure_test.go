@@ -27,7 +27,10 @@ func searchedMembers(name string, version int) projection.View[string, deletionM
 }
 
 func searchedApp(t *testing.T, pool *pgxpool.Pool, kms privacy.KMS, views ...projection.Definition) *daybook.App {
-	app := daybook.New(pool, daybook.Config{Tenants: true, MaxConns: 8, Privacy: privacy.Config{KMS: kms}})
+	app := daybook.New(pool, daybook.Config{
+		Tenants: true, MaxConns: 8, Privacy: privacy.Config{KMS: kms},
+		Accept: []string{"erasure-unchecked:search/members", "deletion-unchecked:search/members"},
+	})
 	t.Cleanup(app.Close)
 	daybook.Command(app, "member.join", daybook.Aggregate(app, deletionType), deletionJoin.Decide)
 	app.Project(views...)

@@ -131,6 +131,7 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 		}
 	}
 	livetest.Check(t, app.Migrate(t.Context()))
+	want()
 	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 DISABLE ROW LEVEL SECURITY; DROP POLICY daybook_tenant ON copies_v1.copies")
 	want("tenant-security-missing:copies_v1.copies", "tenant-security-missing:readmodels.totals_v1")
 	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")

@@ -189,6 +189,8 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	if err != nil {
 		return got, err
 	}
+	_, err = f.pool.Exec(ctx, "UPDATE daybook.projection_versions SET tracked = false") // e is not in the log, and so in no queue
+	f.must(err)
 	f.must(pgx.BeginFunc(ctx, f.pool, func(tx pgx.Tx) error { return projection.Inline(view)(ctx, tx, []eventstore.RecordedEvent{e}) }))
 	got, err = view.Get(ctx, f.pool, "a")
 	f.must(err)

@@ -53,8 +53,8 @@ type common struct {
 	NullUUID uuid.NullUUID
 	ULID     ulid.ULID
 	OrderID  orderID
-	Addr     netip.Addr
-	Prefix   netip.Prefix
+	Addr     netip.Addr   `db:",unsorted"`
+	Prefix   netip.Prefix `db:",unsorted"`
 }
 
 type (

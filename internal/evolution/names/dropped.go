@@ -2,7 +2,6 @@ package names
 
 import (
 	"context"
-	"strings"
 )
 
 // Dropped returns the stored names that an earlier release of this program has registered, and this one does not. For a
@@ -14,8 +13,7 @@ func (c Checker) Dropped(ctx context.Context) (map[Name]string, error) {
 	}
 	dropped := map[Name]string{}
 	for key, e := range state.ledger {
-		kind, name, _ := strings.Cut(key, " ")
-		if n := (Name{Kind(kind), name}); !state.claimed[n] && state.owns(*e) {
+		if n := nameOf(key); !state.claimed[n] && state.owns(*e) {
 			dropped[n] = e.Bypass
 		}
 	}

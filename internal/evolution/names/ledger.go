@@ -134,6 +134,11 @@ func (c *comparison) advance() {
 		e.Dropped = e.Dropped || c.owns(e)
 		c.set(old.Name, e)
 	}
+	for key, e := range c.ledger { // the store has no trace of a topic that has never had a message
+		if n := nameOf(key); n.Kind == Topic && !c.claimed[n] && !e.Dropped && c.owns(*e) {
+			e.Dropped, c.changed = true, true
+		}
+	}
 	application := c.application()
 	for n := range c.claimed {
 		e := c.ledger.entryOf(n)

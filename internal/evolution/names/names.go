@@ -10,6 +10,7 @@ package names
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 )
@@ -37,6 +38,11 @@ type Name struct {
 }
 
 func (n Name) key() string { return string(n.Kind) + " " + n.Name }
+
+func nameOf(key string) Name {
+	kind, name, _ := strings.Cut(key, " ")
+	return Name{Kind(kind), name}
+}
 
 // identifiesApplication reports whether two releases that register n belong to the same application. It is false for
 // topics and consumer groups, which unrelated applications often share.

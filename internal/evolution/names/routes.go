@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -19,8 +18,7 @@ func (c Checker) OtherRoutes(ctx context.Context) (routes []eventstore.Route, _ 
 	}
 	var topics []Name
 	for _, key := range slices.Sorted(maps.Keys(before)) {
-		kind, name, _ := strings.Cut(key, " ")
-		n, e := Name{Kind(kind), name}, before[key]
+		n, e := nameOf(key), before[key]
 		claimed := slices.ContainsFunc(c.Claims, func(claim Claim) bool { return claim.Name == n })
 		if n.Kind == Topic && e.Application > 0 && !e.Dropped && (!claimed || e.isForeignTo(c.Program)) {
 			topics = append(topics, n)
