@@ -128,7 +128,7 @@ func (a *apiCheck) breaks(ctx context.Context, old, current string) ([]apiChange
 		return nil, err
 	}
 	changes = slices.DeleteFunc(changes, func(c apiChange) bool {
-		return internalChange.MatchString(c.line) && !exposedType.MatchString(c.line)
+		return exampleChange.MatchString(c.line) || internalChange.MatchString(c.line) && !exposedType.MatchString(c.line)
 	})
 	moved := map[string]string{}  // maps a type's old qualified name to its new one
 	reported := map[string]bool{} // the old qualified names that apidiff reported
@@ -207,6 +207,9 @@ func (c apiChange) internalMoves() (moves []typeMove) {
 
 func parseChanges(report, oldRoot, newRoot string) (changes []apiChange) {
 	for line := range strings.Lines(report) {
+		if !strings.HasPrefix(line, "- ") { // apidiff also prints notes about a name that has changed in several ways
+			continue
+		}
 		c := apiChange{line: strings.TrimSpace(line)}
 		if m := changeLine.FindStringSubmatch(c.line); m != nil {
 			c.oldPkg, c.newPkg, c.object, c.name, c.from, c.to = oldRoot+m[1], newRoot+m[1], m[2], m[3], m[4], m[5]
@@ -232,6 +235,8 @@ var (
 	memberName     = regexp.MustCompile(`^(?:\(\*)?\w+(?:\[.*\])?\)?\.(\w+)`)
 	typeName       = regexp.MustCompile(`\w[\w./-]*`)
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
+	// exampleChange matches a change of an example, which users copy and do not import.
+	exampleChange = regexp.MustCompile(`^- (package )?\S*/examples/`)
 	// internalType matches a type of an internal package. It captures package and name.
 	internalType = regexp.MustCompile(`(\w[\w./-]*/internal/[\w/]+)\.(\w+)`)
 	// exposedType matches the internal types that the releases expose through aliases and signatures. apidiff reports
