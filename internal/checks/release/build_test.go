@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -110,20 +109,31 @@ func extractWithPrograms(commit, dir string) error {
 	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(filepath.Join(root, programs)))); err != nil {
 		return err
 	}
-	return errors.Join(useStepSend(filepath.Join(dir, bank, "domain.go")), useStepSend(filepath.Join(dir, shop, "domain.go")))
-}
-
-// useStepSend rewrites the steps of a file to the field Send, because the first two releases have no field Do. The working
-// tree must then finish with Do what a release has begun with Send.
-func useStepSend(file string) error {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return err
+	for _, step := range upgradeSteps {
+		file := filepath.Join(dir, step.file)
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		if !bytes.Contains(text, []byte(step.today)) {
+			return fmt.Errorf("%s lacks %q: correct upgradeSteps", step.file, step.today)
+		}
+		if err := os.WriteFile(file, bytes.ReplaceAll(text, []byte(step.today), []byte(step.released)), 0o600); err != nil {
+			return err
+		}
 	}
-	return os.WriteFile(file, stepDo.ReplaceAll(text, []byte("Send: saga.Send(")), 0o600)
+	return nil
 }
 
-var stepDo = regexp.MustCompile(`\bDo: +saga\.Send\(`)
+// upgradeSteps are the steps of the changelog that the test programs have taken. A release gets the programs without
+// them, so the working tree must finish with each step what a release has begun without it.
+var upgradeSteps = []struct{ file, released, today string }{
+	{bank + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
+	{bank + "/domain.go", "Send: saga.Send(", "Do:   saga.Send("},
+	{shop + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
+	{shop + "/domain.go", "", ".Offset(0)"},
+	{fleet + "/main.go", "", `, Accept: []string{"deletion-unchecked:saga-pickup"}`},
+}
 
 // program returns the executable of a package, built against the library at commit.
 func program(t *testing.T, commit, pkg string) string {

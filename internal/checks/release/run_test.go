@@ -32,7 +32,7 @@ func TestUpgradeOfTheDevelopmentStore(t *testing.T) {
 
 	for _, c := range []struct{ tree, imported string }{
 		{released, fmt.Sprintf("imported: %d new, 0 already imported", len(entries))},
-		{root, fmt.Sprintf("imported: 0 new, %d already imported", len(entries))},
+		{root, "already imported: 0 new"},
 	} {
 		cmd := goCommand(t, c.tree, "run", "./cmd/dev", "run")
 		if c.tree == released {

@@ -50,7 +50,8 @@ func main() {
 	west := must(pgxpool.New(ctx, os.Getenv("FLEET_WEST_URL")))
 	defer west.Close()
 	f := &fleet{subcommand: os.Args[1], east: east, rentals: map[*daybook.App]*aggregate.Repository[int, any]{}}
-	f.shards = daybook.NewShards(map[string]*pgxpool.Pool{"east": east, "west": west}, daybook.Config{Lease: 2 * time.Second, MaxConns: 8}, f.register)
+	cfg := daybook.Config{Lease: 2 * time.Second, MaxConns: 8, Accept: []string{"deletion-unchecked:saga-pickup"}}
+	f.shards = daybook.NewShards(map[string]*pgxpool.Pool{"east": east, "west": west}, cfg, f.register)
 	defer f.shards.Close()
 	check(f.shards.Migrate(ctx))
 	switch f.subcommand {
