@@ -132,6 +132,7 @@ var upgradeSteps = []struct{ file, released, today string }{
 	{bank + "/domain.go", "Send: saga.Send(", "Do:   saga.Send("},
 	{shop + "/domain.go", "Send: saga.Send(", "Do: saga.Send("},
 	{shop + "/domain.go", "", ".Offset(0)"},
+	{shop + "/main.go", "", `Accept: []string{"erasure-unchecked:revenue"}`},
 	{fleet + "/main.go", "", `, Accept: []string{"deletion-unchecked:saga-pickup"}`},
 }
 

@@ -39,7 +39,7 @@ func main() {
 	defer cancel()
 	pool := must(pgxpool.New(ctx, os.Getenv("DAYBOOK_DATABASE_URL")))
 	defer pool.Close()
-	s := shop{pool: pool, app: daybook.New(pool, daybook.Config{}), ops: admin.New(pool, "")}
+	s := shop{pool: pool, app: daybook.New(pool, daybook.Config{Accept: []string{"erasure-unchecked:revenue"}}), ops: admin.New(pool, "")}
 	defer s.app.Close()
 	if os.Args[1] == "seed" {
 		s.seed(ctx)
