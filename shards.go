@@ -259,17 +259,13 @@ func (a *App) removeMoved(ctx context.Context, tenant string, returning bool) er
 	status, err := a.Erasures().Forget(ctx, erasure.Request{Tenant: tenant, Moved: true, Actor: "daybook", Reason: "move"})
 	if err != nil {
 		return err
-	} else if !returning {
-		return a.checks.ReportRemains(status, fmt.Sprintf("tenant %q has left", tenant))
 	}
-	found := status.Findings()
-	finding.Accept(found, a.cfg.Accept)
-	for _, f := range found {
-		if finding.Counts(f) {
+	for _, f := range a.checks.LogRemains(status) {
+		if returning && finding.Counts(f) {
 			return fmt.Errorf("%w: %s", ErrFinding, f)
 		}
 	}
-	return a.checks.ReportRemains(status, fmt.Sprintf("tenant %q returns", tenant))
+	return nil
 }
 
 // ExportHistory calls [App.ExportHistory] on one shard after the other, with a directory dir/SHARD for each. If a shard

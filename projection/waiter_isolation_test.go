@@ -43,7 +43,7 @@ func TestReadsRepeatAfterASerializationFailure(t *testing.T) {
 			cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // the statement takes its snapshot before it waits for the lock
 			serializable := livetest.Connect(t, cfg)
 			livetest.Exec(t, w.pool, "CREATE TABLE missed AS SELECT 1 AS n")
-			livetest.Exec(t, w.pool, "ALTER TABLE "+c.table+" DISABLE TRIGGER USER") // events refuses updates
+			livetest.Exec(t, w.pool, "ALTER TABLE "+c.table+" DISABLE TRIGGER USER; ALTER TABLE daybook.events ENABLE TRIGGER register") // events refuses updates
 			pivot, err := serializable.Begin(ctx)
 			livetest.Check(t, err)
 			defer pivot.Rollback(ctx)

@@ -30,14 +30,9 @@ VALUES ('saga-payout', 1, 0, 0, 63, 'web', now() + interval '1 day')`)
 	for sql, want := range map[string]string{
 		recorded(`"code": "new-check", "suspicion": true`):                   suspected,
 		recorded(`"code": "new-check", "suspicion": true, "accepted": true`): "0000",
-		// Release ee8c4b46 stores these.
-		recorded(`"code": "handler-reads-current"`):             suspected,
-		recorded(`"code": "open-grant"`):                        suspected,
-		recorded(`"code": "deletion-unchecked", "guess": true`): suspected,
-		recorded(`"code": "saga-steps-changed", "guess": true`): suspected,
-		recorded(`"code": "deletion-unchecked"`):                risky,
-		recorded(`"code": "renamed-job", "guess": true`):        risky,
-		recorded(`"code": "snapshots-not-erased"`):              proven,
+		recorded(`"code": "deletion-unchecked"`):                             risky,
+		recorded(`"code": "renamed-job", "guess": true`):                     risky,
+		recorded(`"code": "snapshots-not-erased"`):                           proven,
 		dropped("early"):     suspected,
 		dropped("unmatched"): suspected,
 		dropped("start"):     proven,

@@ -96,7 +96,7 @@ func TestImportRepeatsNoEffect(t *testing.T) {
 			return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mails", Key: e.Stream.ID, Type: "mail"})
 		}),
 	}}
-	newer := apptest.New(t, s.pool, func(app *daybook.App) { app.Project(next) }, daybook.Projections)
+	newer := apptest.New(t, s.pool, func(app *daybook.App) { app.Project(next); app.Relay(nil) }, daybook.Projections)
 	livetest.Check(t, newer.Migrate(ctx))
 	apptest.Start(t, newer)
 	livetest.Until(t, s.pool, "version 2 is active", `SELECT EXISTS (SELECT FROM daybook.projection_versions WHERE consumer = 'mails' AND version = 2 AND role = 'active')`)

@@ -34,7 +34,17 @@ func TestPersonalFieldsFollowJSONTags(t *testing.T) {
 	if f.wantDecoded(c, e, want); bytes.Contains(e.Data, []byte(personalPrefix)) {
 		t.Errorf("stored in clear: %q", e.Data)
 	}
-	f.wantDecoded(c, f.add(catalogOf[tagged](), want), want) // an event written before the type switched codecs
+	type beforeTheSwitch struct {
+		Customer string `privacy:"subject"`
+		Email    string `privacy:"personal"`
+		Plan     string
+		Fax      string `privacy:"personal"`
+		Password string `privacy:"personal"`
+		Home     struct {
+			Street string `json:"street"`
+		} `privacy:"personal"`
+	}
+	f.wantDecoded(c, f.add(catalogOf[beforeTheSwitch](), beforeTheSwitch(want)), want)
 	f.forget("ann")
 	want.Email, want.Home.Street = privacy.Erased, privacy.Erased
 	f.wantDecoded(c, e, want)

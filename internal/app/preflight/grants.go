@@ -30,7 +30,7 @@ func checkGrants(ctx context.Context, in input, _ *outcome) error {
 	return fmt.Errorf("daybook: %s: %s", found[0].Cause, found[0].Remedy)
 }
 
-// grantFindings reports an App that appends, if its role lacks a privilege of `daybook grants`. An App that only reads needs
+// grantFindings reports an App that appends or runs workers, if its role lacks a privilege of `daybook grants`. An App that only reads needs
 // fewer of them.
 func grantFindings(ctx context.Context, in input) ([]Finding, error) {
 	if in.installs { // the App may run as another role
@@ -40,8 +40,8 @@ func grantFindings(ctx context.Context, in input) ([]Finding, error) {
 	if err != nil {
 		return nil, fmt.Errorf("daybook: check the privileges of the database role: %w", err)
 	}
-	appends := access.Appends || in.RunsSagas || in.RunsMessaging
-	if !appends || len(access.Missing) == 0 {
+	writes := access.Appends || in.RunsProjections || in.RunsSagas || in.RunsMessaging
+	if !writes || len(access.Missing) == 0 {
 		return nil, nil
 	}
 	command := safetext.Command("daybook grants --role %s", access.Role)

@@ -41,11 +41,15 @@ func (c *Checker) ReportUncheckedDuplicate(operation string) {
 	c.log.once(found)
 }
 
-// ReportRemains logs the findings of a completed erasure, and returns those that are not accepted, a guess or a suspicion.
-func (c *Checker) ReportRemains(status erasure.Status, result string) error {
-	return c.reportRemains(status.Findings(), result)
+// LogRemains logs the findings of the removal of a tenant that has moved, and returns them with their acceptance.
+func (c *Checker) LogRemains(status erasure.Status) []Finding {
+	found := status.Findings()
+	finding.Accept(found, c.release.Accept)
+	c.log.once(found)
+	return found
 }
 
+// reportRemains logs the findings of a completed erasure, and returns those that are not accepted, a guess or a suspicion.
 func (c *Checker) reportRemains(found []Finding, result string) (err error) {
 	finding.Accept(found, c.release.Accept)
 	c.log.once(found)

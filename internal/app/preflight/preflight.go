@@ -36,8 +36,8 @@ type Settings struct {
 
 	// SagaAccept is Config.Sagas.Accept.
 	SagaAccept []string
-	// RunsSagas and RunsMessaging are set if the process has that role.
-	RunsSagas, RunsMessaging bool
+	// RunsProjections, RunsSagas and RunsMessaging are set if the process has that role.
+	RunsProjections, RunsSagas, RunsMessaging bool
 	// Limits holds the limits that shards share. It is nil without shards.
 	Limits *limits.Group
 }

@@ -28,7 +28,7 @@ const cleanedScope = "erased snapshots"
 const settleTime = 2 * ability.SaveTimeout
 
 // FinishErasure applies a completed erasure to the application's snapshot stores, and adds those that fail to the status.
-// It then reports what remains, as [Checker.ReportRemains] does.
+// It then logs what remains, and returns an error for each proven remainder that is not accepted.
 func (c *Checker) FinishErasure(ctx context.Context, status erasure.Status, result string) (erasure.Status, error) {
 	stores := c.release.outsideStores()
 	for _, store := range stores {

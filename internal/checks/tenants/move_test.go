@@ -35,7 +35,6 @@ func TestMoveObstacles(t *testing.T) {
 	var holdsTarget atomic.Bool
 	cfg := moveConfig(t)
 	cfg.Projections.Attempts = 1
-	cfg.Accept = []string{"deletion-unchecked"}
 	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		app.Project(projection.Projection{Name: "undeclared", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{

@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -242,6 +243,11 @@ func (d Database) awaitHistory(ctx context.Context) (end int64, err error) {
 		if time.Now().After(deadline) {
 			if blocker, found, err := d.Store.Blocker(ctx); found || err != nil {
 				return 0, cmp.Or(err, fmt.Errorf("committed events are not readable yet: %s", blocker))
+			}
+			if unsafe, err := findingstore.CheckLog(ctx, d.Pool, d.Schema); len(unsafe) > 0 {
+				return 0, fmt.Errorf("committed events are not readable yet: %s: %s", unsafe[0].Cause, unsafe[0].Remedy)
+			} else if err != nil {
+				return 0, err
 			}
 		}
 	}
