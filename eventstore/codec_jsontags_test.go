@@ -64,24 +64,30 @@ func TestJSONTagsSelectAndNameStoredFields(t *testing.T) {
 
 func TestJSONTagsCanBeSwitchedOnAndOff(t *testing.T) {
 	t.Parallel()
-	off := eventstore.NewCatalog(eventstore.TypeOf[taggedSignup]("signup"))
 	on := eventstore.NewCatalog(eventstore.TypeOf[taggedSignup]("signup", eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
+	tagged, err := on.Encode(newSignup())
+	// A reader chooses the codec by media type, and refuses one that it does not know.
+	if err != nil || tagged.ContentType != "application/vnd.daybook.json-tags+msgpack" {
+		t.Fatalf("got content type %q and the error %v, want the json-tags media type", tagged.ContentType, err)
+	}
+	untagged := eventstore.EventData{Type: "signup", ContentType: eventstore.Msgpack.ContentType()}
+	if untagged.Data, err = eventstore.Msgpack.Marshal(newSignup()); err != nil {
+		t.Fatal(err)
+	}
 	public := newSignup()
 	public.Cookie, public.Password, public.Cards[0].PIN = "", "", ""
-	for writer, want := range map[*eventstore.Catalog]taggedSignup{off: newSignup(), on: public} {
-		data, err := writer.Encode(newSignup())
-		if err != nil {
-			t.Fatal(err)
+	for data, want := range map[*eventstore.EventData]taggedSignup{&untagged: newSignup(), &tagged: public} {
+		if got, err := on.Decode(eventstore.RecordedEvent{EventData: *data}); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v, %v, want %+v", data.ContentType, got, err, want)
 		}
-		// Earlier releases choose the codec by media type, and refuse one that they do not know.
-		if writer == on && data.ContentType != "application/vnd.daybook.json-tags+msgpack" {
-			t.Errorf("got content type %q, want the json-tags media type", data.ContentType)
-		}
-		for _, reader := range []*eventstore.Catalog{off, on} {
-			if got, err := reader.Decode(eventstore.RecordedEvent{EventData: data}); err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: got %+v, %v, want %+v", data.ContentType, got, err, want)
-			}
-		}
+	}
+
+	type contact struct {
+		Email string `json:"email"`
+	}
+	off := eventstore.NewCatalog(eventstore.TypeOf[contact]("signup"))
+	if got, err := off.Decode(eventstore.RecordedEvent{EventData: tagged}); err != nil || got != (contact{"a@example.com"}) {
+		t.Errorf("the default codec's catalog read %+v, %v, want the address", got, err)
 	}
 }
 

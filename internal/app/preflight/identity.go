@@ -49,7 +49,7 @@ func (rel Release) registrations() []string {
 		names = append(names, "job "+j.Name)
 	}
 	for _, r := range w.Routes {
-		names = append(names, fmt.Sprint("topic ", r.Topic, r.Categories, r.Types, r.Patterns))
+		names = append(names, fmt.Sprint("route ", r.Topic, r.Categories, r.Types, r.Patterns))
 	}
 	return names
 }

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -189,9 +188,11 @@ func roundTripView[T any](f *Fixture, v T) (got T, err error) {
 	if err != nil {
 		return got, err
 	}
-	_, err = f.pool.Exec(ctx, "UPDATE daybook.projection_versions SET tracked = false") // e is not in the log, and so in no queue
+	store, err := postgres.New(ctx, f.pool, postgres.Config{Hooks: []postgres.Hook{projection.Inline(view)}})
 	f.must(err)
-	f.must(pgx.BeginFunc(ctx, f.pool, func(tx pgx.Tx) error { return projection.Inline(view)(ctx, tx, []eventstore.RecordedEvent{e}) }))
+	defer store.Close()
+	_, err = store.Append(ctx, eventstore.To(e.Stream, eventstore.AnyVersion, data))
+	f.must(err)
 	got, err = view.Get(ctx, f.pool, "a")
 	f.must(err)
 	if d := diff(inMemory["a"], got); d != "" {
