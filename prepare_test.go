@@ -63,8 +63,8 @@ func TestCostOfAStartOnAnEmptyStore(t *testing.T) {
 		migrate              func(*daybook.App, context.Context) error
 		sessions, statements int
 	}{
-		"program":  {(*daybook.App).Migrate, 5, 206},
-		"test kit": {prepare, 2, 160},
+		"program":  {(*daybook.App).Migrate, 5, 210},
+		"test kit": {prepare, 2, 165},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cost := &startCost{sessions: map[*pgx.Conn]bool{}}

@@ -51,7 +51,7 @@ func topicFindings(ctx context.Context, in input) (found []Finding, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	routes, err := checker.OtherRoutes(ctx)
+	routes, err := checker.RecordedRoutes(ctx)
 	for _, other := range routes {
 		if in.misses(other) {
 			found = append(found, Finding{

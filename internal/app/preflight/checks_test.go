@@ -36,7 +36,7 @@ var scenarios = map[string]struct {
 	run  func(*fixture)
 	rows []string
 }{
-	"definitions":   {testDefinitions, []string{"source of keys", "shared limits"}},
+	"definitions":   {testDefinitions, []string{"declared keys", "source of keys", "shared limits"}},
 	"stored events": {testStoredEvents, []string{"stored data", "stored data at start", "imported data", "unreadable events", "unclaimed names", "renames", "privacy tags"}},
 	"views":         {testViews, []string{"installed", "projection shapes", "consumers of appends", "view rows", "replays", "merged keys", "exposed read models", "access to read models"}},
 	"sagas":         {testSagas, []string{"saga installation", "saga registration", "saga versions", "saga steps", "saga drops", "fit of an edit"}},
@@ -77,7 +77,8 @@ func TestEveryCheckIsRaisedAndPassed(t *testing.T) {
 }
 
 func testDefinitions(f *fixture) {
-	f.passes(f.release(orders, totals), "source of keys")
+	f.passes(f.release(orders, totals), "declared keys", "source of keys")
+	f.raises(f.release(orders, withAggregate("quote", events), totals), "declared keys", "SharedIDs")
 	f.raises(f.release(func(r *Release) { r.Program.NeedsKeys = true }), "source of keys", "Config.Privacy.KMS")
 
 	shard := func(concurrency int) *bus.Bus {

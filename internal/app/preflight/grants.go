@@ -27,7 +27,7 @@ func checkGrants(ctx context.Context, in input, _ *outcome) error {
 	if started, _ := in.findingStore(in.Pool).HasStarted(ctx); started { // the role may be unable to ask
 		return nil
 	}
-	return fmt.Errorf("daybook: %s: %s", found[0].Cause, found[0].Remedy)
+	return fmt.Errorf("daybook: %w: %s: %s", ErrFinding, found[0].Cause, found[0].Remedy)
 }
 
 // grantFindings reports an App that appends or runs workers, if its role lacks a privilege of `daybook grants`. An App that only reads needs

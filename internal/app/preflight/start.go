@@ -124,8 +124,13 @@ func isFailure(err error) bool {
 // admit runs all checks of Migrate or of a start, and returns one error that lists every reason to stop.
 func (c *Checker) admit(ctx context.Context, in input, now occasion) (outcome, error) {
 	out, refusals := c.allRefusals(ctx, in, now)
-	if slices.ContainsFunc(refusals, isFailure) {
-		return out, ListMistakes(refusals...)
+	if i := slices.IndexFunc(refusals, isFailure); i >= 0 {
+		if started, _ := in.findingStore(in.Pool).HasStarted(ctx); !started || in.installs {
+			return out, ListMistakes(refusals...)
+		}
+		in.Logger.Warn("daybook: a start-up check cannot run", "error", ExplainDenied(refusals[i]).Error())
+		refusals = slices.DeleteFunc(refusals, isFailure)
+		out.record = func() error { return nil } // its first start has recorded the release
 	}
 	in.refused = len(refusals) > 0
 	return out, c.checkFindings(ctx, in, now, refusals)

@@ -87,7 +87,7 @@ func TestEachOccasionRunsItsRows(t *testing.T) {
 	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "list start", "list queue")
 	want(c.AfterMigrate(ctx, f.Pool), "list start")
 	want(c.BeforeStart(ctx, f.Pool), "grants of the role", "tenancy")
-	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "list start", "list queue", "record")
+	want(c.Start(ctx, f.Pool, nil), "installed", "stored data at start", "declared keys", "list start", "list queue", "record")
 	want(c.Rerun(ctx, f.Pool), "imported data")
 	_, err = c.Rehearse(ctx, f.Pool, false)
 	want(err, "stored data", "saga installation", "projection shapes", "mirrors", "merged keys", "new tags", "tenancy to rehearse", "source of keys",

@@ -12,7 +12,12 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// checkStoredKeys refuses the keys that merge different aggregates, in the cases that only the stored events reveal. A
+// checkDeclaredKeys refuses the keys that merge different registered aggregates.
+func checkDeclaredKeys(_ context.Context, in input, _ *outcome) error {
+	return in.Program.CheckKeys(in.Program.DeclaredSources())
+}
+
+// checkStoredKeys is checkDeclaredKeys with the categories that only the stored events reveal. A
 // release that has started before may return, and its views hold such events.
 func checkStoredKeys(ctx context.Context, in input, _ *outcome) error {
 	sources := in.Program.DeclaredSources()

@@ -28,8 +28,8 @@ func (w *Program) DeclaredSources() viewcheck.Sources {
 	return sources
 }
 
-// CheckKeys refuses the projections and sagas that are keyed by stream ID but read several categories. It skips invalid
-// definitions, which other checks report.
+// CheckKeys refuses the projections and sagas that are keyed by stream ID but read several categories. The definitions must
+// be valid.
 func (w *Program) CheckKeys(sources viewcheck.Sources) error {
 	var errs []error
 	subjects, _ := InspectAll(w.Projections())
@@ -38,13 +38,8 @@ func (w *Program) CheckKeys(sources viewcheck.Sources) error {
 			errs = append(errs, w.checkMerged("projection", s.Ref.Name, s.Keys.Merged(sources), viewcheck.MergeRemedy))
 		}
 	}
-	for _, d := range w.Sagas {
-		if IsNil(d) {
-			continue
-		}
-		//lint:ignore SA1019 Parts is deprecated only for applications.
-		parts, err := d.Parts()
-		if err != nil || parts.Machine == nil {
+	for i, parts := range w.SagaParts() {
+		if parts.Machine == nil {
 			continue
 		}
 		keys := viewcheck.Keys{}
@@ -57,7 +52,7 @@ func (w *Program) CheckKeys(sources viewcheck.Sources) error {
 				keys.Add(viewcheck.StreamID, t)
 			}
 		}
-		errs = append(errs, w.checkMerged("saga", d.Name(), keys.Merged(sources),
+		errs = append(errs, w.checkMerged("saga", w.Sagas[i].Name(), keys.Merged(sources),
 			"give its start events a key function, which returns `e.Stream.String()` to keep them apart, or `e.Stream.ID` if the IDs are shared on purpose"))
 	}
 	return errors.Join(errs...)

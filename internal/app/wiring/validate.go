@@ -11,8 +11,7 @@ import (
 
 // Validate returns the mistakes of single registrations, and those that show only when all are known.
 func (w *Program) Validate() error {
-	return errors.Join(errors.Join(w.Mistakes...), eventstore.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(), w.checkEventNames(),
-		w.CheckKeys(w.DeclaredSources()))
+	return errors.Join(errors.Join(w.Mistakes...), eventstore.ValidateRoutes(w.Routes), w.checkRoutes(), w.checkEventTopic(), w.checkEventNames())
 }
 
 // checkEventTopic refuses a subscription that would hide events from projections and sagas.

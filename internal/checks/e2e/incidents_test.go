@@ -159,3 +159,49 @@ func TestReadersWaitWhileTheLogIsUnsafe(t *testing.T) {
 	apptest.WantStatus(t, pool, apptest.OrderStatus, "1", "placed")
 	apptest.WantStatus(t, pool, apptest.OrderStatus, "2", "placed")
 }
+
+func TestCachedPositionsKeepAStreamInOrder(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	app := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
+	apptest.PlaceOrder(t, app, "1")
+	livetest.Exec(t, pool, "ALTER SEQUENCE daybook.log_position CACHE 10")
+
+	// The transaction's session has cached positions, which the App's own connections then pass.
+	tx, err := pool.Begin(t.Context())
+	livetest.Check(t, err)
+	defer tx.Rollback(t.Context())
+	_, err = app.WithTx(tx).Send(t.Context(), "2", apptest.Place{Cents: 1})
+	livetest.Check(t, err)
+	_, err = app.Send(t.Context(), "1", apptest.Pay{})
+	livetest.Check(t, err)
+	_, err = app.WithTx(tx).Send(t.Context(), "1", apptest.Ship{})
+	livetest.Check(t, errors.Join(err, tx.Commit(t.Context())))
+
+	const sql = "SELECT string_agg(version::text, ' ' ORDER BY position) FROM daybook.events WHERE stream_id = 'order-1'"
+	if got := livetest.QueryValue[string](t, pool, sql); got != "1 2 3" {
+		t.Errorf("the log has the versions %s, want them in order", got)
+	}
+}
+
+func TestReleaseRestartsWithoutThePrivilegeOfACheck(t *testing.T) {
+	t.Parallel()
+	owner := pgtest.New(t)
+	pool := livetest.RuntimeRole(t, owner, "daybook")
+	open := func(aggregates ...func(*daybook.App)) error {
+		app := daybook.New(pool, daybook.Config{Logger: new(livetest.LogBuffer).Logger()})
+		defer app.Close()
+		apptest.RegisterOrders(app)
+		for _, register := range aggregates {
+			register(app)
+		}
+		_, err := app.Open(t.Context())
+		return err
+	}
+	livetest.Check(t, open())
+	livetest.Exec(t, owner, "REVOKE ALL ON daybook.saga_names, daybook.shapes FROM "+livetest.QueryValue[string](t, pool, "SELECT quote_ident(current_user)"))
+	livetest.Check(t, open())
+	if err := open(withAggregate[paidAmount]("fine", "fine.paid")); !errors.Is(err, daybook.ErrFinding) || !strings.Contains(err.Error(), "GRANT ") {
+		t.Errorf("a new release: got %v, want ErrFinding with the grants", err)
+	}
+}

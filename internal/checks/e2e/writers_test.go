@@ -45,9 +45,8 @@ func TestWriterThatLacksARouteIsRefused(t *testing.T) {
 		app.PublishRoute(all, broker)
 	}))
 
-	// Another program publishes fewer events to the same topic.
-	livetest.Exec(t, pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{topic all,programs}', '["example.com/service"]') WHERE scope = 'names'`)
-	apptest.WantError(t, start(writer(eventstore.Route{Topic: "all", Types: []string{"order.placed"}}, orders), "other"), `"events-not-published:all"`)
+	// A writer publishes fewer events to the same topic.
+	apptest.WantError(t, start(writer(eventstore.Route{Topic: "all", Types: []string{"order.placed"}}, orders)), `"events-not-published:all"`)
 
 	// One release says that it gives a topic up. Later ones need not.
 	livetest.Check(t, start(writer(all), "events-not-published:orders"))

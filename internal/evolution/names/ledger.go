@@ -78,10 +78,8 @@ func newComparison(v inventory, l ledger, program string, claims []Claim) *compa
 }
 
 // isForeign reports whether only other programs have registered the name that e describes.
-func (c *comparison) isForeign(e entry) bool { return e.isForeignTo(c.program) }
-
-func (e entry) isForeignTo(program string) bool {
-	return program != "" && len(e.Programs) > 0 && !slices.Contains(e.Programs, program)
+func (c *comparison) isForeign(e entry) bool {
+	return c.program != "" && len(e.Programs) > 0 && !slices.Contains(e.Programs, c.program)
 }
 
 // owns reports whether an earlier release of this program may have registered the name that e describes.

@@ -49,7 +49,7 @@ SELECT n.scope, 1, n.record
 	return fmt.Errorf("record the consumers of event types: %w", err)
 }
 
-// ReaderOf returns the reader that was last recorded under key. Without one, the result selects every event.
+// ReaderOf returns the reader that was last recorded under key. Without one, the result is zero.
 func (c Checker) ReaderOf(ctx context.Context, key string) (r Reader, err error) {
 	_, err = c.Load(ctx, "reader "+key, &r)
 	return r, err

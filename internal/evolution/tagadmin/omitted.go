@@ -29,13 +29,23 @@ func (a Admin) Omitted() (found []finding.Finding) {
 						Code: "tag-omitted", Subject: subject,
 						Cause: fmt.Sprintf("event type %q has the field %s, which %q uses for the %s %q, but does not declare that name, so its events escape the rule",
 							name, fields[0].Name, sibling, kindOf(rule.Kind != tagging.Plain), rule.Name),
-						Remedy: "add Tagged, Claims or Releases to its TypeOf, or accept the finding if the rule does not concern it",
+						Remedy: fmt.Sprintf("add the option of %q to its TypeOf, such as `%s`, or accept the finding if the rule does not concern it",
+							sibling, declarationOf(rule, goType, fields[0].Name)),
 					})
 				}
 			}
 		}
 	}
 	return found
+}
+
+// declarationOf returns an option of TypeOf that computes the name of rule from a field of t.
+func declarationOf(rule tagging.Rule, t reflect.Type, field string) string {
+	value := fmt.Sprintf("func(e %s) string { return e.%s }", t.Name(), field)
+	if rule.Kind == tagging.Plain {
+		return fmt.Sprintf("eventstore.Tagged(%q, %s)", rule.Name, value)
+	}
+	return fmt.Sprintf("eventstore.Claims(KEY, %s)", value)
 }
 
 // hasFields reports whether there are fields, and t has all of them at its top level.
