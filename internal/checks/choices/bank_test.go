@@ -30,6 +30,7 @@ type program struct {
 	daybook.Config
 	inlineView      bool // the view of balances is inline
 	fromLog         bool // that view has FromLog
+	sharedIDs       bool // that view has SharedIDs
 	stateView       bool // that view has the folds of the aggregate, and can be searched and queried by tag
 	pastLoads       bool // a handler loads the payees as of each payroll
 	unrelatedView   bool // an inline view folds events that never occur
@@ -172,7 +173,7 @@ func newBank(pool *pgxpool.Pool, p program) *bank {
 		stateFolds = projection.StateOf(accounts)
 	}
 	registerPayroll(b.app, b.earlier, b.children, b.newIDs)
-	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, Events: events, Folds: folds}
+	b.balances = projection.View[string, account]{Name: "balances", Version: 1, Inline: p.inlineView, FromLog: p.fromLog, SharedIDs: p.sharedIDs, Events: events, Folds: folds}
 	if p.stateView {
 		b.balances.Events = nil
 		b.balances.Folds = stateFolds

@@ -42,6 +42,7 @@ type speedups = []ability.Speedup
 var choices = []choice{
 	{name: "inline view", apply: func(p *program) { p.inlineView = true }},
 	{name: "view from the log", apply: func(p *program) { p.fromLog = true }},
+	{name: "shared IDs", apply: func(p *program) { p.sharedIDs = true }},
 	{name: "unrelated inline view", apply: func(p *program) { p.unrelatedView = true }},
 	{name: "inline handler", apply: func(p *program) { p.inlineHandler = true },
 		off: speedups{ability.SharedCommits, ability.LocalSteps}, cause: "inline"},

@@ -56,7 +56,7 @@ func TestKeyOfSeveralCategoriesMustBeDeclared(t *testing.T) {
 	}
 	err := start(false)
 	apptest.WantError(t, err, `projection "merged"`, `projection "hourly"`, `["invoice" "order"]`, "ByStreamName", "SharedIDs: true")
-	if strings.Contains(fmt.Sprint(err), `"apart`) {
+	if strings.Contains(fmt.Sprint(err), `projection "apart`) {
 		t.Errorf("a key with the category is refused: %v", err)
 	}
 	livetest.Check(t, start(true))

@@ -113,7 +113,7 @@ func tokenNewApp(pool *pgxpool.Pool, cfg daybook.Config) *tokenApp {
 			return c.evolve(e.Payload)
 		}
 		a.views[name] = projection.View[string, tokenCount]{
-			Name: name, Version: 1, Events: tokenEvents, Segments: segments, Inline: segments == 0,
+			Name: name, Version: 1, Events: tokenEvents, Segments: segments, Inline: segments == 0, SharedIDs: true,
 			Folds: []projection.Fold[string, tokenCount]{projection.On(projection.ByStream, fold)},
 		}
 		a.Project(a.views[name])
