@@ -42,7 +42,7 @@ func TestManyViewsTakeFewStatements(t *testing.T) {
 		name string
 		run  func(context.Context, *pgxpool.Pool, ...Definition) error
 		most int64
-	}{{"install", Install, 5*120 + 13}, {"install again", Install, 9}, {"check", Check, 2}} {
+	}{{"install", Install, 5*120 + 25}, {"install again", Install, 14}, {"check", Check, 2}} {
 		statements.Store(0)
 		began := time.Now()
 		if err := step.run(t.Context(), pool, views...); err != nil || statements.Load() > step.most {

@@ -320,7 +320,7 @@ func TestInlineDroppedTableIsRebuilt(t *testing.T) {
 	t.Parallel()
 	v := inlineTally(1)
 	w := newInlineFixture(t, v)
-	for range 2 { // untracked, then tracked
+	for range 2 {
 		w.append("s0", added{1})
 		w.exec("DROP TABLE readmodels.tally_v1 CASCADE")
 		w.install(v)
@@ -334,6 +334,7 @@ func TestInlineAbandonedQueueIsBounded(t *testing.T) {
 	w := newInlineFixture(t, inlineTally(1))
 	w.append("s0", added{1})
 	w.install(inlineTally(2))
+	w.exec("UPDATE daybook.projection_versions SET seen_until = now() WHERE version = 1")
 	w.exec("INSERT INTO daybook.projection_pending SELECT 'tally', 1, -n FROM generate_series(1, 100000) n")
 	w.exec("SELECT setval('daybook.log_position', 10006)")
 	w.withInline(inlineTally(2)).append("s0", added{1})
