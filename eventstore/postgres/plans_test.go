@@ -21,7 +21,7 @@ import (
 )
 
 // smallTables have so few rows that a sequential scan is acceptable.
-var smallTables = []string{"store", "ranges", "migrations", "pg_database", "pg_class", "pg_namespace", "consumers", "epochs", "outcome_turn", "log_position"}
+var smallTables = []string{"store", "ranges", "migrations", "pg_database", "pg_class", "pg_namespace", "pg_sequence", "consumers", "epochs", "outcome_turn", "log_position"}
 
 var (
 	parameter = regexp.MustCompile(`\$(\d+)`)
