@@ -69,6 +69,7 @@ type definition struct {
 	subject func() viewcheck.Subject     // nil for handlers
 	logger  *atomic.Pointer[slog.Logger] // nil except for a View
 	losses  *viewcheck.LossWatch         // nil except for a View that follows an aggregate
+	merges  *viewcheck.MergeGuard        // nil except for a View
 	panics  *panicLog                    // shared by copies; used only if inline is set
 
 	// shape and ordered are set only for a window projection. shape is extension.Spec.Shape. ordered means that all

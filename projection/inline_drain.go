@@ -51,6 +51,9 @@ func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref
 	if i := slices.IndexFunc(events, d.lacksFold(types)); i >= 0 {
 		events = events[:i]
 	}
+	if err := d.merges.Learn(ctx, tx, ref.Store, events); err != nil {
+		return nil, err
+	}
 	batch := planBatch(ctx, ref, applier, events)
 	if len(events) > queueBatch && len(rowLocks(batch.plan)) > maxQueueLocks {
 		batch = planBatch(ctx, ref, applier, events[:queueBatch])

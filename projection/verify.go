@@ -244,6 +244,17 @@ func (c *compiled) keyKinds() viewcheck.Keys {
 	return keys
 }
 
+func (c *compiled) newMergeGuard() *viewcheck.MergeGuard {
+	keys := viewcheck.Keys{}
+	for _, f := range c.view.folds {
+		if f.kind == viewcheck.StreamID && !c.view.sharedIDs {
+			name, _ := c.catalog.TypeName(f.event)
+			keys.AddIn(f.category, f.kind, c.catalog.StoredTypes(name)...)
+		}
+	}
+	return viewcheck.NewMergeGuard(keys)
+}
+
 // sampleKeys selects the rows to compare with a replay: those of the first events, and those with the lowest and
 // highest keys.
 func (c *compiled) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]rowKey, error) {

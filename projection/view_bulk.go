@@ -56,6 +56,9 @@ func (c *compiled) newBulk() *bulkFold {
 // Add folds events into the buffered rows and reports whether the buffer is full.
 func (b *bulkFold) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
 	p := &b.buffer
+	if err := p.c.merges.Learn(ctx, db, p.c.build.Store, events); err != nil {
+		return false, err
+	}
 	first, firstStep := len(p.keys), len(p.steps)
 	if b.byStream {
 		p.findStreamRows(events)

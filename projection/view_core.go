@@ -86,7 +86,7 @@ func (v *untypedView) define() (*definition, error) {
 	}
 	return &definition{
 		ref: v.ConsumerRef(), inline: v.inline, types: c.names, handled: c.handled, fingerprint: c.table.Fingerprint, applier: c, table: c.table,
-		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, logger: c.logger, losses: c.losses, panics: new(panicLog),
+		segments: v.segments, fromLog: v.fromLog, manual: v.manual, indexes: v.indexes, subject: c.subject, logger: c.logger, losses: c.losses, merges: c.merges, panics: new(panicLog),
 		bind: func(b versions.Build, background *pgxpool.Pool) consumer.Applier { return c.bound(b, background) },
 		bulk: func(b versions.Build, background *pgxpool.Pool) consumer.Bulk {
 			return indexingBulk{c.bound(b, background).newBulk()}
@@ -137,7 +137,7 @@ func (c *compiled) in(tenants bool) *compiled {
 
 func (v *untypedView) compile() (*compiled, error) {
 	c := &compiled{
-		view: v, folds: map[reflect.Type][]*untypedFold{}, merges: new(viewcheck.MergeGuard),
+		view: v, folds: map[reflect.Type][]*untypedFold{},
 		logger: new(atomic.Pointer[slog.Logger]), warnedOfSlowRow: new(atomic.Bool),
 		keySlice: reflect.SliceOf(mapping.KeyType(v.keyType())), stateSlice: reflect.SliceOf(v.stateType()),
 	}
@@ -157,6 +157,9 @@ func (v *untypedView) compile() (*compiled, error) {
 		c.decoder, err = newDecoder(catalog, c.folds, "Folds")
 	}
 	errs = append(errs, err)
+	if errors.Join(errs...) == nil {
+		c.merges = c.newMergeGuard()
+	}
 	if errors.Join(errs...) == nil && v.followsAggregate() {
 		c.filter = newCategoryFilter(v.folds, catalog)
 		c.losses = viewcheck.NewLossWatch(v.name, v.stateType())

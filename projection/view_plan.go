@@ -88,6 +88,11 @@ func (c *compiled) Plan(ctx context.Context, events []eventstore.RecordedEvent) 
 	if err := c.restoreIndexes(ctx); err != nil {
 		return nil, err
 	}
+	if c.background != nil { // an inline view uses its caller's transaction
+		if err := c.merges.Learn(ctx, c.background, c.build.Store, events); err != nil {
+			return nil, errors.Join(err, consumer.ErrInterrupted) // no event is at fault
+		}
+	}
 	p, err := c.plan(events)
 	if err == nil {
 		err = p.checkKeys(ctx, p.steps)

@@ -82,6 +82,40 @@ func TestUnregisteredCategoryIsHeldAndStopsTheNextRelease(t *testing.T) {
 	livetest.Check(t, apptest.New(t, pool, apptest.RegisterShop).Migrate(t.Context()))
 }
 
+func TestViewKeepsItsCategoryAfterARestart(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	for _, inline := range []bool{false, true} {
+		t.Run(fmt.Sprint("inline ", inline), func(t *testing.T) {
+			t.Parallel()
+			pool := pgtest.New(t)
+			view := apptest.OrderStatus
+			view.Inline = inline
+			register := func(app *daybook.App) { apptest.RegisterOrders(app); app.Project(view) }
+			first := apptest.Start(t, apptest.New(t, pool, register))
+			apptest.PlaceOrder(t, first, "1")
+			_, err := first.Send(t.Context(), "1", apptest.Pay{})
+			livetest.Check(t, err)
+			livetest.Check(t, apptest.WaitIdle(t, first))
+			first.Close()
+
+			app := apptest.Start(t, apptest.New(t, pool, register))
+			placed, err := apptest.Events.Encode(apptest.Placed{})
+			livetest.Check(t, err)
+			_, err = app.Store().Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, placed))
+			if inline {
+				apptest.WantError(t, err, `the categories "order" and "invoice"`)
+			} else {
+				livetest.Check(t, err)
+				livetest.Until(t, pool, "the invoice is a dead letter", "SELECT EXISTS (SELECT FROM daybook.letters l WHERE l::text LIKE '%SharedIDs%')")
+			}
+			apptest.PlaceOrder(t, app, "2")
+			livetest.Until(t, pool, "the next order has a row", "SELECT EXISTS (SELECT FROM readmodels.order_status WHERE key = '2')")
+			apptest.WantStatus(t, pool, view, "1", "paid")
+		})
+	}
+}
+
 func TestAuditFindsChangedRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -42,6 +42,12 @@ func (r Reader) Categories(ctx context.Context, limit int) ([]string, error) {
 	return pgx.CollectRows(r.query(ctx, `SELECT name FROM `+CategoriesSQL("true")+` c LIMIT $1`, limit), pgx.RowTo[string])
 }
 
+// FirstCategory returns the category of the first event of these types, or "". It reads the log up to that event.
+func (r Reader) FirstCategory(ctx context.Context, types []string) (string, error) {
+	const sql = `SELECT coalesce((SELECT split_part(stream_id, '-', 1) FROM {schema}.events WHERE type = ANY ($1::text[]) ORDER BY position LIMIT 1), '')`
+	return pgx.CollectExactlyOneRow(r.query(ctx, sql, types), pgx.RowTo[string])
+}
+
 // SampleTypes returns the types of the first n and the last n events of a category, in the order of its streams.
 func (r Reader) SampleTypes(ctx context.Context, category string, n int) ([]string, error) {
 	types := `SELECT e.type FROM {schema}.events e WHERE ` + inCategory("e", "$1")

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
@@ -140,19 +139,3 @@ func (s Sources) Read(ctx context.Context, db pgsql.DB, store string) error {
 
 // MergeRemedy says how a projection declares what it means by a key that several categories share.
 const MergeRemedy = "key it by projection.ByStreamName in a new Version, or set `SharedIDs: true` if equal IDs belong in one row or never occur"
-
-// MergeGuard keeps a running view from keying the streams of two categories by their IDs. The checks of Migrate find the
-// categories that are registered or stored, so it stops those that appear later. The zero value is ready, and safe for
-// concurrent use.
-type MergeGuard struct{ first atomic.Pointer[string] }
-
-// Admit returns an error unless category is that of the first event with a key of the kind [StreamID].
-func (g *MergeGuard) Admit(category string) error {
-	if g.first.Load() == nil {
-		g.first.CompareAndSwap(nil, new(category))
-	}
-	if first := *g.first.Load(); first != category {
-		return fmt.Errorf("projection: ByStream would merge the streams of the categories %q and %q that have the same ID: %s", first, category, MergeRemedy)
-	}
-	return nil
-}
