@@ -37,9 +37,11 @@ func checkProjectionShapes(ctx context.Context, in input, out *outcome) error {
 		return nil // until an event's rename is declared, its projections would wrongly seem to need a new version
 	}
 	var refused several
-	for _, p := range in.Program.Projections() {
-		if changed := projection.Check(ctx, in.Pool, p); errors.As(changed, new(*projection.ShapeError)) {
-			refused = append(refused, changed)
+	if mismatches, ok := projection.Check(ctx, in.Pool, in.Program.Projections()...).(interface{ Unwrap() []error }); ok {
+		for _, mismatch := range mismatches.Unwrap() {
+			if errors.As(mismatch, new(*projection.ShapeError)) {
+				refused = append(refused, mismatch)
+			}
 		}
 	}
 	if len(refused) == 0 {

@@ -13,17 +13,30 @@ import (
 // make unrecognizable. The migration does both only for the role that runs it.
 func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	return pgsql.RetryContention(ctx, func() error {
-		_, err := pgsql.Maintenance(db).Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views(), {schema}.replace_digests()", store))
+		_, err := pgsql.Maintenance(db).Exec(ctx, pgsql.Expand(secureViewsSQL, store))
 		return err
 	})
 }
+
+// In a new session, replace_digests and guard_tables each take over 10 ms even if they have nothing to do. These
+// conditions are true whenever they have, and are much cheaper.
+const (
+	secureViewsSQL = `
+SELECT {schema}.secure_views(),
+       CASE WHEN EXISTS (SELECT FROM pg_description WHERE objoid >= 16384 AND description ~ '"[0-9a-f]{16}"') THEN {schema}.replace_digests() END`
+
+	guardTablesSQL = `
+SELECT CASE WHEN EXISTS (
+  SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p') AND concat(c.relname, c.relnamespace::regnamespace) ~ '_v[0-9]'
+     AND c.oid NOT IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'daybook_truncate')) THEN {schema}.guard_tables() END`
+)
 
 // GuardTables makes the tables of the store's projections refuse TRUNCATE, as far as the current role may. A new table
 // has that trigger from the start, and the migration adds it to those that are idle. GuardTables waits about a second
 // for other writers, and returns the tables that stayed busy.
 func GuardTables(ctx context.Context, db pgsql.DB, store string) (busy []string, err error) {
 	for range 5 {
-		err = pgsql.Maintenance(db).QueryRow(ctx, pgsql.Expand("SELECT {schema}.guard_tables()", store)).Scan(&busy)
+		err = pgsql.Maintenance(db).QueryRow(ctx, pgsql.Expand(guardTablesSQL, store)).Scan(&busy)
 		if err != nil || len(busy) == 0 {
 			break
 		}
