@@ -195,7 +195,9 @@ func (s *Shards) health(ctx context.Context, check func(*App, context.Context) e
 	}
 	for _, part := range h.Parts {
 		if part.State == overview.StateCritical && h.State != part.State {
-			h.State, h.Reason, h.Since = part.State, part.Component+": "+part.Reason, part.Since
+			h.State = part.State
+			h.Reason = part.Component + ": " + part.Reason
+			h.Since = part.Since
 		} else if part.Reason != "" && h.Reason == "" {
 			h.State, h.Reason, h.Since = "degraded", part.Component+": "+part.Reason, part.Since
 		} else if part.State == string(starting) && h.Reason == "" {

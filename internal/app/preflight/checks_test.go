@@ -70,7 +70,7 @@ func TestEveryCheckIsRaisedAndPassed(t *testing.T) {
 		})
 	}
 	for _, row := range table {
-		if !slices.Contains(covered, row.name) && row.name != "field names" { // that row only logs
+		if !slices.Contains(covered, row.name) && row.name != "field names" && row.name != "failed checks" { // one only logs, and the other has a test of its own
 			t.Errorf("no scenario tests the row %q", row.name)
 		}
 	}

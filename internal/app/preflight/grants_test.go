@@ -62,4 +62,5 @@ func testRoleGrants(f *fixture, c *Checker) {
 	livetest.Exec(f, owner, "REVOKE INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA daybook FROM "+role)
 	f.raises(c, row, "GRANT INSERT ON TABLE \"daybook\".events")
 	f.passes(api, row)
+	f.raises(f.release(func(r *Release) { r.RunsProjections, r.RunsSagas, r.RunsMessaging = true, false, false }), row, "GRANT ")
 }

@@ -78,6 +78,24 @@ func (c *Checker) judge(ctx context.Context, in input, now occasion) (judgement,
 	return j, nil
 }
 
+// uncheckedFindings repeats the refusing checks of a start that went on without them, and reports those that still do not pass.
+func uncheckedFindings(ctx context.Context, in input) (found []Finding, _ error) {
+	rows := in.unchecked.Load()
+	if rows == nil {
+		return nil, nil
+	}
+	for _, row := range *rows {
+		if err := row.refuse(ctx, in, new(outcome)); err != nil {
+			in.Logger.Warn("daybook: a start-up check cannot run", "check", row.name, "error", ExplainDenied(err).Error())
+			found = append(found, failedFinding(row))
+		}
+	}
+	if len(found) == 0 {
+		in.unchecked.Store(nil)
+	}
+	return found, nil
+}
+
 const checkFailed = "check-failed"
 
 // failedFinding reports a check that has returned an error. It leaves the error out, which may quote a stored value.

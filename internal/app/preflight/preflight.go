@@ -69,7 +69,8 @@ type Checker struct {
 	table   []check
 
 	log           findingLog
-	incident      atomic.Bool // the latest start-up checks have found one
+	incident      atomic.Bool             // the latest start-up checks have found one
+	unchecked     atomic.Pointer[[]check] // see uncheckedFindings
 	viewAudits    viewcheck.Audits
 	present       presentReads
 	migratedNames atomic.Pointer[comparedNames]
@@ -99,6 +100,7 @@ type input struct {
 
 	// Audits remember their earlier results in these.
 	log         *findingLog
+	unchecked   *atomic.Pointer[[]check]
 	viewAudits  *viewcheck.Audits
 	present     *presentReads
 	replays     *replaycheck.Checker
@@ -110,6 +112,7 @@ func (c *Checker) input(target Target) input {
 		Release:     c.release,
 		Target:      target,
 		log:         &c.log,
+		unchecked:   &c.unchecked,
 		viewAudits:  &c.viewAudits,
 		present:     &c.present,
 		replays:     c.ReplayChecker(),

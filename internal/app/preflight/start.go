@@ -124,11 +124,11 @@ func isFailure(err error) bool {
 // admit runs all checks of Migrate or of a start, and returns one error that lists every reason to stop.
 func (c *Checker) admit(ctx context.Context, in input, now occasion) (outcome, error) {
 	out, refusals := c.allRefusals(ctx, in, now)
-	if i := slices.IndexFunc(refusals, isFailure); i >= 0 {
+	if slices.ContainsFunc(refusals, isFailure) {
 		if started, _ := in.findingStore(in.Pool).HasStarted(ctx); !started || in.installs {
 			return out, ListMistakes(refusals...)
 		}
-		in.Logger.Warn("daybook: a start-up check cannot run", "error", ExplainDenied(refusals[i]).Error())
+		in.unchecked.Store(new(c.stopping(now, always)))
 		refusals = slices.DeleteFunc(refusals, isFailure)
 		out.record = func() error { return nil } // its first start has recorded the release
 	}

@@ -165,6 +165,36 @@ func TestWhatStopsAStart(t *testing.T) {
 	}
 }
 
+func TestRestartWithoutARefusingCheckIsAnIncident(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, pgtest.New(t))
+	var failure error
+	stored := check{name: "stored data", when: onStart, stops: always, refuse: func(_ context.Context, _ input, out *outcome) error {
+		out.record = func() error { return nil }
+		return failure
+	}}
+	c := f.release(orders)
+	c.table = []check{stored, table[slices.IndexFunc(table, func(row check) bool { return row.name == "failed checks" })]}
+	livetest.Check(t, c.Start(f.Context(), f.Pool, nil))
+	want := func(ids ...string) {
+		t.Helper()
+		found, err := c.release.findingStore(f.Pool).Current(f.Context(), findingstore.Start)
+		livetest.Check(t, err)
+		if !slices.EqualFunc(found, ids, func(f Finding, id string) bool { return f.ID() == id && f.Incident }) {
+			t.Errorf("the findings are %v, want the incidents %q", found, ids)
+		}
+	}
+
+	failure = &pgconn.PgError{Code: "XX001"}
+	livetest.Check(t, c.Start(f.Context(), f.Pool, nil))
+	want("check-failed:stored-data")
+	c.review(f.Context(), c.input(f.Target), c.due(onReview))
+	want("check-failed:stored-data")
+	failure = nil
+	c.review(f.Context(), c.input(f.Target), c.due(onReview))
+	want()
+}
+
 func TestOnlyAReleaseThatHasStartedStartsAgain(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, pgtest.New(t))

@@ -130,6 +130,20 @@ func shardsCheckout(t *testing.T, s *daybook.Shards, tenant, id string) {
 	livetest.Until(t, pool, "the queued command runs", `SELECT EXISTS (SELECT FROM daybook.events WHERE stream_id = $1)`, "order-"+tenant+"/"+id)
 }
 
+func TestShardsShowAnIncident(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	first := shardsNew(t, pools, shardsOrders)
+	livetest.Check(t, first.Migrate(t.Context()))
+	livetest.Check(t, first.Run(t.Context(), func(context.Context) error { return nil }))
+	livetest.Exec(t, pools["s2"], "ALTER SEQUENCE daybook.log_position CACHE 10")
+
+	s := daybook.NewShards(pools, daybook.Config{Logger: new(livetest.LogBuffer).Logger()}, shardsOrders)
+	livetest.Start(t, func(ctx context.Context) error { return s.Run(ctx) })
+	shardsWantState(t, s, "critical", "shard s2: ")
+}
+
 // The failing shard holds the directory.
 func TestShardsOutage(t *testing.T) {
 	testscale.Long(t)
