@@ -148,6 +148,16 @@ func TestHistoryFilesFollowLostCommits(t *testing.T) {
 	})
 }
 
+func TestHistoryFilesNameAnUnsafeLog(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	s, r, notes := newFaultSite(t)
+	livetest.Exec(t, s.pool, "ALTER TABLE daybook.events DISABLE TRIGGER register")
+	r.add("note-c", jotted{"c"})
+	_, err := r.ExportHistory(t.Context(), s.dir, 1, notes)
+	apptest.WantError(t, err, "committed events are not readable yet", "ENABLE TRIGGER register")
+}
+
 func TestHistoryFilesSkipNoOpenAppend(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

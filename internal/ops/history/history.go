@@ -8,7 +8,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -23,7 +22,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/ops/transfer"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/readmodel/eventtable"
@@ -31,10 +30,8 @@ import (
 
 const (
 	// span is the number of positions in a data file. It is part of the format.
-	span       = 50_000
-	pageEvents = 500
-	// headTimeout is how long a run waits for a transaction that hides committed events from readers.
-	headTimeout  = 10 * time.Second
+	span         = 50_000
+	pageEvents   = 500
 	pollInterval = 20 * time.Millisecond
 	// progressInterval is the time between lines of progress, and between saves of the manifest.
 	progressInterval = 2 * time.Second
@@ -173,20 +170,7 @@ func (r *run) awaitEnd(ctx context.Context) error {
 	if err := r.log().DB.QueryRow(ctx, pgsql.Expand("SELECT "+eventlog.EndSQL, r.Schema)).Scan(&r.end); err != nil {
 		return err
 	}
-	for start := time.Now(); ; backoff.Sleep(ctx, pollInterval) {
-		safe, err := r.Store.SafeHead(ctx)
-		if err != nil || safe.Ordinal() >= r.end {
-			return err
-		}
-		if time.Since(start) < headTimeout {
-			continue
-		}
-		blocker, found, err := r.Store.Blocker(ctx)
-		if found {
-			return fmt.Errorf("committed events are not readable yet: %s", blocker)
-		}
-		return cmp.Or(err, errors.New("committed events are not readable yet: try again"))
-	}
+	return transfer.Database{Pool: r.Pool, Schema: r.Schema, Store: r.Store}.AwaitReadable(ctx, r.end)
 }
 
 // recount outdates the files that have lost events in a failover or restore. Commits are not in the order of their

@@ -11,24 +11,18 @@ import (
 	"io"
 	"iter"
 	"os"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/base/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
-
-// headTimeout is how long an export waits for a transaction that hides committed events from readers.
-const headTimeout = 10 * time.Second
 
 // ExportResult describes a complete export.
 type ExportResult struct {
@@ -235,22 +229,7 @@ func (d Database) awaitHistory(ctx context.Context) (end int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	for deadline := time.Now().Add(headTimeout); ; backoff.Sleep(ctx, 50*time.Millisecond) {
-		safe, err := d.Store.SafeHead(ctx)
-		if err != nil || safe.Ordinal() >= end {
-			return end, err
-		}
-		if time.Now().After(deadline) {
-			if blocker, found, err := d.Store.Blocker(ctx); found || err != nil {
-				return 0, cmp.Or(err, fmt.Errorf("committed events are not readable yet: %s", blocker))
-			}
-			if unsafe, err := findingstore.CheckLog(ctx, d.Pool, d.Schema); len(unsafe) > 0 {
-				return 0, fmt.Errorf("committed events are not readable yet: %s: %s", unsafe[0].Cause, unsafe[0].Remedy)
-			} else if err != nil {
-				return 0, err
-			}
-		}
-	}
+	return end, d.AwaitReadable(ctx, end)
 }
 
 // exportKeys writes the root keyset and the subjects' keys from one snapshot, so that a rotation cannot separate them.
