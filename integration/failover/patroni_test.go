@@ -31,7 +31,8 @@ func TestPatroniFailoverAndSwitchover(t *testing.T) {
 	w := startWriters(t.Context(), t, app, 8)
 	w.advance(200)
 	var journal banktest.Journal
-	tellers := []banktest.Teller{banktest.Start(t, pool).Tell, banktest.Start(t, pool).Tell}
+	besideShop := func(cfg *daybook.Config) { cfg.Accept = append(cfg.Accept, "saga-unregistered:sale") }
+	tellers := []banktest.Teller{banktest.Start(t, pool, besideShop).Tell, banktest.Start(t, pool, besideShop).Tell}
 	stopTransfers := journal.Load(t, 24, tellers...)
 	journal.Advance(t, 50)
 

@@ -90,9 +90,9 @@ func (h *host) connect(address string, maxConns int32) *pgxpool.Pool {
 	return livetest.Connect(h.t, cfg)
 }
 
-func (h *host) newApp(maxConns int32) (*daybook.App, *pgxpool.Pool) {
+func (h *host) newApp(maxConns int32, accept ...string) (*daybook.App, *pgxpool.Pool) {
 	pool := h.connect(h.url(h.server), 4)
-	app := daybook.New(pool, daybook.Config{MaxConns: maxConns, Logger: h.log.Logger()})
+	app := daybook.New(pool, daybook.Config{MaxConns: maxConns, Accept: accept, Logger: h.log.Logger()})
 	h.t.Cleanup(app.Close)
 	return app, pool
 }

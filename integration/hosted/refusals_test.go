@@ -47,7 +47,7 @@ func TestRefusedDiagnosticsStopNoWork(t *testing.T) {
 				livetest.Refuse(t, h.admin, name, code)
 			}
 			h.run("migrate")
-			app, pool := h.newApp(0)
+			app, pool := h.newApp(0, "deletion-unchecked:receipts", "deletion-unchecked:saga-checkout")
 			apptest.RegisterShop(app)
 			app.Project(receipts(1, "CREATE TABLE receipts (id text)"))
 			apptest.Start(t, app)

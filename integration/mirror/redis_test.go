@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"net"
 	"os/exec"
@@ -49,10 +50,11 @@ func TestCacheEqualsItsViewThroughRestarts(t *testing.T) {
 	pool := pgtest.New(t, pgtest.WithShortCaches())
 	var apps [2]*daybook.App
 	for i := range apps {
-		apps[i] = apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
-			apptest.RegisterShop(app)
-			app.Mirror(cache)
-		}))
+		app := daybook.New(pool, daybook.Config{Accept: []string{"deletion-unchecked:saga-checkout"}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		t.Cleanup(app.Close)
+		apptest.RegisterShop(app)
+		app.Mirror(cache)
+		apps[i] = apptest.Start(t, app)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*livetest.Timeout)
 	defer cancel()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"os/exec"
@@ -160,11 +161,15 @@ CREATE POLICY known ON sales USING (json IS NULL)`
 }
 
 func (s site) newApp(role string, version int) *daybook.App {
-	return apptest.NewWithTenants(s.t, s.connect(role), func(app *daybook.App) {
-		apptest.RegisterShop(app)
-		app.Project(sales(version))
-		app.EventTable("history", 1)
+	app := daybook.New(s.connect(role), daybook.Config{
+		Tenants: true, MaxConns: apptest.FewConns, Accept: []string{"deletion-unchecked:saga-checkout"},
+		Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil)),
 	})
+	s.t.Cleanup(app.Close)
+	apptest.RegisterShop(app)
+	app.Project(sales(version))
+	app.EventTable("history", 1)
+	return app
 }
 
 // install follows the deployment guide, and adds the tenant acme.

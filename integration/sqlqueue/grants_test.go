@@ -22,11 +22,11 @@ CREATE ROLE anon; CREATE ROLE authenticated; CREATE ROLE service_role BYPASSRLS;
 ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon, authenticated, service_role;
 ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO analyst;
 CREATE TABLE own ()`)
-	run := func(schema string, register func(*daybook.App)) *daybook.App {
-		app := daybook.New(c.pool, daybook.Config{Schema: schema, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	newApp := func(schema string, register func(*daybook.App), accept ...string) *daybook.App {
+		app := daybook.New(c.pool, daybook.Config{Schema: schema, Accept: accept, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		t.Cleanup(app.Close)
 		register(app)
-		return apptest.Start(t, app)
+		return app
 	}
 	wantOpen := func(app *daybook.App, want ...string) (remedies string) {
 		t.Helper()
@@ -44,11 +44,11 @@ CREATE TABLE own ()`)
 		}
 		return remedies
 	}
-	wantOpen(run("", apptest.RegisterShop))
+	wantOpen(apptest.Start(t, newApp("", apptest.RegisterShop)))
 
 	livetest.Exec(t, c.pool, "GRANT USAGE ON SCHEMA readmodels TO anon; ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT SELECT ON TABLES TO anon")
 	b := c.broker()
-	app := run("public", func(app *daybook.App) {
+	register := func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		view := apptest.StatusView("statuses")
 		view.Schema = "public"
@@ -56,7 +56,9 @@ CREATE TABLE own ()`)
 		app.Project(view)
 		app.EventTable("history", 1)
 		app.Publish("orders", b)
-	})
+	}
+	apptest.WantError(t, newApp("public", register).Migrate(t.Context()), `"open-grant:event-store"`, `"open-grant:sqlqueue"`)
+	app := apptest.Start(t, newApp("public", register, "open-grant"))
 	livetest.Eventually(t, "the queue is listed before it has a table", func() bool {
 		listed, err := findingstore.List(t.Context(), c.pool, "public")
 		livetest.Check(t, err)
