@@ -169,7 +169,7 @@ func TestDeletionReportsAWaitingCommandThatNamesItsStream(t *testing.T) {
 			// Another copy of the command would have stored its stream.
 			livetest.Exec(t, w.super, "UPDATE daybook.operations SET stream = $2 WHERE id = $1", id, c.stream)
 			status, err := w.app.DeleteStream(w.contextOf(p), erasureType.Stream(p.id), "test", "test")
-			if err != nil || !slices.Equal(status.NotErased, c.want) {
+			if err != nil && !errors.Is(err, daybook.ErrFinding) || !slices.Equal(status.NotErased, c.want) || c.want != nil && err == nil {
 				t.Errorf("with a command of %s, got %q, %v, want %q", c.stream, status.NotErased, err, c.want)
 			}
 		}

@@ -247,8 +247,10 @@ func (w *erasureWorld) erase(people ...*erasurePerson) {
 		})
 	}
 	wg.Wait()
-	livetest.Check(w, errors.Join(errs...))
 	for i, p := range people {
+		if s := statuses[i]; !errors.Is(errs[i], daybook.ErrFinding) || len(s.Unchecked)+len(s.NotErased) == 0 {
+			livetest.Check(w, errs[i]) // only a reported remainder may fail an erasure
+		}
 		for _, other := range w.people {
 			if other == p || p.erased == erasureOfTenant && other.tenant == p.tenant {
 				other.reported = strings.Join(statuses[i].Unchecked, "\n")
