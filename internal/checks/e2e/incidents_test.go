@@ -63,8 +63,8 @@ func TestIncidentStopsOnlyANewRelease(t *testing.T) {
 				livetest.Check(t, apptest.WaitIdle(t, first))
 			}
 			first.Close()
-			if strings.HasPrefix(tc.id, "check-failed") { // the check reads the route of a topic that this release lacks
-				publisher := release("order_status")
+			if strings.HasPrefix(tc.id, "check-failed") { // the check reads the route of another program
+				publisher := apptest.New(t, pool, withAggregate[paidAmount]("fine", "fine.paid"))
 				publisher.Publish("orders", apptest.NewRecorder())
 				livetest.Check(t, publisher.Migrate(t.Context()))
 			}
