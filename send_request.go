@@ -57,7 +57,7 @@ func (a *App) enqueueInRequest(ctx context.Context, request *origin.Request, id 
 		Series: series, Type: prepared.Type, Target: prepared.Target, Queued: true,
 		Send: func(key string) (_ origin.State, err error) {
 			switch operation, err = enqueue(key); {
-			case err == nil, errors.Is(err, aggregate.ErrRefused):
+			case err == nil, errors.Is(err, aggregate.ErrRefused), errors.Is(err, bus.ErrDuplicate):
 				return origin.Own, err
 			case errors.Is(err, eventstore.ErrReusedKey):
 				return origin.Other, err

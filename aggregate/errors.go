@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/base/outage"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -22,6 +23,9 @@ var (
 	ErrRefused = errors.New("aggregate: command was already refused")
 	// ErrExpired means that the command's deadline passed before it was executed. See [ExpiredError].
 	ErrExpired = errors.New("aggregate: expired")
+	// ErrDuplicate means that a write in a caller's transaction has succeeded earlier, and was not stored again. Roll
+	// back, because the transaction's other statements are repeats too. The call also returns the first result.
+	ErrDuplicate = sentinel.ErrDuplicate
 )
 
 // ExistsError reports that [Member.Create] found an existing aggregate. It matches [ErrExists]. Nothing was written.

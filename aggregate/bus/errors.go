@@ -22,7 +22,29 @@ var (
 	// ErrExpired means that the command's deadline passed before it started. It is [aggregate.ErrExpired]. The error is
 	// an [*ExpiredError], or an [*aggregate.ExpiredError] if a command that expired earlier is sent again.
 	ErrExpired = aggregate.ErrExpired
+	// ErrDuplicate means that a command in a caller's transaction has succeeded earlier. It is
+	// [aggregate.ErrDuplicate]. See [DuplicateError].
+	ErrDuplicate = aggregate.ErrDuplicate
 )
+
+// DuplicateError reports that a command in a caller's transaction has succeeded, or was queued, earlier. It is an error
+// so that the transaction rolls back, because its other statements are repeats too. The request itself is done, so
+// answer it as the first one was answered. The error matches [ErrDuplicate].
+type DuplicateError struct {
+	Type string
+	// Reply is the first reply, with Repeated set. For a queued command it has nothing else.
+	Reply Reply
+	// Operation is the ID of a queued command's operation, and zero for a command that was sent.
+	Operation uuid.UUID
+}
+
+// Error names the command and the remedy.
+func (e *DuplicateError) Error() string {
+	return fmt.Sprintf("bus: command %s: %v", quoteShort(e.Type), ErrDuplicate)
+}
+
+// Is matches [ErrDuplicate].
+func (e *DuplicateError) Is(target error) bool { return target == ErrDuplicate }
 
 // UnknownCommandError reports a command without a handler. It matches [ErrUnknownCommand].
 type UnknownCommandError struct {

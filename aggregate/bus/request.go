@@ -72,7 +72,7 @@ func stateOfKey(key string, reply Reply, err error) origin.State {
 	switch {
 	case isReused && reused.Key == key:
 		return origin.Other
-	case err == nil, reply.Stored, errors.Is(err, ErrExpired):
+	case err == nil, reply.Stored, errors.Is(err, ErrExpired), errors.Is(err, ErrDuplicate):
 		return origin.Own
 	case reply.Refused, errors.Is(err, ErrInvalidCommand), errors.Is(err, ErrForbidden), errors.Is(err, aggregate.ErrVersion):
 		return origin.Free

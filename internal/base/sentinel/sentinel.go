@@ -7,6 +7,9 @@ import (
 	"slices"
 )
 
+// ErrDuplicate is exported as aggregate.ErrDuplicate.
+var ErrDuplicate = errors.New("the write has taken effect earlier: roll back the transaction, and treat the request as done")
+
 // Errors of lookups.
 var (
 	ErrNoRow        = errors.New("projection: no row for this key")
