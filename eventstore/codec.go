@@ -36,8 +36,10 @@ type Codec interface {
 //	omitempty           an empty slice or map is decoded as nil
 //	maps                written in key order; keys are strings, integers or types with marshal methods
 //	embedded structs    their fields are inlined; an embedded pointer needs `msgpack:",noinline"` or `json:"name"`
+//	json options        JSON inlines a struct with `json:",embed"`. It refuses that option on other types, and `format`
 //	marshal methods     need the matching unmarshal method. Msgpack uses the first of EncodeMsgpack, MarshalMsgpack,
-//	                    MarshalBinary and MarshalText; JSON uses MarshalJSON or MarshalText
+//	                    MarshalBinary (or else AppendBinary) and MarshalText (or else AppendText). JSON uses the first of
+//	                    MarshalJSONTo, MarshalJSON, AppendText and MarshalText
 //	malformed data      trailing bytes, truncated bytes and nesting deeper than 1000 levels are errors
 //	unsupported types   interfaces (the concrete type is not stored), channels, functions, complex numbers,
 //	                    pointers to pointers, slices or maps (nil would be ambiguous), unexported fields (unless
@@ -63,7 +65,7 @@ var (
 //   - The options omitempty and omitzero apply, except to structs and arrays.
 //   - A field tagged msgpack:"-" is not stored, whatever its json tag says.
 //
-// The option "string" and MarshalJSON methods are not used.
+// The options "string" and "embed", and the marshal methods for JSON, are not used.
 //
 // An existing type can switch to it with [EncodedAs]. Its earlier events are still read by Msgpack's rules, including
 // their json:"-" fields. New events have the content type application/vnd.daybook.json-tags+msgpack. Every catalog

@@ -59,5 +59,5 @@ func writeShape(b *strings.Builder, t reflect.Type, seen map[reflect.Type]bool) 
 
 // marshalsItself reports whether t has an encoding method. Changing the set of methods changes stored fingerprints.
 func marshalsItself(t reflect.Type) bool {
-	return t.Name() != "" && roundtrip.Has(t, roundtrip.WriteMsgpack|roundtrip.WriteJSON)
+	return t.Name() != "" && roundtrip.Has(t, roundtrip.WriteMsgpack|roundtrip.MarshalJSON)
 }

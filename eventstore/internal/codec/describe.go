@@ -49,6 +49,7 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 		n.Kind, n.IgnoreCase, n.Fields = shapes.Struct, d.json, map[string]*shapes.Field{}
 		for _, f := range p.fields {
 			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), Optional: f.omitEmpty}
+			n.IgnoreCase = n.IgnoreCase && !f.exactCase
 		}
 		for name, i := range p.byName {
 			if f := n.Fields[p.fields[i].name]; name != p.fields[i].name {
@@ -69,7 +70,7 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 			}}
 		}
 	default:
-		n.Kind, n.OwnDecoder = d.scalarKind(p), p.shape == shapeMarshaler && !isLibraryType(p.typ)
+		n.Kind, n.OwnDecoder = shapes.StableKind(d.scalarKind(p)), p.shape == shapeMarshaler && !isLibraryType(p.typ)
 		n.Zeroes = func(data []byte) bool { return d.losesText(data, p.typ) }
 		n.Reads = func(data []byte) bool {
 			return d.canDecode(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
@@ -81,7 +82,7 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 // isLibraryType reports whether t is a well-known type whose unmarshal method can be trusted to read its earlier
 // output.
 func isLibraryType(t reflect.Type) bool {
-	return roundtrip.Immutable(t) || slices.Contains([]string{"encoding/json", "math/big", "net", "net/url"}, t.PkgPath())
+	return roundtrip.Immutable(t) || slices.Contains([]string{"encoding/json", "encoding/json/jsontext", "math/big", "net", "net/url"}, t.PkgPath())
 }
 
 // fieldNode returns the shape of field f. It accounts for the tag option "string", which makes encoding/json quote a

@@ -2,15 +2,14 @@ package codec
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"math"
 	"reflect"
-	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -24,17 +23,9 @@ type JSON struct{ planner }
 
 func (c *JSON) ContentType() string { return "application/json" }
 
-type jsonWriter struct {
-	buf bytes.Buffer
-	enc *json.Encoder
-}
-
-var jsonWriters = sync.Pool{New: func() any {
-	w := &jsonWriter{}
-	w.enc = json.NewEncoder(&w.buf)
-	w.enc.SetEscapeHTML(false)
-	return w
-}}
+// storedJSON selects the stored form, which is that of encoding/json without escapes for HTML. Text that is not valid
+// UTF-8 is an error, and is not replaced.
+var storedJSON = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false), jsontext.AllowInvalidUTF8(false))
 
 func (c *JSON) Marshal(v any) ([]byte, error) {
 	value, p, err := c.encodeSource(v)
@@ -47,26 +38,15 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if value.CanAddr() {
 		v = value.Addr().Interface()
 	}
-	w := jsonWriters.Get().(*jsonWriter)
-	w.buf.Reset()
-	err = w.enc.Encode(v)
-	var data []byte
-	if err == nil {
-		data = bytes.Clone(bytes.TrimSuffix(w.buf.Bytes(), []byte("\n")))
-	}
-	if w.buf.Cap() <= maxScratch {
-		jsonWriters.Put(w)
-	}
+	data, err := jsonv2.Marshal(v, storedJSON)
 	if err != nil {
+		if _, lenient := json.Marshal(v); lenient == nil { // all other strings have been checked
+			err = invalidMarshaledText()
+		}
 		return nil, err
 	}
-	// Only a marshal method can have written invalid UTF-8, because all other strings have been checked. Encoders
-	// replace it with U+FFFD. One that escapes the character has replaced something. encoding/json does not escape it,
-	// so only the marshal method shows whether the character is genuine.
-	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
-		return nil, invalidMarshaledText()
-	}
-	if bytes.Contains(data, []byte(string(utf8.RuneError))) {
+	// A marshal method may have called an encoder that replaces invalid text. Only the value shows whether U+FFFD is genuine.
+	if roundtrip.HasReplacement(data) {
 		if err := (jsonCheck{marshalers: true}).value(p, value, 0); err != nil {
 			return nil, err
 		}
@@ -106,7 +86,7 @@ func (c jsonCheck) value(p *plan, v reflect.Value, depth int) error {
 			return &fieldError{reason: "the year is outside 0 to 9999", remedy: "store the type with Msgpack"}
 		}
 	case shapeMarshaler:
-		if c.marshalers && !marshalsValidText(v) {
+		if c.marshalers && p.marshaler.kind == marshalerJSON && roundtrip.ReplacesText(roundtrip.Copy(v).Addr().Interface()) {
 			return invalidMarshaledText()
 		}
 	case shapeWrapper:
@@ -124,28 +104,6 @@ func (c jsonCheck) value(p *plan, v reflect.Value, depth int) error {
 	return nil
 }
 
-// marshalsValidText reports whether the marshal method of v keeps its text. The encoder reports the method's errors.
-func marshalsValidText(v reflect.Value) bool {
-	switch m := roundtrip.Copy(v).Addr().Interface().(type) {
-	case json.Marshaler:
-		return !roundtrip.ReplacesText(m)
-	case encoding.TextMarshaler:
-		text, _ := m.MarshalText()
-		return utf8.Valid(text)
-	}
-	return true
-}
-
-// key checks a map key, for which encoding/json never calls MarshalJSON.
-func (c jsonCheck) key(p *plan, v reflect.Value) error {
-	if c.marshalers && p.shape == shapeMarshaler {
-		if text, _ := roundtrip.Copy(v).Addr().Interface().(encoding.TextMarshaler).MarshalText(); !utf8.Valid(text) {
-			return invalidMarshaledText()
-		}
-	}
-	return jsonCheck{}.value(p, v, 0)
-}
-
 func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeStruct:
@@ -158,7 +116,7 @@ func (c jsonCheck) members(p *plan, v reflect.Value, depth int) error {
 	case shapeMap:
 		iter := v.MapRange()
 		for iter.Next() {
-			if err := c.key(p.key, iter.Key()); err != nil {
+			if err := (jsonCheck{}).value(p.key, iter.Key(), 0); err != nil { // a key is written as text
 				return prependPath("[key]", err)
 			}
 			if err := c.value(p.elem, iter.Value(), depth); err != nil {
@@ -190,13 +148,10 @@ func (c *JSON) Unmarshal(data []byte, v any) error {
 	if p.shape == shapeStruct && bytes.Equal(bytes.TrimSpace(data), []byte("null")) {
 		return errNilPayload
 	}
-	if !utf8.Valid(data) {
-		return &fieldError{reason: "the data is not valid UTF-8"}
-	}
-	if hasEscape(data, isLoneSurrogate) {
-		return &fieldError{reason: "the data has half of a surrogate pair, which JSON would replace"}
-	}
-	if err := json.Unmarshal(data, v); err != nil {
+	if err := jsonv2.Unmarshal(data, v, storedJSON); err != nil {
+		if json.Valid(data) && !jsontext.Value(data).IsValid(storedJSON) { // err would quote the text
+			return &fieldError{reason: "the data has text that is not valid UTF-8, or half of a surrogate pair"}
+		}
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			// wrong.Value may include the stored number, which must not appear in errors.
 			kind, _, _ := strings.Cut(wrong.Value, " ")
@@ -208,49 +163,6 @@ func (c *JSON) Unmarshal(data []byte, v any) error {
 		setUTC(p, value)
 	}
 	return nil
-}
-
-// hasEscape reports whether match returns true for any \uXXXX escape in data. match receives the escape's code unit and
-// the bytes that follow it.
-func hasEscape(data []byte, match func(n uint64, rest []byte) bool) bool {
-	for {
-		i := bytes.IndexByte(data, '\\')
-		if i < 0 || i+1 >= len(data) {
-			return false
-		}
-		if n, ok := parseEscape(data[i:]); ok {
-			if match(n, data[i+6:]) {
-				return true
-			}
-			// Skip the second half of a surrogate pair, which match has seen with the first.
-			if _, low := parseEscape(data[i+6:]); low && n >= 0xd800 && n < 0xdc00 {
-				i += 6
-			}
-			data = data[i+6:]
-			continue
-		}
-		data = data[i+2:]
-	}
-}
-
-// parseEscape returns the code unit of the \uXXXX escape at the start of data, and whether there is one.
-func parseEscape(data []byte) (uint64, bool) {
-	if len(data) < 6 || data[0] != '\\' || data[1] != 'u' {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(string(data[2:6]), 16, 16)
-	return n, err == nil
-}
-
-func isLoneSurrogate(n uint64, rest []byte) bool {
-	switch {
-	case n >= 0xdc00 && n < 0xe000:
-		return true
-	case n >= 0xd800 && n < 0xdc00:
-		low, ok := parseEscape(rest)
-		return !ok || low < 0xdc00 || low >= 0xe000
-	}
-	return false
 }
 
 // setUTC converts every time in v to UTC. v must be addressable. It has no cycles, because it was just decoded.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Msgpack is an eventstore.Codec. It is compatible with vmihailenco/msgpack in field names, tags and byte layout, but
@@ -244,11 +246,11 @@ func appendMarshaler(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 	case marshalerMsgpack:
 		data, err = x.(msgpack.Marshaler).MarshalMsgpack()
 	case marshalerBinary:
-		if data, err = x.(encoding.BinaryMarshaler).MarshalBinary(); err == nil {
+		if data, err = binaryOf(x); err == nil {
 			return appendBytes(b, data), nil
 		}
 	default:
-		if data, err = x.(encoding.TextMarshaler).MarshalText(); err == nil {
+		if data, _, err = roundtrip.Text(x); err == nil {
 			return appendText(b, data), nil
 		}
 	}
@@ -261,4 +263,12 @@ func appendMarshaler(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 		return b, &fieldError{reason: fmt.Sprintf("%s cannot marshal itself", p.typ), err: err}
 	}
 	return append(b, data...), nil
+}
+
+// binaryOf returns the result of MarshalBinary, or else that of AppendBinary.
+func binaryOf(x any) ([]byte, error) {
+	if m, ok := x.(encoding.BinaryMarshaler); ok {
+		return m.MarshalBinary()
+	}
+	return x.(encoding.BinaryAppender).AppendBinary(nil)
 }

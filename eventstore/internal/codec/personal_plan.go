@@ -2,7 +2,6 @@ package codec
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -99,7 +98,7 @@ func (pp *personalPlan) addStruct(s scope, path string, seen map[scope]bool) {
 		if built.subject != nil {
 			pp.refuse(path+"."+f.goName, "is a second subject", `remove its tag, and tag its values privacy:"personal,subject=`+f.goName+`"`)
 		}
-		built.subject, s.hasSubject = pp.subjectField(s.plan, f.goName, path), true
+		built.subject, s.hasSubject = pp.subjectField(s.plan, f, f.goName, path), true
 	}
 	for i, f := range s.fields {
 		field, fieldPath := &built.fields[i], path+"."+f.goName
@@ -108,7 +107,7 @@ func (pp *personalPlan) addStruct(s scope, path string, seen map[scope]bool) {
 			continue
 		}
 		if field.Subject != "" {
-			field.subject = pp.subjectField(s.plan, field.Subject, path)
+			field.subject = pp.subjectField(s.plan, f, field.Subject, path)
 		} else if !s.hasSubject {
 			pp.refuse(fieldPath, "has no subject", `tag the field with the person's ID privacy:"subject"`)
 		}
@@ -132,10 +131,16 @@ func hasPrivacyTags(p *plan) bool {
 	return slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return personal.TagAt(p.typ, f.index).Role != "" })
 }
 
-// subjectField checks that the named field of p can be a subject, and returns its index.
-func (pp *personalPlan) subjectField(p *plan, name, path string) []int {
+// subjectField checks that the named field of p can be a subject, and returns its index. Embedded structs can repeat
+// a Go name, so it prefers a field of the struct that declares tagged.
+func (pp *personalPlan) subjectField(p *plan, tagged fieldPlan, name, path string) []int {
 	path += "." + name
-	i := slices.IndexFunc(p.fields, func(f fieldPlan) bool { return f.goName == name })
+	i := slices.IndexFunc(p.fields, func(f fieldPlan) bool {
+		return f.goName == name && slices.Equal(f.index[:len(f.index)-1], tagged.index[:len(tagged.index)-1])
+	})
+	if i < 0 {
+		i = slices.IndexFunc(p.fields, func(f fieldPlan) bool { return f.goName == name })
+	}
 	if i < 0 {
 		pp.refuse(path, "is named as a subject but is not a stored field", "use the Go name of a field of the same struct")
 		return nil
@@ -145,7 +150,7 @@ func (pp *personalPlan) subjectField(p *plan, name, path string) []int {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	if zero := reflect.Zero(t); t.Kind() != reflect.String && !zero.CanInt() && !zero.CanUint() && !t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	if zero := reflect.Zero(t); t.Kind() != reflect.String && !zero.CanInt() && !zero.CanUint() && !t.Implements(marshalText.iface) && !t.Implements(appendsText.iface) {
 		pp.refuse(path, fmt.Sprintf("has type %s, which cannot be a subject", t), "use a string, an integer or a type with MarshalText")
 	}
 	if personal.TagAt(p.typ, f.index).Role == personal.RolePersonal {

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -74,7 +76,11 @@ func (l *locator) walk(p *plan, v reflect.Value, span member, subject reflect.Va
 }
 
 func (l *locator) walkField(p *plan, owner reflect.Value, m member, inherited reflect.Value) error {
-	i, s := p.byName[m.name], l.structs[p]
+	i, known := p.byName[m.name]
+	if !known { // the member could hold a personal value, which would stay in clear text
+		return &fieldError{reason: fmt.Sprintf("%s has personal fields, but is not encoded by its fields", p.typ), remedy: "simplify its tags and embedded types"}
+	}
+	s := l.structs[p]
 	f, subject := p.fields[i], s.subjectOf(i, owner, inherited)
 	v := owner.FieldByIndex(f.index)
 	if s.fields[i].Role != personal.RolePersonal {
@@ -122,6 +128,11 @@ func subjectText(v reflect.Value) string {
 		return strconv.FormatInt(v.Int(), 10)
 	case v.CanUint():
 		return strconv.FormatUint(v.Uint(), 10)
+	case v.Kind() != reflect.String: // AppendText does not change the subject of a string or an integer, whose keys are stored
+		if text, _, err := roundtrip.Text(v.Interface()); err == nil {
+			return string(text)
+		}
+		return ""
 	}
 	return v.String()
 }

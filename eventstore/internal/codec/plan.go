@@ -62,6 +62,7 @@ type fieldPlan struct {
 	index     []int
 	header    []byte // name, encoded as a MessagePack string
 	omitEmpty bool
+	exactCase bool // JSON does not read the field from a name in another case
 	plan      *plan
 }
 
@@ -190,13 +191,9 @@ func (b *planBuilder) planMap(p *plan, path string) {
 	p.key, p.elem = b.plan(p.typ.Key(), path+"[key]"), b.plan(p.typ.Elem(), path+"[]")
 	key := p.typ.Key()
 	switch {
-	case p.key.shape == shapeInt, p.key.shape == shapeUint:
-	case p.key.shape == shapeString:
-		// encoding/json writes such a key as a plain string, but reads it through UnmarshalText.
-		if b.dialect == dialectJSON && (implements(key, textMarshaler) || implements(key, textUnmarshaler)) {
-			b.refuse(path, fmt.Sprintf("has map keys of type %s, which JSON writes and reads differently", key), "use plain strings as keys")
-		}
+	case p.key.shape == shapeInt, p.key.shape == shapeUint, p.key.shape == shapeString:
 	case p.key.shape == shapeMarshaler && !p.key.marshaler.pointerReceiver && p.key.marshaler.kind.canBeMapKey() && key.Kind() != reflect.Pointer:
+		// encoding/json writes a string key as it is, but reads it through UnmarshalText.
 		if b.dialect == dialectJSON && (key.Kind() == reflect.String || !p.key.marshaler.hasText) {
 			b.refuse(path, fmt.Sprintf("has map keys of type %s, which JSON writes and reads differently", key), "use plain strings as keys")
 		}

@@ -358,7 +358,7 @@ func (p *plan) lookupFolded(name []byte, renames map[string][]int) int {
 			return p.lookup([]byte(former), renames)
 		}
 	}
-	return slices.IndexFunc(p.fields, func(f fieldPlan) bool { return strings.EqualFold(f.name, string(name)) })
+	return slices.IndexFunc(p.fields, func(f fieldPlan) bool { return !f.exactCase && strings.EqualFold(f.name, string(name)) })
 }
 
 func isZeroJSON(value []byte) bool {

@@ -3,6 +3,7 @@ package codec
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -13,7 +14,9 @@ type fieldTag struct {
 	name      string
 	skip      bool
 	omitEmpty bool
+	inline    bool // store the fields of a named struct as if it were embedded
 	noInline  bool // store an embedded struct as a named field
+	exactCase bool
 	aliases   []string
 }
 
@@ -40,7 +43,7 @@ func (b *planBuilder) planFields(p *plan, byName map[string]int, t reflect.Type,
 			continue
 		}
 		fieldIndex := append(append([]int(nil), index...), i)
-		if f.Anonymous && !tag.noInline {
+		if tag.inline || f.Anonymous && !tag.noInline {
 			if b.planEmbedded(p, byName, f, tag, fieldIndex, fieldPath) {
 				continue
 			}
@@ -50,7 +53,7 @@ func (b *planBuilder) planFields(p *plan, byName map[string]int, t reflect.Type,
 				"if it belongs to another package, use that package's type or an alias, so that its marshal methods apply")
 			continue
 		}
-		field := fieldPlan{name: tag.name, goName: f.Name, index: fieldIndex, omitEmpty: tag.omitEmpty}
+		field := fieldPlan{name: tag.name, goName: f.Name, index: fieldIndex, omitEmpty: tag.omitEmpty, exactCase: tag.exactCase}
 		if field.name == "" {
 			field.name = f.Name
 		}
@@ -79,7 +82,11 @@ func (b *planBuilder) planEmbedded(p *plan, byName map[string]int, f reflect.Str
 	}
 	if t == timeType || b.hasMarshalMethods(t) {
 		if b.dialect == dialectJSON {
-			b.refuse(fieldPath, fmt.Sprintf("embeds %s, whose marshal methods encoding/json would ignore here", t), "give it a field name")
+			remedy := "give it a field name"
+			if !f.Anonymous {
+				remedy = `remove the json option "embed"`
+			}
+			b.refuse(fieldPath, fmt.Sprintf("embeds %s, whose marshal methods encoding/json would ignore here", t), remedy)
 			return true
 		}
 		return false
@@ -101,16 +108,10 @@ func (b *planBuilder) planEmbedded(p *plan, byName map[string]int, f reflect.Str
 }
 
 func (b *planBuilder) hasMarshalMethods(t reflect.Type) bool {
-	pairs := msgpackPairs
-	if b.dialect == dialectJSON {
-		pairs = jsonPairs
-	}
-	for _, pair := range pairs {
-		if implements(t, pair.write) || implements(t, pair.read) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(b.pairs(), func(pair methodPair) bool {
+		write, read := pair.find(t)
+		return write != nil || read != nil
+	})
 }
 
 func (b *planBuilder) tagName() string {
@@ -128,8 +129,15 @@ func (b *planBuilder) parseTag(f reflect.StructField, path string) (fieldTag, bo
 			b.refuse(path, fmt.Sprintf("has the tag name %q, which encoding/json ignores", j.TagName), "use letters, digits and plain punctuation")
 			return fieldTag{}, false
 		}
-		// encoding/json does not inline an embedded struct whose tag has a name.
-		return fieldTag{name: j.TagName, skip: j.Skipped, noInline: j.TagName != "", omitEmpty: j.Has("omitempty") || j.Has("omitzero")}, true
+		if reason, remedy := j.Unsupported(); reason != "" {
+			b.refuse(path, reason, remedy)
+			return fieldTag{}, false
+		}
+		inline := j.Inlined() != nil
+		return fieldTag{
+			name: j.TagName, skip: j.Skipped, inline: inline, noInline: !inline,
+			omitEmpty: j.Has("omitempty") || j.Has("omitzero"), exactCase: j.Has("case:strict"),
+		}, true
 	}
 	text := f.Tag.Get("msgpack")
 	if text == "-" {
@@ -196,7 +204,7 @@ func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.S
 	j := roundtrip.JSONFieldOf(f)
 	if j.Skipped {
 		tag.skip = tag.name == ""
-		if tag.skip && roundtrip.Has(owner, roundtrip.MarshalJSON) {
+		if tag.skip && roundtrip.Has(owner, roundtrip.WriteJSONValue) {
 			b.refuse(path, "is tagged `json:\"-\"`, but may be written by MarshalJSON, which this codec does not call",
 				"tag it `msgpack:\"-\"` to leave it out, or `msgpack:\""+f.Name+"\"` to store it")
 		}

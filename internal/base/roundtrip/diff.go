@@ -81,12 +81,18 @@ func LostInJSON(value any) error {
 	return (&comparer{trusted: WriteJSON}).diffViaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
-// ReplacesText reports whether m, a pointer, writes U+FFFD for invalid UTF-8 inside it. It ignores every other difference.
-func ReplacesText(m json.Marshaler) (replaced bool) {
+// HasReplacement reports whether JSON contains U+FFFD, which encoders write in place of invalid UTF-8.
+func HasReplacement(data []byte) bool {
+	return bytes.Contains(data, []byte(string(utf8.RuneError))) || bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte(`\uFFFD`))
+}
+
+// ReplacesText reports whether the JSON of m, a pointer, has U+FFFD for invalid UTF-8 inside it. It ignores every other
+// difference.
+func ReplacesText(m any) (replaced bool) {
 	defer func() { _ = recover() }() // as in LostInJSON
 	const replacement = string(utf8.RuneError)
-	data, _ := m.MarshalJSON() // the caller has encoded it before
-	if !bytes.Contains(data, []byte(replacement)) {
+	data, _ := json.Marshal(m) // the caller has encoded it before
+	if !HasReplacement(data) {
 		return false
 	}
 	back := reflect.New(reflect.TypeOf(m).Elem())
@@ -226,7 +232,7 @@ func (c *comparer) diffValues(a, b reflect.Value) *loss {
 func (c *comparer) trusts(t reflect.Type) bool {
 	var writers Methods
 	if c.trusted&UnmarshalJSON != 0 {
-		writers |= MarshalJSON
+		writers |= WriteJSON
 	}
 	if c.trusted&UnmarshalText != 0 {
 		writers |= MarshalText

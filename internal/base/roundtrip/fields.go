@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // JSONField is a field of a struct, with its json tag.
@@ -39,19 +40,38 @@ func JSONFieldOf(f reflect.StructField) JSONField {
 // Key returns the field's name in a JSON object.
 func (f JSONField) Key() string { return cmp.Or(f.TagName, f.Name) }
 
-// Has reports whether the tag has an option, such as "omitempty".
+// Has reports whether the tag has an option, such as "omitempty" or "case:strict". Like encoding/json, it ignores
+// what follows the option's last word.
 func (f JSONField) Has(option string) bool {
-	return slices.Contains(strings.Split(f.Options, ","), option)
+	return slices.ContainsFunc(strings.Split(f.Options, ","), func(text string) bool {
+		rest, found := strings.CutPrefix(text, option)
+		return found && strings.IndexFunc(rest, func(c rune) bool { return c == '_' || unicode.IsLetter(c) || unicode.IsNumber(c) }) != 0
+	})
 }
 
-// Inlined returns the embedded struct whose fields encoding/json writes in place of f, or nil.
+// Inlined returns the struct whose fields encoding/json writes in place of f, or nil. Such a field is embedded in Go, or
+// has the option "embed".
 func (f JSONField) Inlined() reflect.Type {
 	t := f.Type
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	if !f.Anonymous || f.TagName != "" || t.Kind() != reflect.Struct {
+	if !f.Anonymous && !f.embeds() || f.TagName != "" || t.Kind() != reflect.Struct {
 		return nil
 	}
 	return t
+}
+
+func (f JSONField) embeds() bool { return f.IsExported() && f.TagName == "" && f.Has("embed") }
+
+// Unsupported returns the reason why the options of f prevent storing it by name, and the remedy. Both are empty if they
+// do not.
+func (f JSONField) Unsupported() (reason, remedy string) {
+	switch {
+	case f.Has("format"):
+		return `has the json option "format", which encoding/json refuses`, "remove it, and use a type with marshal methods"
+	case f.embeds() && f.Inlined() == nil:
+		return `has the json option "embed" but is no struct, so its keys could replace other fields`, "remove the option"
+	}
+	return "", ""
 }

@@ -1,6 +1,7 @@
 package roundtrip
 
 import (
+	"encoding"
 	"reflect"
 	"runtime"
 	"slices"
@@ -15,21 +16,30 @@ const (
 	EncodeMsgpack Methods = 1 << iota
 	MarshalMsgpack
 	MarshalBinary
+	AppendBinary
+	MarshalJSONTo
 	MarshalJSON
+	AppendText
 	MarshalText
+	UnmarshalJSONFrom
 	UnmarshalJSON
 	UnmarshalText
 	Scan
 
+	// WriteJSONValue and ReadJSONValue are the methods that handle any JSON value, and WriteText those that write a string.
+	WriteJSONValue = MarshalJSONTo | MarshalJSON
+	ReadJSONValue  = UnmarshalJSONFrom | UnmarshalJSON
+	WriteText      = AppendText | MarshalText
 	// WriteJSON and ReadJSON are the methods that encoding/json calls.
-	WriteJSON = MarshalJSON | MarshalText
-	ReadJSON  = UnmarshalJSON | UnmarshalText
-	// WriteMsgpack holds the methods that the MessagePack codecs call.
+	WriteJSON = WriteJSONValue | WriteText
+	ReadJSON  = ReadJSONValue | UnmarshalText
+	// WriteMsgpack holds the methods that the MessagePack codecs prefer. They call AppendBinary and AppendText only in
+	// place of a missing marshal method.
 	WriteMsgpack = EncodeMsgpack | MarshalMsgpack | MarshalBinary | MarshalText
 )
 
 // Has reports whether a variable of type t has one of the methods. It compares only names, so code that calls a method
-// must also check its signature.
+// must also check its signature. json.Number counts as a plain string, whose methods only choose its syntax.
 func Has(t reflect.Type, m Methods) bool { return methodsOf(t).all&m != 0 }
 
 // Promoted reports whether the method that a codec would choose from m is promoted from an embedded field of t. Such a
@@ -40,10 +50,23 @@ func Promoted(t reflect.Type, m Methods) bool {
 	return m&-m&set.promoted != 0
 }
 
+// Shadowed reports whether t declares one of the methods, but a codec would choose a promoted one instead.
+func Shadowed(t reflect.Type, m Methods) bool {
+	set := methodsOf(t)
+	return Promoted(t, m) && m&set.all&^set.promoted != 0
+}
+
+// NeedsAddress reports whether the method that a codec would choose from m has a pointer receiver.
+func NeedsAddress(t reflect.Type, m Methods) bool {
+	set := methodsOf(t)
+	m &= set.all
+	return m&-m&set.byPointer != 0
+}
+
 // declares reports whether t has one of the methods and does not get it from an embedded field.
 func declares(t reflect.Type, m Methods) bool { return Has(t, m) && !Promoted(t, m) }
 
-type methodSet struct{ all, promoted Methods }
+type methodSet struct{ all, promoted, byPointer Methods }
 
 var methodSets sync.Map // reflect.Type -> methodSet
 
@@ -52,12 +75,15 @@ func methodsOf(t reflect.Type) methodSet {
 		return known.(methodSet)
 	}
 	var set methodSet
-	for m := EncodeMsgpack; m <= Scan && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface; m <<= 1 {
+	for m := EncodeMsgpack; m <= Scan && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface && t != numberType; m <<= 1 {
 		method, ok := findMethod(t, m)
 		if !ok {
 			continue
 		}
 		set.all |= m
+		if method.Type.In(0) != t {
+			set.byPointer |= m
+		}
 		if embeds(t, m) && isGenerated(method) {
 			set.promoted |= m
 		}
@@ -107,10 +133,18 @@ func methodByName(t reflect.Type, m Methods) (reflect.Method, bool) {
 		return t.MethodByName("MarshalMsgpack")
 	case MarshalBinary:
 		return t.MethodByName("MarshalBinary")
+	case AppendBinary:
+		return t.MethodByName("AppendBinary")
+	case MarshalJSONTo:
+		return t.MethodByName("MarshalJSONTo")
 	case MarshalJSON:
 		return t.MethodByName("MarshalJSON")
+	case AppendText:
+		return t.MethodByName("AppendText")
 	case MarshalText:
 		return t.MethodByName("MarshalText")
+	case UnmarshalJSONFrom:
+		return t.MethodByName("UnmarshalJSONFrom")
 	case UnmarshalJSON:
 		return t.MethodByName("UnmarshalJSON")
 	case UnmarshalText:
@@ -118,6 +152,19 @@ func methodByName(t reflect.Type, m Methods) (reflect.Method, bool) {
 	default:
 		return t.MethodByName("Scan")
 	}
+}
+
+// Text returns the result of the method MarshalText of x, or else that of AppendText. ok is false if x has neither.
+func Text(x any) (text []byte, ok bool, err error) {
+	switch m := x.(type) {
+	case encoding.TextMarshaler:
+		text, err = m.MarshalText()
+	case encoding.TextAppender:
+		text, err = m.AppendText(nil)
+	default:
+		return nil, false, nil
+	}
+	return text, true, err
 }
 
 const shopspringPath = "github.com/shopspring/decimal"

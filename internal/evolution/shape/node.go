@@ -66,6 +66,12 @@ func Of(codec any, t reflect.Type) *Node {
 	return &Node{Kind: Any}
 }
 
+// StableKind returns kind with the names that its types had before the standard library made them aliases. Shapes from
+// any version of Go are then equal.
+func StableKind(kind string) string { return formerNames.Replace(kind) }
+
+var formerNames = strings.NewReplacer("encoding/json/jsontext.Value", "encoding/json.RawMessage", "jsontext.Value", "json.RawMessage")
+
 func (n *Node) fieldNames() []string { return slices.Sorted(maps.Keys(n.Fields)) }
 
 // field returns the name of the field of n that receives the value stored under the given name, or "" if there is none.
@@ -146,7 +152,7 @@ func (n *Node) parse(tree any, path string, seen map[string]*Node) (_ *Node, err
 		if first := seen[tree]; first != nil {
 			return first, nil
 		}
-		if n.Kind = tree; !strings.HasPrefix(tree, "@") && !slices.Contains([]string{"", Struct, List, Map}, tree) {
+		if n.Kind = StableKind(tree); !strings.HasPrefix(tree, "@") && !slices.Contains([]string{"", Struct, List, Map}, tree) {
 			return n, nil
 		}
 	case map[string]any:

@@ -267,7 +267,11 @@ func (c *Chain) addTagged(fields []personal.Field, t reflect.Type, at personal.F
 		for _, name := range f.names {
 			here := at
 			here.Path, here.Public = append(slices.Clip(at.Path), name), f.Role == personal.RolePublic
-			if i := slices.IndexFunc(stored, func(s namedField) bool { return s.Name == f.Subject }); i >= 0 {
+			i := slices.IndexFunc(stored, func(s namedField) bool { return s.Name == f.Subject && slices.Equal(s.parent, f.parent) })
+			if i < 0 {
+				i = slices.IndexFunc(stored, func(s namedField) bool { return s.Name == f.Subject })
+			}
+			if i >= 0 {
 				here.SubjectDepth, here.SubjectNames = len(at.Path), stored[i].names
 			}
 			if f.Role == personal.RolePersonal || here.Public {
@@ -283,9 +287,10 @@ func (c *Chain) addTagged(fields []personal.Field, t reflect.Type, at personal.F
 // namedField is a field of a struct, with its privacy tag and its stored names.
 type namedField struct {
 	personal.Tag
-	Name  string
-	Type  reflect.Type
-	names []string
+	Name   string
+	Type   reflect.Type
+	names  []string
+	parent []int // the index of the embedded struct that declares the field
 }
 
 // storedFields returns the fields of t with their stored names. It returns nil unless the codec stores t as named
@@ -295,15 +300,16 @@ func (c *Chain) storedFields(t reflect.Type, version int) (stored []namedField) 
 	if owner != t {
 		return nil
 	}
-	for _, f := range reflect.VisibleFields(t) {
+	byIndex := func(a, b Field) int { return slices.Compare(a.Index, b.Index) }
+	fields := slices.CompactFunc(slices.SortedFunc(maps.Values(current), byIndex), func(a, b Field) bool { return a.Name == b.Name })
+	for _, field := range fields {
+		f := t.FieldByIndex(field.Index)
+		f.Index = field.Index
 		var names []string
 		for name, other := range current {
 			if slices.Equal(other.Index, f.Index) {
 				names = append(names, name)
 			}
-		}
-		if len(names) == 0 {
-			continue
 		}
 		if _, taken := current[f.Name]; !taken { // older payloads may use the Go name, from before the field had a tag
 			names = append(names, f.Name)
@@ -314,7 +320,7 @@ func (c *Chain) storedFields(t reflect.Type, version int) (stored []namedField) 
 			}
 		}
 		slices.Sort(names)
-		stored = append(stored, namedField{personal.TagAt(t, f.Index), f.Name, f.Type, slices.Compact(names)})
+		stored = append(stored, namedField{personal.TagAt(t, f.Index), f.Name, f.Type, slices.Compact(names), f.Index[:len(f.Index)-1]})
 	}
 	return stored
 }

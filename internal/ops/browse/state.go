@@ -190,7 +190,7 @@ func (w *stateWriter) placeholder(field reflect.Value) string {
 
 // erasesToZero reports whether an encrypted value of type t can decode as zero without its key.
 func erasesToZero(t reflect.Type) bool {
-	if roundtrip.Has(t, roundtrip.MarshalText) {
+	if roundtrip.Has(t, roundtrip.WriteText) {
 		return true
 	}
 	switch t.Kind() {
@@ -279,9 +279,9 @@ func (w *stateWriter) text(text string) []byte {
 func ownText(v reflect.Value) (text string, ok bool) {
 	defer func() { _ = recover() }() // the methods need not support a zero value
 	switch own := v.Addr().Interface().(type) {
-	case encoding.TextMarshaler:
-		if !personal.Has(v.Type()) && !roundtrip.Promoted(v.Type(), roundtrip.MarshalText) {
-			data, err := own.MarshalText()
+	case encoding.TextMarshaler, encoding.TextAppender:
+		if !personal.Has(v.Type()) && !roundtrip.Promoted(v.Type(), roundtrip.WriteText) {
+			data, _, err := roundtrip.Text(own)
 			return string(data), err == nil
 		}
 	case fmt.Stringer:
@@ -295,10 +295,9 @@ func ownText(v reflect.Value) (text string, ok bool) {
 // isNull reports whether v encodes itself as JSON null, like an invalid uuid.NullUUID.
 func isNull(v reflect.Value) (null bool) {
 	defer func() { _ = recover() }() // the method need not support a zero value
-	own, ok := v.Addr().Interface().(json.Marshaler)
-	if !ok {
+	if !roundtrip.Has(v.Type(), roundtrip.WriteJSONValue) {
 		return false
 	}
-	data, err := own.MarshalJSON()
+	data, err := json.Marshal(v.Addr().Interface())
 	return err == nil && string(data) == "null"
 }

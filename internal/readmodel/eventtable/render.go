@@ -3,7 +3,6 @@ package eventtable
 import (
 	"bytes"
 	"cmp"
-	"encoding"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -215,16 +214,15 @@ func marshal(v reflect.Value) (own any, ok bool) {
 	if !marshalsItself(t) {
 		return nil, false
 	}
-	if m, ok := pointer.(json.Marshaler); ok {
-		if data, err := m.MarshalJSON(); err == nil && json.Valid(data) {
+	if roundtrip.Has(t, roundtrip.WriteJSONValue) {
+		if data, err := json.Marshal(pointer); err == nil {
 			d := json.NewDecoder(bytes.NewReader(data))
 			d.UseNumber()
 			err = d.Decode(&own)
 			return own, err == nil
 		}
 	}
-	if m, ok := pointer.(encoding.TextMarshaler); ok {
-		text, err := m.MarshalText()
+	if text, ok, err := roundtrip.Text(pointer); ok {
 		return string(text), err == nil
 	}
 	if t.Kind() != reflect.Struct || slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported) {

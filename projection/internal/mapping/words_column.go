@@ -1,8 +1,6 @@
 package mapping
 
 import (
-	"encoding"
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -10,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/daybook-go/daybook/internal/base/control"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -58,12 +57,8 @@ func (c *Column) searchedSQL() (_ string, ok bool) {
 }
 
 func (c *Column) isStringList() bool {
-	marshals := func(t reflect.Type) bool {
-		t = reflect.PointerTo(t)
-		return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
-	}
 	return c.IsDocument() && c.typ.Kind() == reflect.Slice && c.typ.Elem().Kind() == reflect.String &&
-		!marshals(c.typ) && !marshals(c.typ.Elem())
+		!roundtrip.Has(c.typ, roundtrip.WriteJSON) && !roundtrip.Has(c.typ.Elem(), roundtrip.WriteJSON)
 }
 
 // searchColumn returns what the generated column adds to the fingerprint and to CREATE TABLE.

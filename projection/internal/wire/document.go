@@ -74,7 +74,7 @@ func (all docPlans) of(key docKey) *docPlan {
 		p.split = t.Elem().Kind() == reflect.Struct && p.parts[0].split
 	case reflect.Struct:
 		for f := range roundtrip.JSONFields(t) {
-			if check.lossy != nil || !f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
+			if check.lossy != nil || !f.IsExported() || (f.Anonymous || f.Inlined() != nil) && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
 				return p // the fields cannot be encoded separately, so the struct is not split
 			}
 			p.parts = append(p.parts, all.of(docKey{f.Type, f.Options, key.addressable, key.keepsEmpty}))

@@ -27,7 +27,7 @@ func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
 	}
 	outer = append(outer, t)
 	switch kind := t.Kind(); {
-	case roundtrip.Has(t, roundtrip.UnmarshalJSON) || kind == reflect.Pointer:
+	case roundtrip.Has(t, roundtrip.ReadJSONValue) || kind == reflect.Pointer:
 		return []string{path + customSuffix}
 	case roundtrip.Has(t, roundtrip.UnmarshalText), kind == reflect.String, kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
 		return []string{path + ": string"}

@@ -193,21 +193,24 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 		return
 	}
 	c.seen[key] = true
-	c.syntaxSensitive = c.syntaxSensitive || roundtrip.Has(t, roundtrip.UnmarshalJSON) || t == reflect.TypeFor[json.Number]()
+	c.syntaxSensitive = c.syntaxSensitive || roundtrip.Has(t, roundtrip.ReadJSONValue) || t == reflect.TypeFor[json.Number]()
 	if t == bigFloatType {
 		keepFirstError(fault, "%s: big.Float loses digits in its text form: use big.Rat or a decimal type", path)
 		return
 	}
 	if roundtrip.Has(t, roundtrip.WriteJSON) {
-		called := addressable || t.Implements(jsonMarshalerType) || t.Implements(textMarshalerType)
+		called := addressable || !roundtrip.NeedsAddress(t, roundtrip.WriteJSON)
 		switch reads := roundtrip.Has(t, roundtrip.ReadJSON); {
 		case called && reads:
 			c.lossy = cmp.Or(c.lossy, checkPromoted(t, path, roundtrip.ReadJSON))
+			if roundtrip.Shadowed(t, roundtrip.WriteJSONValue) || !writesJSON(t) && roundtrip.Shadowed(t, roundtrip.WriteText) {
+				keepFirstError(&c.lossy, "%s: the marshal method of %s loses to that of an embedded type: give the embedded type a field name", path, t)
+			}
 			return
 		case reads:
 			c.needsAddress = true
 			keepFirstError(&c.lossy, "%s: %s marshals through a pointer, which a map value does not have: use pointers as map values", path, t)
-		case called && !roundtrip.Has(t, roundtrip.MarshalJSON) && t.Kind() != reflect.String:
+		case called && !roundtrip.Has(t, roundtrip.WriteJSONValue) && t.Kind() != reflect.String:
 			keepFirstError(&c.lossy, "%s: %s has MarshalText but cannot be read back: add UnmarshalText", path, t)
 		case called:
 			fault = &c.lossy // without an unmarshal method it is decoded field by field, so a bad field only risks data loss
@@ -219,7 +222,7 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 	case reflect.Array:
 		c.visit(t.Elem(), path, addressable, fault)
 	case reflect.Map:
-		if hasText(t.Key()) {
+		if hasText(t.Key()) || t.Key().Implements(textAppenderType) && roundtrip.Has(t.Key(), roundtrip.UnmarshalText) {
 			c.lossy = cmp.Or(c.lossy, checkPromoted(t.Key(), path+" key", roundtrip.UnmarshalText))
 		} else if !isPlainKey(t.Key()) {
 			keepFirstError(fault, "%s: %s cannot be a key in jsonb: use a string, an integer, or a type with MarshalText and UnmarshalText", path, t.Key())
@@ -248,7 +251,9 @@ func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault 
 		if inline {
 			name = "," + inner.String() // cannot collide with a JSON key; the duplicate check then stops a type that embeds itself
 		}
-		switch {
+		switch reason, remedy := f.Unsupported(); {
+		case reason != "":
+			keepFirstError(&c.lossy, "%s: the field %s: %s", here, reason, remedy)
 		case !f.IsExported() && (!inline || pointer):
 			keepFirstError(fault, "%s: the field is unexported and would be lost: export it, or give %s MarshalJSON and UnmarshalJSON", here, t)
 		case f.Skipped:

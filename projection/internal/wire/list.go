@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // List describes a column that holds a JSON array.
@@ -17,9 +19,7 @@ type List struct {
 
 // List returns the list in a column that holds values of type t, or an error with a remedy if it has none.
 func (w *Codec) List(t reflect.Type) (List, error) {
-	marshals := func(t reflect.Type) bool {
-		return writesJSON(t) || reflect.PointerTo(t).Implements(textMarshalerType)
-	}
+	marshals := func(t reflect.Type) bool { return roundtrip.Has(t, roundtrip.WriteJSON) }
 	isList := t.Kind() == reflect.Slice || t.Kind() == reflect.Array
 	isBytes := t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && !marshals(t.Elem()) // JSON has them as a string
 	if !w.IsDocument() || !isList || isBytes || marshals(t) {

@@ -12,6 +12,8 @@ import (
 	"unicode"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
 )
 
 // Order is an SQL expression that sorts a column's values as Go would. The zero value sorts by the column itself.
@@ -152,7 +154,7 @@ func hasValidField(t reflect.Type) bool {
 	return t.Field(0).IsExported() && last.Name == "Valid" && last.Type.Kind() == reflect.Bool
 }
 
-func writesJSON(t reflect.Type) bool { return reflect.PointerTo(t).Implements(jsonMarshalerType) }
+func writesJSON(t reflect.Type) bool { return roundtrip.Has(t, roundtrip.WriteJSONValue) }
 
 // isUnordered reports whether t is a map or list that has no order in Go. Any stable SQL order is correct for such a
 // type.

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding"
-	"encoding/json"
 	"fmt"
 	"math/big"
 	"reflect"
@@ -21,7 +20,7 @@ var (
 	bigFloatType        = reflect.TypeFor[big.Float]()
 	textMarshalerType   = reflect.TypeFor[encoding.TextMarshaler]()
 	textUnmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
-	jsonMarshalerType   = reflect.TypeFor[json.Marshaler]()
+	textAppenderType    = reflect.TypeFor[encoding.TextAppender]()
 )
 
 // The driver counts microseconds in 64 bits, and would silently overflow outside these years.
