@@ -126,7 +126,7 @@ func (a *App) registerCommand(name string, repository any, option bus.TypeOption
 	})
 }
 
-// Handle registers a command with its own handler, for example one that changes several aggregates or calls a service.
+// Handle registers a command with its own handler, for example one that calls a service. Use [Transaction] if it only appends.
 // The handler receives the id that the command was sent to. It may run more than once, and must append through one
 // Repository.Handle or [aggregate.Transact]; pass [bus.WithoutKey] if it appends nothing.
 //

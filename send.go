@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/origin"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -135,6 +136,9 @@ func (a *App) enqueue(ctx context.Context, prepared bus.Command) (uuid.UUID, err
 // checkSend opens the App. It rejects a nested command without a key, which a retry of the outer handler would repeat.
 // The commands of a saga's call need none, because only Daybook repeats a call.
 func (a *App) checkSend(ctx context.Context, command any, opts []bus.SendOption) error {
+	if stage.IsDeciding(ctx) {
+		return errWriteWhileDeciding
+	}
 	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
 	if outer, nested := bus.CommandFrom(ctx); nested && !a.bus.RouteInfo(outer.Type).Call && !hasKey(opts) {
 		return fmt.Errorf("daybook: the handler of %q sends %T without a key, so a retry would repeat it: "+

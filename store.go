@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/snapshot"
@@ -136,6 +137,9 @@ func failedRead(err error) eventSeq {
 }
 
 func (l lazyStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	if stage.IsDeciding(ctx) {
+		return eventstore.AppendResult{}, errWriteWhileDeciding
+	}
 	if detour := l.app.abilities.Detour(writes); detour != nil {
 		return detour.Append(ctx, writes...)
 	}

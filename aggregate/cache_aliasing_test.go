@@ -291,10 +291,10 @@ func (r *clockRun) stagedPair() {
 	accepts := func(any) bool { return true }
 	events := r.events()
 	want := r.version + eventstore.Version(len(events))
-	first := &stage.Command{Accepts: accepts}
-	first.Append = func(write eventstore.Write, next any) (eventstore.AppendResult, error) {
-		second := &stage.Command{Accepts: accepts, Previous: next}
-		second.Append = func(eventstore.Write, any) (eventstore.AppendResult, error) {
+	first := &stage.Command{Accepts: accepts, Previous: func(eventstore.StreamID) any { return nil }}
+	first.Append = func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error) {
+		second := &stage.Command{Accepts: accepts, Previous: func(eventstore.StreamID) any { return states[0] }}
+		second.Append = func([]eventstore.Write, []any) (eventstore.AppendResult, error) {
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
 		_, err := r.clocks.handle(stage.Activate(ctx, second), clockID, func(state any) ([]any, error) {
@@ -304,7 +304,7 @@ func (r *clockRun) stagedPair() {
 		if !errors.Is(err, stage.ErrDeferred) {
 			r.t.Errorf("the second staged command: got %v, want ErrDeferred", err)
 		}
-		return r.store.Append(ctx, write)
+		return r.store.Append(ctx, writes...)
 	}
 	result, err := r.clocks.handle(stage.Activate(ctx, first), clockID, r.deciding(events, nil))
 	livetest.Check(r.t, err)

@@ -21,18 +21,19 @@ import (
 // command is one call of Handle or Transact, across all its attempts. The retry loop is in retry.go. The methods in
 // this file convert the result of an attempt into the caller's result.
 type command struct {
-	store     Store
-	abilities *ability.Set
-	tenant    string // empty in a store without tenants
-	operation string // includes the aggregate's ID; used in errors and to compare requests
-	name      string // omits the ID; used in metrics
-	run       func(*Work) error
-	config    handleConfig
-	uses      *cacheUses
-	start     time.Time
-	key       *commandKey // nil without an idempotency key
-	previous  *member     // the member of an earlier staged command; see executeStaged
-	ahead     *decision   // the decision of the next attempt, if it is already made; see executeInAttempt
+	store      Store
+	abilities  *ability.Set
+	tenant     string // empty in a store without tenants
+	operation  string // includes the aggregate's ID; used in errors and to compare requests
+	name       string // omits the ID; used in metrics
+	run        func(*Work) error
+	config     handleConfig
+	registered bool // run is the function of a daybook.Transaction
+	uses       *cacheUses
+	start      time.Time
+	key        *commandKey    // nil without an idempotency key
+	staged     *stage.Command // nil unless a saga stores the events
+	ahead      *decision      // the decision of the next attempt, if it is already made; see executeInAttempt
 
 	covered *covered.Set       // nil outside the handler of a bus
 	outcome eventstore.Outcome // that of the receipt

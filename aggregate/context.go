@@ -30,8 +30,8 @@ func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOptio
 // ContextWithVersion returns a context that sets the expected version for Handle, as [IfVersion] does. An option passed
 // to the call takes precedence.
 //
-// Transact checks the version only in the handler of a bus command that has a key. It checks the aggregate that the
-// command was sent to, provided that exactly one member has that ID.
+// Transact checks the member whose ID or stream the command was sent to, or else its only member. If there is no such
+// member, and the function has not compared [Member.Version] itself, it fails with [ErrMisuse] and stores nothing.
 func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
 	return context.WithValue(ctx, versionContextKey{}, &versionUsage{want: v})
 }

@@ -29,7 +29,7 @@ type Result[S any] struct {
 	Attempts int
 	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
 	Merged int
-	// StateErr is set if the State of a duplicate could not be loaded. The command has still taken effect.
+	// StateErr is set if State could not be loaded. The command has still taken effect.
 	StateErr error
 	// Value is the result that [Returns] declares, or nil without that option.
 	Value any
@@ -45,6 +45,15 @@ func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.wan
 //
 // [Transact] rejects this option with [ErrMisuse]. Compare [Member.Version] instead.
 func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption{v} }
+
+type withoutStateOption struct{}
+
+func (withoutStateOption) applyHandle(c *handleConfig) { c.discardsState = true }
+
+// WithoutState tells Handle that its caller ignores [Result.State], which saves a copy. It exists for package bus.
+//
+// Deprecated: It only connects Daybook's packages. Applications do not need it.
+func WithoutState() HandleOption { return withoutStateOption{} }
 
 // NewIDOption is the option that [NewID] returns.
 type NewIDOption struct{}
@@ -67,8 +76,8 @@ func NewID() NewIDOption { return NewIDOption{} }
 //	result, err := accounts.Handle(ctx, "42", account.Withdraw{Cents: 40}.Decide)
 //
 // After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
-// decide may therefore run more than once. It must have no side effects, and must not modify maps or slices of the
-// state. Pass the time, the actor and random values as fields of the command; a bus can set them, see bus.TypeOf.
+// decide may therefore run more than once. It must have no side effects, and a change that it makes to the state is
+// lost. Pass the time, the actor and random values as fields of the command; a bus can set them, see bus.TypeOf.
 //
 // If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
 // Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
@@ -155,13 +164,23 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 		}
 	case receipt.Repeated:
 	case err == nil:
-		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
+		result.Version, result.Written = m.version(), len(m.pending)
+		result.State, result.StateErr = c.finalState(m)
 		result.Value = m.work.value
 	case m != nil && m.work.failed == nil && len(m.pending) == 0 && !m.base.recalled:
 		// The command failed after loading, so report the state that it saw.
-		result.State, result.Version = m.state, m.base.version
+		result.Version = m.base.version
+		result.State, result.StateErr = c.finalState(m)
 	}
 	return result, err
+}
+
+// finalState returns the state for the result of Handle.
+func (c *command) finalState(m *member) (stateBox, error) {
+	if !m.lent || c.config.discardsState {
+		return m.state, nil
+	}
+	return m.refold()
 }
 
 // loadOriginalState fills in the result of a duplicate with the state after the original call.

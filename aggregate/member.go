@@ -1,6 +1,8 @@
 package aggregate
 
 import (
+	"cmp"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
@@ -14,8 +16,9 @@ type Member[S, E any] struct{ ref memberRef }
 
 // memberRef has a member, or the reason why there is none. Its methods check that the member may be used.
 type memberRef struct {
-	m   *member
-	err error
+	work *Work
+	m    *member
+	err  error
 }
 
 // In returns an aggregate as a member of the unit of work w. Calling it again with the same ID returns the same member.
@@ -28,16 +31,16 @@ func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] { return Member[S
 func (r *repository) in(w *Work, id string) memberRef {
 	stream := r.typ.stream(id).InTenant(w.tenant)
 	if w.ended.Load() {
-		return memberRef{err: misuse("%s was requested after the unit of work ended: use a Work only inside the function passed to Transact", stream)}
+		return memberRef{work: w, err: misuse("%s was requested after the unit of work ended: use a Work only inside the function passed to Transact", stream)}
 	}
 	if w.store != r.store { // NewRepository has checked that r.store is comparable
-		return memberRef{err: w.fail(misuse("%s belongs to another store: use one store for the whole unit of work", stream))}
+		return memberRef{work: w, err: w.fail(misuse("%s belongs to another store: use one store for the whole unit of work", stream))}
 	}
 	if m, found := w.members[stream]; found {
 		if m.repository != r {
-			return memberRef{err: w.fail(misuse("%s is used through two repositories: use one repository per aggregate", stream))}
+			return memberRef{work: w, err: w.fail(misuse("%s is used through two repositories: use one repository per aggregate", stream))}
 		}
-		return memberRef{m: m}
+		return memberRef{work: w, m: m}
 	}
 	m := &member{repository: r, work: w, id: stream}
 	if w.firstUsed == "" {
@@ -45,13 +48,11 @@ func (r *repository) in(w *Work, id string) memberRef {
 	}
 	w.members[stream] = m
 	w.order = append(w.order, m)
-	return memberRef{m: m}
+	return memberRef{work: w, m: m}
 }
 
 // State returns the aggregate's state, including the events decided so far in this unit of work. It loads the aggregate
 // if necessary. An aggregate without events has the zero state; see [Member.Version].
-//
-// Do not modify maps or slices of the state, because later decisions share them.
 func (m Member[S, E]) State() (S, error) {
 	state, err := m.ref.state()
 	return unbox[S](state), err
@@ -62,8 +63,7 @@ func (m memberRef) state() (stateBox, error) {
 		return stateBox{}, err
 	}
 	m.m.stateObserved = true
-	m.m.guardState()
-	return m.m.state, nil
+	return m.m.lendState()
 }
 
 // Version returns the aggregate's version, including the events decided so far in this unit of work. It loads the
@@ -75,6 +75,7 @@ func (m memberRef) version() (eventstore.Version, error) {
 		return 0, err
 	}
 	m.m.stateObserved = true
+	m.m.versionAsked = true
 	noteVersionChecked(m.m.work.ctx)
 	return m.m.version(), nil
 }
@@ -91,6 +92,29 @@ func (m memberRef) decide(decide decider) error {
 		return err
 	}
 	return m.m.decide(decide)
+}
+
+// Append adds events that need no decision. It returns no error: if the aggregate is closed or cannot be loaded, the unit
+// of work ends with that error, and stores nothing. It panics if the unit of work has ended.
+func (m Member[S, E]) Append(events ...E) {
+	untyped := make([]any, len(events))
+	for i, event := range events {
+		untyped[i] = event
+	}
+	m.ref.append(untyped)
+}
+
+func (m memberRef) append(events []any) {
+	err := m.ready(true)
+	if m.work == nil || m.work.ended.Load() { // nothing else would report that the events are lost
+		panic(err.Error())
+	}
+	if err == nil && len(events) > 0 {
+		if err = m.m.checkOpen(); err == nil {
+			err = m.m.add(events)
+		}
+	}
+	m.work.refused = cmp.Or(m.work.refused, err)
 }
 
 // Create is like Decide for an aggregate that must not exist yet. It does not load the aggregate. Instead, the append
@@ -129,6 +153,7 @@ func (m memberRef) ready(load bool) error {
 	case m.m.work.failed != nil:
 		return m.m.work.failed
 	}
+	m.m.noteFold()
 	if load {
 		return m.m.load()
 	}

@@ -117,6 +117,6 @@ func (m *member) merge(ctx context.Context) bool {
 	if !valid || next.version == from || next.closed {
 		return false
 	}
-	m.state, err = m.foldPending(m.state)
+	m.state, err = m.foldPending(m.state, 0)
 	return err == nil
 }

@@ -31,25 +31,10 @@ func (t *definition) replayFold() replaycheck.Fold {
 	}
 }
 
-// guardState is called before the application receives the member's state.
-func (m *member) guardState() {
-	checker := m.work.checker()
-	if checker == nil {
-		return
-	}
-	m.checkGuard("a caller of Member.State")
-	fold := m.repository.typ.replayFold()
-	checker.NoteAggregate(fold)
-	if copier := m.repository.copier; copier == nil || !copier.plain {
-		m.guard = checker.Guard(fold.Subject, m.state.pointer)
-	}
-}
-
-// checkGuard reports a change to the state since guardState. It must be called before the next fold.
-func (m *member) checkGuard(culprit string) {
-	if m.guard != nil {
-		m.work.checker().Report(m.guard.Changed(culprit))
-		m.guard = nil
+// noteFold tells the checker, if any, that the application uses the member's type.
+func (m *member) noteFold() {
+	if checker := m.work.checker(); checker != nil {
+		checker.NoteAggregate(m.repository.typ.replayFold())
 	}
 }
 

@@ -92,6 +92,9 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 // execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]resumePoint{}
+	if stage.IsDeciding(ctx) {
+		return Receipt{}, misuse(stage.WriteWhileDeciding)
+	}
 	if replay.Active(ctx) { // a replay could refuse a command that once succeeded, because the state has changed
 		return Receipt{Repeated: true}, nil
 	}
@@ -221,9 +224,10 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 }
 
 // merge prepares the previous decision to be appended after a conflict, if [Unaffected] allows that. Among other
-// commands it is cheaper to decide again, because a merged append would void all that share one.
+// commands it is cheaper to decide again, because a merged append would void all that share one. The result of a
+// transaction may depend on any state.
 func (c *command) merge(ctx context.Context) bool {
-	return c.conflicting != nil && !c.crowded && !c.work.recalled() && c.conflicting.merge(ctx) &&
+	return c.conflicting != nil && !c.crowded && c.work.resultType == "" && !c.work.recalled() && c.conflicting.merge(ctx) &&
 		c.conflicting.setResult(c.config.returns) == nil // the merge has changed the state
 }
 
@@ -255,7 +259,7 @@ func (c *command) decide(ctx context.Context) error {
 		c.work = ahead.work
 		return ahead.err
 	}
-	w := &Work{ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, previous: c.previous, memory: c.memory}
+	w := &Work{ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{}, resumePoints: c.resumePoints, staged: c.staged, memory: c.memory}
 	w.uses = c.uses
 	w.locked = c.locked
 	w.observer = c.config.observer
@@ -299,7 +303,7 @@ func (c *command) append(ctx context.Context) (eventstore.Outcome, error) {
 func (c *command) appendTo(ctx context.Context, appender ability.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
 	decidedOn := c.decidedOn()
-	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Code: decidedOn, Result: c.work.result}
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Code: decidedOn, ContentType: c.work.resultType, Result: c.work.result}
 	if events == 0 { // the outcome records the versions that were read, but the store does not check them
 		writes, outcome.Streams = nil, streams
 	}

@@ -1,7 +1,6 @@
 package aggregate
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +18,7 @@ const maxStoredResult = 1 << 20
 
 // Returns declares the result of a command on one aggregate. The function gets the aggregate's ID, the command's own
 // events, which may be none, and the state after them. Like a decision, it may run more than once, must depend only on
-// its arguments, and must not modify the state. The caller receives a copy of its value, as bus.Reply.Result or
+// its arguments. The caller receives a copy of its value, from App.Call, as bus.Reply.Result or as
 // [Result.Value]. A refused command has no result.
 //
 // The result is stored with the idempotency key, so a duplicate gets the same R. One that has personal fields or exceeds
@@ -27,7 +26,7 @@ const maxStoredResult = 1 << 20
 // erased, or was stored without this option or for another R. If the stream has been deleted, a duplicate gets the zero R.
 //
 // R must be a type that [eventstore.Msgpack] can store. If the function does not fit the aggregate, the command's
-// registration fails, and Handle returns [ErrMisuse]. So does [Transact], which has [Work.SetResult] instead.
+// registration fails, and Handle returns [ErrMisuse]. So does [Transact]; see daybook.Transaction.
 func Returns[S, E, R any](result func(id string, events []E, state S) R) HandleOption {
 	o := &returnsOption{state: reflect.TypeFor[S](), event: reflect.TypeFor[E](), result: reflect.TypeFor[R]()}
 	if result == nil {
@@ -139,9 +138,11 @@ func (m *member) setResult(o *returnsOption) error {
 	for i, data := range m.pending {
 		recorded[i] = eventstore.RecordedEvent{EventData: data, Stream: m.id, Version: m.base.version + eventstore.Version(i) + 1}
 	}
-	m.guardState()
-	data, value, err := o.compute(m.repository.typ, tenancy.Trim(w.tenant, m.id.ID), recorded, m.state)
-	m.checkGuard("the function of aggregate.Returns")
+	state, err := m.lendState()
+	if err != nil {
+		return err
+	}
+	data, value, err := o.compute(m.repository.typ, tenancy.Trim(w.tenant, m.id.ID), recorded, state)
 	if err != nil {
 		return w.fail(&storeError{w.operation, fmt.Errorf("the result: %w", err)})
 	}
@@ -154,11 +155,8 @@ func (m *member) setResult(o *returnsOption) error {
 
 // firstResult returns the result for a duplicate. first has the state after the original call.
 func (r *repository) firstResult(ctx context.Context, o *returnsOption, id string, stream eventstore.StreamID, first Result[stateBox], stored []byte) (any, error) {
-	if value, err := o.decode(stored); err == nil && len(stored) > 0 {
-		// Decoding ignores the fields that R has lost or gained since.
-		if again, err := eventstore.Msgpack.Marshal(value); err == nil && bytes.Equal(again, stored) {
-			return value, nil
-		}
+	if value, err := o.decode(stored); err == nil && len(stored) > 0 && encodesAs(value, stored) {
+		return value, nil
 	}
 	if errors.Is(first.StateErr, eventstore.ErrStreamDeleted) {
 		r.logger().WarnContext(ctx, "aggregate: a duplicate gets the zero result, because its stream has been deleted", "category", r.typ.category)

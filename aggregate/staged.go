@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"context"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/tagging/verdict"
@@ -18,7 +19,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	if c.config.key != nil || c.config.exclusive || !s.Accepts(c.abilities.Store) {
 		return Receipt{}, stage.ErrDeferred
 	}
-	c.previous, _ = s.Previous.(*member)
+	c.staged = s
 	if err := c.decide(ctx); err != nil {
 		return Receipt{}, stage.ErrDeferred
 	}
@@ -26,7 +27,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	if verdict.Of(writes) != nil { // a saga's transaction takes no locks on tags
 		return Receipt{}, stage.ErrDeferred
 	}
-	if writes[0].Closes || writes[0].PeriodStart > 0 { // the saga's statement can do neither
+	if slices.ContainsFunc(writes, func(w eventstore.Write) bool { return w.Closes || w.PeriodStart > 0 }) { // the saga's statement can do neither
 		return Receipt{}, stage.ErrDeferred
 	}
 	result, err := c.abilities.Via(stagedAppender{c, s}).Append(ctx, writes...)
@@ -54,10 +55,28 @@ func (a stagedAppender) Append(ctx context.Context, writes ...eventstore.Write) 
 	defer span.End(new(error))
 	//lint:ignore SA1019 PreparePersonal is deprecated only for applications.
 	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
-	if err != nil || tenancy.Mark(c.tenant, writes[0].Events) != nil {
+	if err != nil {
 		return eventstore.AppendResult{}, stage.ErrDeferred
 	}
-	return a.stage.Append(writes[0], c.work.order[0]) // only Handle is staged, so there is one member
+	members := make([]any, len(writes))
+	for i, write := range writes {
+		if tenancy.Mark(c.tenant, write.Events) != nil {
+			return eventstore.AppendResult{}, stage.ErrDeferred
+		}
+		members[i] = c.work.members[write.Stream]
+	}
+	return a.stage.Append(writes, members)
+}
+
+// stagedBefore returns the member of r whose staged events a stream ends with, or nil.
+func (w *Work) stagedBefore(r *repository, stream eventstore.StreamID) *member {
+	if w.staged == nil {
+		return nil
+	}
+	if m, ok := w.staged.Previous(stream).(*member); ok && m.repository == r {
+		return m
+	}
+	return nil
 }
 
 // stagedState returns a copy of the state after m's events, which are not stored yet.

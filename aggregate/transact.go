@@ -1,9 +1,7 @@
 package aggregate
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -12,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/readtoken"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Store is the part of an event store that this package needs. The PostgreSQL and in-memory stores implement it.
@@ -32,6 +29,7 @@ type handleConfig struct {
 	exclusive       bool
 	creates         bool           // see [NewID]
 	returns         *returnsOption // may be nil
+	discardsState   bool           // see [WithoutState]
 	observer        eventstore.Observer
 }
 
@@ -111,15 +109,7 @@ type Receipt struct {
 // function that Daybook retries, such as a saga's call or a scheduled job, a command without a key gets one. To
 // recognize it in a later attempt, Transact and Handle also decide on the states that the earlier attempt saw.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
-	abilities := ability.Of(store)
-	tenant, err := abilities.Tenant(ctx)
-	if err != nil {
-		return Receipt{}, wrapStoreError("transact", err)
-	}
-	readtoken.NoteCurrent(ctx)
-	handler := copies.From(ctx)
-	ctx = copies.Without(ctx)
-	c := command{store: store, abilities: abilities, tenant: tenant, operation: "transact", name: "transact", run: run}
+	c := command{store: store, run: func(w *Work) error { return w.refusal(run(w)) }}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
@@ -127,15 +117,23 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 		return Receipt{}, misuse("Transact does not support IfVersion: compare Member.Version instead")
 	}
 	if c.config.returns != nil || c.config.creates {
-		return Receipt{}, misuse("Transact supports neither Returns nor NewID: use Work.SetResult and Member.Create instead")
+		return Receipt{}, misuse("Transact supports neither Returns nor NewID: use daybook.Transaction and Member.Create instead")
 	}
-	// The context's version applies only to the handler's main append, which is the call that uses the context's key.
-	if want := versionFromContext(ctx); want != nil && c.config.key == nil && keyFromContext(ctx) != nil {
-		c.run = func(w *Work) error {
-			err := run(w)
-			return cmp.Or(w.checkVersion(keydetail.TargetFrom(ctx), *want), err)
-		}
+	return c.transact(ctx)
+}
+
+// transact executes a command that has its store, its function and its options.
+func (c *command) transact(ctx context.Context) (_ Receipt, err error) {
+	c.abilities = ability.Of(c.store)
+	c.operation = "transact"
+	c.name = "transact"
+	if c.tenant, err = c.abilities.Tenant(ctx); err != nil {
+		return Receipt{}, wrapStoreError(c.operation, err)
 	}
+	readtoken.NoteCurrent(ctx)
+	handler := copies.From(ctx)
+	ctx = copies.Without(ctx)
+	c.requireVersion(ctx)
 	c.uses = new(cacheUses)
 	defer c.uses.end()
 	c.covered, ctx = covered.Take(ctx)
@@ -161,21 +159,4 @@ func (w *Work) noteReads(handler copies.Recorder) {
 	for _, c := range w.conditions {
 		handler.NoteBoundary(c.Name)
 	}
-}
-
-// checkVersion compares want with the version of the aggregate that target names, if exactly one member matches.
-func (w *Work) checkVersion(target string, want eventstore.ExpectedVersion) error {
-	_, streams, _ := w.writes()
-	for i := range streams {
-		streams[i].Stream = tenancy.Short(w.tenant, streams[i].Stream)
-	}
-	streams = slices.DeleteFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.ID != target && s.Stream.String() != target })
-	if len(streams) != 1 {
-		return nil
-	}
-	noteVersionChecked(w.ctx)
-	if have := streams[0].Version - eventstore.Version(streams[0].Events); !want.Holds(have) {
-		return &VersionError{Stream: streams[0].Stream, Want: want, Have: have}
-	}
-	return nil
 }

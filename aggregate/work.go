@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Work is a unit of work: one attempt of [Transact]. It is not safe for concurrent use. It ends when the function
@@ -28,7 +29,7 @@ type Work struct {
 	expected  []expectedRead         // see [repository.readAhead]
 	// resumePoints has an entry for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]resumePoint
-	previous     *member             // a member whose staged events precede this unit of work, or nil
+	staged       *stage.Command      // nil unless a saga stores the events
 	memory       *memory             // nil if every state must be read
 	uses         *cacheUses          // nil if the unit of work repeats an earlier command
 	locked       bool                // the command holds the locks of its streams
@@ -37,21 +38,28 @@ type Work struct {
 	tagged       []eventstore.Mark   // cover the events of those reads
 	firstUsed    string              // the first ID or tag value that the function asked for
 	// pinned is nil unless the unit of work repeats an earlier command. It has the versions that the command loaded.
-	pinned map[eventstore.StreamID]eventstore.Version
-	result []byte
-	value  any   // see [Returns]
-	failed error // the first store error or misuse; once it is set, the unit of work cannot succeed
-	ended  atomic.Bool
+	pinned     map[eventstore.StreamID]eventstore.Version
+	result     []byte
+	resultType string // see wholeResult
+	refused    error  // the first refusal of [Member.Append]
+	value      any    // see [Returns]
+	failed     error  // the first store error or misuse; once it is set, the unit of work cannot succeed
+	ended      atomic.Bool
 }
 
 // SetResult sets [Receipt.Result] to a copy of data. The last call in the successful attempt counts. With an
 // idempotency key, the result is stored with the events and returned to duplicates, and is limited to 1 MiB.
+//
+// The function of a daybook.Transaction returns its result instead.
 func (w *Work) SetResult(data []byte) { w.result = append([]byte{}, data...) }
 
 func (w *Work) fail(err error) error {
 	w.failed = cmp.Or(w.failed, err)
 	return err
 }
+
+// refusal returns the result of a unit of work whose function has returned err.
+func (w *Work) refusal(err error) error { return cmp.Or(w.refused, err) }
 
 // writes returns a write for every member that was loaded or created, in order of first use. It also returns the
 // resulting version of each stream and the total number of events.

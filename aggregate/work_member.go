@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/command/replaycheck"
 	"github.com/daybook-go/daybook/internal/command/streamend"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
@@ -28,9 +27,11 @@ type member struct {
 	periodStart   int         // see [eventstore.Write.PeriodStart]
 	resumePoint   resumePoint // an immutable copy of base; valid if canMerge
 	canMerge      bool
-	outdated      bool               // base is known to be behind the stream
-	translated    bool               // the repository was known to read translated event IDs when base was set
-	guard         *replaycheck.Guard // see guardState
+	outdated      bool // base is known to be behind the stream
+	translated    bool // the repository was known to read translated event IDs when base was set
+	lent          bool // the application may have changed state; see lendState
+	checkpoint    checkpoint
+	versionAsked  bool // the function has called [Member.Version]
 }
 
 // load loads the aggregate on first use. On a retry it reads only the events that the previous attempt did not see.
@@ -53,7 +54,7 @@ func (r *repository) loadMember(ctx context.Context, w *Work, stream eventstore.
 	} else if w.pinned != nil {
 		return loaded{}, errOtherStream
 	}
-	if m := w.previous; m != nil && m.repository == r && m.id == stream {
+	if m := w.stagedBefore(r, stream); m != nil {
 		return m.stagedState()
 	}
 	if state := w.preloaded[preloadKey{r, stream}]; state != nil {
@@ -92,21 +93,37 @@ func (m *member) setBase(base loaded) {
 	m.base = base
 	m.base.state = stateBox{} // decisions change the box in place
 	m.hasBase = true
+	m.lent = false
+	m.checkpoint = checkpoint{}
 	m.translated = m.repository.translatesIDs.Load()
 }
 
 func (m *member) decide(decide decider) error {
-	if m.base.closed || m.closes {
-		m.stateObserved = true
-		return &eventstore.ClosedError{Stream: m.id}
+	if err := m.checkOpen(); err != nil {
+		return err
 	}
-	m.guardState()
-	events, err := decide(m.state)
-	m.checkGuard("a decision")
+	state, err := m.lendState()
+	if err != nil {
+		return err
+	}
+	events, err := decide(state)
 	if err != nil || len(events) == 0 {
 		m.stateObserved = true // the caller may act on this result, which depends on the state
 		return err
 	}
+	return m.add(events)
+}
+
+func (m *member) checkOpen() error {
+	if m.base.closed || m.closes {
+		m.stateObserved = true
+		return &eventstore.ClosedError{Stream: m.id}
+	}
+	return nil
+}
+
+// add makes one or more events pending, and folds them.
+func (m *member) add(events []any) (err error) {
 	typ := m.repository.typ
 	stored := make([]eventstore.EventData, len(events))
 	for i, event := range events { // replaces each event with its decoded form
@@ -165,31 +182,4 @@ func (m *member) committed(ctx context.Context) {
 		m.cacheCommitted()
 		m.repository.takeSnapshot(ctx, m.id, m.base, m.pending, m.committedState)
 	}
-}
-
-// committedState returns the state to store in a snapshot. It folds the pending events into a fresh copy where
-// possible, because a decision may have modified the maps of m.state. Otherwise it returns the member's own box,
-// which the caller must not fold into.
-func (m *member) committedState() (state stateBox, err error) {
-	r := m.repository
-	switch {
-	case r.copier != nil && r.copier.plain, !m.canMerge && m.base.version > 0:
-		return m.state, nil
-	case m.base.version > 0:
-		if state, err = m.resumePoint.state.restore(); err != nil {
-			return state, err
-		}
-	}
-	return m.foldPending(state)
-}
-
-// foldPending folds the stored form of the pending events into state.
-func (m *member) foldPending(state stateBox) (_ stateBox, err error) {
-	for i := range m.pending {
-		recorded := eventstore.RecordedEvent{EventData: m.pending[i], Stream: m.id, Version: m.base.version + eventstore.Version(i) + 1}
-		if state, err = m.repository.typ.evolveStored(state, recorded); err != nil {
-			return state, err
-		}
-	}
-	return state, nil
 }

@@ -28,9 +28,11 @@ type WorkScenario struct {
 	replays replaycheck.Series
 	log     []eventstore.RecordedEvent
 
-	unchecked bool // the outcome of the last When has not been checked yet
-	appended  []eventstore.RecordedEvent
-	err       error
+	unchecked     bool // the outcome of the last When has not been checked yet
+	appended      []eventstore.RecordedEvent
+	resultChecked bool // but its result has
+	result        any  // of WhenCommand
+	err           error
 }
 
 // ForWork starts a scenario with an empty store.
@@ -46,7 +48,7 @@ func ForWork(t testing.TB) *WorkScenario {
 	s.store = memory.New(memory.Config{Clock: s.now})
 	t.Cleanup(func() {
 		t.Helper()
-		if s.unchecked && !t.Failed() {
+		if s.unchecked && !s.resultChecked && !t.Failed() {
 			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then or ThenError")
 		}
 		reportFaults(t, s.replays.Finish())
@@ -114,6 +116,28 @@ func (s *WorkScenario) When(run func(*aggregate.Work) error) *WorkScenario {
 	return s
 }
 
+// WhenCommand is When for the function of a daybook.Transaction. [WorkScenario.ThenResult] checks its result.
+func (s *WorkScenario) WhenCommand[C, R any](decide func(context.Context, *aggregate.Work, C) (R, error), command C) *WorkScenario {
+	s.t.Helper()
+	return s.When(func(w *aggregate.Work) (err error) {
+		s.result, err = decide(context.Background(), w, command)
+		return err
+	})
+}
+
+// ThenResult asserts that the last WhenCommand succeeded with this result. It may precede or follow Then.
+func (s *WorkScenario) ThenResult(want any) *WorkScenario {
+	s.t.Helper()
+	if s.err != nil {
+		s.t.Fatalf("aggregatetest: ThenResult: the unit of work failed: %v", s.err)
+	}
+	if diff := cmp.Diff(want, s.result, everything, cmpopts.EquateEmpty()); diff != "" {
+		s.t.Fatalf("aggregatetest: ThenResult: the result differs (-want +got):\n%s", diff)
+	}
+	s.resultChecked = true
+	return s
+}
+
 // Then asserts that the unit of work appended exactly these events. Their order matters only within a stream.
 func (s *WorkScenario) Then(events ...Events) *WorkScenario {
 	s.t.Helper()
@@ -155,14 +179,13 @@ func (s *WorkScenario) ThenError(target error) *WorkScenario {
 // run executes a unit of work, and records its outcome.
 func (s *WorkScenario) run(step string, run func(*aggregate.Work) error) {
 	s.t.Helper()
-	if s.unchecked {
+	if s.unchecked && !s.resultChecked {
 		s.t.Fatalf("aggregatetest: %s: the outcome of the previous When was not checked: call Then or ThenError first", step)
 	}
 	s.appended = nil
+	s.result = nil
+	s.resultChecked = false
 	_, s.err = aggregate.Transact(context.Background(), s.store, run, aggregate.WithObserver(checking{checker: s.checker}))
-	if faults := s.checker.Faults(); len(faults) > 0 {
-		s.t.Fatalf("aggregatetest: %s: %s", step, faults[0].Explain())
-	}
 	for e, err := range s.store.ReadAll(context.Background(), s.end, eventstore.Filter{}) {
 		if err != nil {
 			s.t.Fatalf("aggregatetest: %s: %v", step, err)

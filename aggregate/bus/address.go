@@ -36,9 +36,11 @@ type routing struct {
 	stream func(id string) eventstore.StreamID
 	// ofAggregate is set if one aggregate decides the commands.
 	ofAggregate bool
+	// ofWork is set if a unit of work decides them.
+	ofWork bool
 	// makesID is set by [aggregate.NewID].
 	makesID bool
-	// result is the type that [aggregate.Returns] declares, or nil.
+	// result is the type of the declared result, or nil.
 	result reflect.Type
 }
 

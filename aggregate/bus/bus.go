@@ -96,8 +96,8 @@ func New(config Config, middleware ...Middleware) *Bus {
 	return b
 }
 
-// Handle registers h as the only handler of a command type. Use it for commands that change several aggregates or call
-// other services. For a single aggregate, [HandleAggregate] and [HandleAddressed] are shorter.
+// Handle registers h as the only handler of a command type. Use it for commands that call other services. For those that
+// only append, see [HandleAggregate], [HandleAddressed] and [HandleTransaction].
 //
 // The handler's context ends at the command's deadline. It carries the command's metadata, with the command's ID as the
 // causation ID, and appended events inherit that metadata.

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -13,18 +14,17 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-func TestUncheckedExpectedVersionIsLogged(t *testing.T) {
+func TestUncheckedExpectedVersionStopsTheWrite(t *testing.T) {
 	for name, c := range map[string]struct {
 		target   string
 		compares bool
-		warnings int
+		want     error
 	}{
-		"addressed member": {"1", false, 0},
-		"own comparison":   {"other", true, 0},
-		"unchecked":        {"other", false, 1},
+		"addressed member": {"1", false, nil},
+		"own comparison":   {"other", true, nil},
+		"unchecked":        {"other", false, aggregate.ErrMisuse},
 	} {
-		var log strings.Builder
-		f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, idempotent)
+		f := newFixture(t, bus.Config{}, idempotent)
 		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			_, err := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error {
 				till := f.tills.In(w, "1")
@@ -38,12 +38,9 @@ func TestUncheckedExpectedVersionIsLogged(t *testing.T) {
 			return bus.Reply{}, err
 		}
 		for _, version := range []eventstore.ExpectedVersion{eventstore.NoStream, eventstore.NoStream, eventstore.Exactly(1)} {
-			if _, err := f.Send(t.Context(), anything{}, bus.To(c.target), bus.WithKey(fmt.Sprint(version)), bus.IfVersion(version)); err != nil {
-				t.Fatal(err)
+			if _, err := f.Send(t.Context(), anything{}, bus.To(c.target), bus.WithKey(fmt.Sprint(version)), bus.IfVersion(version)); !errors.Is(err, c.want) {
+				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
-		}
-		if got := strings.Count(log.String(), "expected version"); got != c.warnings {
-			t.Errorf("%s: got the log %q, want %d warnings", name, log.String(), c.warnings)
 		}
 	}
 }

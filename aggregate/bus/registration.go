@@ -122,6 +122,8 @@ func aggregateCommandOf[C, S, E any](repository *aggregate.Repository[S, E], dec
 	if decide == nil {
 		return a
 	}
+	//lint:ignore SA1019 WithoutState is deprecated only for applications.
+	opts = append(slices.Clip(opts), aggregate.WithoutState())
 	a.execute = func(ctx context.Context, id string, payload any) (_ Reply, refusal, _ error) {
 		command := payload.(C)
 		result, err := repository.Handle(ctx, id, func(state S) (events []E, _ error) {

@@ -161,7 +161,7 @@ func newRoute(t *registration, addressing routing, handle Handler) *route {
 		name: t.name, goType: t.goType, codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
 		handle: handle, chain: t.chain, serverFields: t.serverFields, validate: t.validate,
 		info: stage.Info{
-			Pure: addressing.ofAggregate, MakesID: addressing.makesID, Result: addressing.result,
+			Pure: addressing.ofAggregate || addressing.ofWork, Transaction: addressing.ofWork, MakesID: addressing.makesID, Result: addressing.result,
 			WithoutKey: t.config.withoutKey, Limit: (*stage.Limit)(t.config.limit),
 		},
 	}

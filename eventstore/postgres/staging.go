@@ -32,12 +32,14 @@ func (s stagingStore) Accepts(store any) bool {
 	return ability.Of(store).ChainTable() == s.store.chains
 }
 
-func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][]eventstore.Write) func() staging.Results {
+func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][][]eventstore.Write) func() staging.Results {
 	start := time.Now()
+	planned := make([][]*plan, len(rounds)) // nil for an append that cannot be stored
 	plans := make([][]*plan, len(rounds))
-	for round, writes := range rounds {
-		for i := range writes {
-			if p := s.plan(ctx, writes[i:i+1]); p != nil {
+	for round, appends := range rounds {
+		for _, writes := range appends {
+			p := s.plan(ctx, writes)
+			if planned[round] = append(planned[round], p); p != nil {
 				plans[round] = append(plans[round], p)
 			}
 		}
@@ -59,15 +61,15 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][]events
 	return func() (r staging.Results) {
 		var stored []*plan
 		for round, g := range groups {
-			result, accepted := s.settle(plans[round], g)
+			result, accepted := s.settle(planned[round], g.Results)
 			r.Rounds = append(r.Rounds, result)
 			stored = append(stored, accepted...)
 		}
 		r.Committed = func() {
 			s.store.announceCommit(mark, stored...)
-			for _, writes := range rounds {
-				if len(writes) > 0 {
-					s.store.observe(start, writes, false, nil)
+			for _, appends := range rounds {
+				if len(appends) > 0 {
+					s.store.observe(start, slices.Concat(appends...), false, nil)
 				}
 			}
 		}
@@ -76,13 +78,19 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, rounds [][]events
 }
 
 // settle returns the result of one round, and the plans that it has accepted.
-func (s stagingStore) settle(plans []*plan, g *appendsql.Group) (r staging.Result, accepted []*plan) {
+func (s stagingStore) settle(plans []*plan, results []appendsql.WriteResult) (r staging.Result, accepted []*plan) {
 	whole := &plan{}
+	r.Accepted = make([]bool, len(plans))
 	for i, p := range plans {
-		if !g.Results[i].Accepted {
+		if p == nil {
 			continue
 		}
-		p.accept(g.Results[i:])
+		own := results
+		results = results[len(p.writes):]
+		if r.Accepted[i] = own[0].Accepted; !r.Accepted[i] {
+			continue
+		}
+		p.accept(own)
 		accepted = append(accepted, p)
 		whole.states = append(whole.states, p.states...)
 		whole.recorded = p.recorded
@@ -112,14 +120,13 @@ func (s stagingStore) Fold(ctx context.Context, tx pgx.Tx, demand inlining.Deman
 	return rows, tx.SendBatch(ctx, last).Close()
 }
 
-// plan returns nil if the write cannot be stored, if an inline handler selects it, or if a function of a route panics. The
-// write then counts as rejected.
-func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan {
+// plan returns nil if the append cannot be stored, if an inline handler selects it, or if a function of a route panics. It
+// then counts as rejected.
+func (s stagingStore) plan(ctx context.Context, writes []eventstore.Write) *plan {
 	defer func() { _ = recover() }() // the dispatcher meets the panic again, and reports it
-	if events := write[0].Events; len(events) > 0 {
-		ctx = tenancy.With(ctx, tenancy.Of(&events[0])) // not as a worker: a paused tenant's write would fail its group
-	}
-	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil && !p.changesLifecycle() && !p.inline.Handlers {
+	first := slices.IndexFunc(writes, func(w eventstore.Write) bool { return len(w.Events) > 0 })
+	ctx = tenancy.With(ctx, tenancy.Of(&writes[first].Events[0])) // not as a worker: a paused tenant's write would fail its group
+	if p, err := s.store.plan(ctx, s.store.pool, writes); err == nil && !p.changesLifecycle() && !p.inline.Handlers {
 		return p
 	}
 	return nil

@@ -75,8 +75,14 @@ func (w *Program) CheckPersonal(b *bus.Bus) error {
 	commands := b.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-		if !b.RouteInfo(name).Call { // the payload of a call is a state or an event
+		info := b.RouteInfo(name)
+		if !info.Call { // the payload of a call is a state or an event
 			check("command", name, commands[name], events)
+		}
+		if info.Transaction && info.Result != nil {
+			for _, err := range personal.CheckNames(info.Result, append(slices.Clip(events), commands[name].GoType())) {
+				errs = append(errs, fmt.Errorf("the result of command %q: %w", name, err))
+			}
 		}
 	}
 	w.NeedsKeys = w.NeedsKeys || len(events) > 0

@@ -44,7 +44,7 @@ type coinJars struct {
 }
 
 var jarFindings = []string{
-	"decision-changes-state:greedy", "evolve-matches-pointer:deaf", "fold-not-pure:clocked", "fold-not-pure:lottery", "fold-not-pure:raffle",
+	"evolve-matches-pointer:deaf", "fold-not-pure:clocked", "fold-not-pure:lottery", "fold-not-pure:raffle",
 }
 
 func jarsOf[E any](event E) (*coinJars, func(*daybook.App)) {
@@ -55,7 +55,6 @@ func jarsOf[E any](event E) (*coinJars, func(*daybook.App)) {
 	draw := func(int64, projection.Event[E]) int64 { return rand.Int64() }
 	return j, func(app *daybook.App) {
 		for category, evolve := range map[string]func(coinJar, any) coinJar{
-			"greedy":  fill,
 			"sound":   func(s coinJar, e any) coinJar { j.soundFolds.Add(1); return fill(s, e) },
 			"clocked": func(coinJar, any) coinJar { return coinJar{At: time.Now()} },
 			"deaf": func(s coinJar, e any) coinJar {
@@ -85,15 +84,7 @@ func jarsOf[E any](event E) (*coinJars, func(*daybook.App)) {
 func (j *coinJars) fill(ctx context.Context, app *daybook.App) error {
 	_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
 		for _, r := range slices.Repeat(j.repositories, 2) {
-			err := r.In(w, "1").Decide(func(s coinJar) ([]any, error) {
-				if r.Type().Category() == "greedy" && s.Coins != nil {
-					s.Coins[jarOwner] += 10
-				}
-				return []any{j.event}, nil
-			})
-			if err != nil {
-				return err
-			}
+			r.In(w, "1").Append(j.event)
 		}
 		return nil
 	})
@@ -117,7 +108,7 @@ func TestDaybooktestFailsWhereAReplayDiffers(t *testing.T) {
 		want []string
 	}{
 		"tenants":  {daybook.Config{Tenants: true}, jarFindings},
-		"accepted": {daybook.Config{Accept: []string{"fold-not-pure"}}, jarFindings[:2]},
+		"accepted": {daybook.Config{Accept: []string{"fold-not-pure"}}, jarFindings[:1]},
 	} {
 		failures := &errorList{}
 		t.Run(name, func(t *testing.T) {
@@ -132,8 +123,8 @@ func TestDaybooktestFailsWhereAReplayDiffers(t *testing.T) {
 		})
 		got := strings.Join(failures.lines, "\n")
 		lacks := func(part string) bool { return !strings.Contains(got, part) }
-		if len(failures.lines) != len(c.want) || slices.ContainsFunc(c.want, lacks) || lacks(`+ Coins["`+jarOwner+`"]: 20`) {
-			t.Errorf("%s: want %q with their differences, got:\n%s", name, c.want, got)
+		if len(failures.lines) != len(c.want) || slices.ContainsFunc(c.want, lacks) {
+			t.Errorf("%s: want %q, got:\n%s", name, c.want, got)
 		}
 	}
 }

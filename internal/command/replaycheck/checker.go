@@ -15,9 +15,6 @@ const (
 	// A Checker keeps the events of the latest reads of each boundary, up to a number of bytes for each read.
 	maxReads     = 16
 	maxReadBytes = 256 << 10
-	// Once the guards of an aggregate type have recorded guardBudget values, only one decision in guardEvery gets a guard.
-	guardBudget = 500_000
-	guardEvery  = 100
 )
 
 // Source is an observer that can ask for commands to be checked.
@@ -41,39 +38,12 @@ type Checker struct {
 	mu         sync.Mutex
 	aggregates map[string]Fold // by category
 	reads      map[Subject][]History
-	costs      map[Subject]guardCost
 	faults     []Fault
 }
 
-type guardCost struct{ decisions, values int }
-
 // NewChecker returns a checker that calls report, which may be nil, once for each code and subject.
 func NewChecker(report func(Fault)) *Checker {
-	return &Checker{report: report, aggregates: map[string]Fold{}, reads: map[Subject][]History{}, costs: map[Subject]guardCost{}}
-}
-
-// Guard is [NewGuard] at a limited total cost. It may return nil.
-func (c *Checker) Guard(subject Subject, state any) *Guard {
-	if cost := c.spend(subject, guardCost{decisions: 1}); cost.values > guardBudget && cost.decisions%guardEvery != 0 {
-		return nil
-	}
-	g := NewGuard(subject, state)
-	if !g.before.complete {
-		c.spend(subject, guardCost{values: maxParts})
-		return nil
-	}
-	c.spend(subject, guardCost{values: len(g.before.leaves)})
-	return g
-}
-
-func (c *Checker) spend(subject Subject, more guardCost) guardCost {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	total := c.costs[subject]
-	total.decisions += more.decisions
-	total.values += more.values
-	c.costs[subject] = total
-	return total
+	return &Checker{report: report, aggregates: map[string]Fold{}, reads: map[Subject][]History{}}
 }
 
 // Report records a fault, unless it is nil or known.

@@ -13,7 +13,6 @@ import (
 
 // The codes of the findings.
 const (
-	codeChanged = "decision-changes-state"
 	codeImpure  = "fold-not-pure"
 	codePointer = "evolve-matches-pointer"
 )
@@ -51,16 +50,13 @@ type Guard struct {
 // NewGuard records the state, and everything that it refers to.
 func NewGuard(subject Subject, state any) *Guard { return &Guard{subject, state, Capture(state)} }
 
-// Changed returns a fault if the state has changed, and blames culprit, such as "a decision". A nil Guard finds nothing.
+// Changed returns a fault if the state has changed, and blames culprit, such as "a decision".
 func (g *Guard) Changed(culprit string) *Fault {
-	if g == nil {
-		return nil
-	}
 	d := compare(g.before, Capture(g.state))
 	if len(d) == 0 {
 		return nil
 	}
-	return newFault(codeChanged, g.subject,
+	return newFault("", g.subject, // only the test kits use a Guard, so it has no finding
 		fmt.Sprintf("%s changes %s in place, which a replay of the events does not", culprit, d.field()),
 		"change the state only in Evolve or a fold, and elsewhere work on a copy, as from maps.Clone or slices.Clone",
 		d.show("before", "after"))

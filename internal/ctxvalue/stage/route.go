@@ -10,13 +10,15 @@ import (
 
 // Info describes a command type of a bus to the workers that execute it.
 type Info struct {
-	// Pure is set if the handler only runs the decision of one aggregate, so it has no effect until its events are stored.
+	// Pure is set if the handler only decides on aggregates, so it has no effect until its events are stored.
 	Pure bool
+	// Transaction is set for a command of daybook.Transaction.
+	Transaction bool
 	// MakesID is set if the type has the option aggregate.NewID. Its commands get their target when they are dispatched.
 	MakesID bool
 	// WithoutKey is set if the type has the option bus.WithoutKey.
 	WithoutKey bool
-	// Result is the type of the result that aggregate.Returns declares, or nil.
+	// Result is the type of the result that the command declares, or nil.
 	Result reflect.Type
 	// Call is set if the handler is the function of a saga.Call. Such commands need no order among themselves.
 	Call bool

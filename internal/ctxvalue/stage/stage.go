@@ -24,13 +24,12 @@ type Command struct {
 	ID uuid.UUID
 	// Accepts reports whether a repository's store is the one that the saga appends to.
 	Accepts func(store any) bool
-	// Previous is the value that the preceding command for the same target passed to Append, or nil. The events of that
+	// Previous returns the state that the latest command on a stream has passed to Append, or nil. The events of that
 	// command are not in the store yet.
-	Previous any
+	Previous func(eventstore.StreamID) any
 	// Append hands over the events, and waits until they are committed. It returns ErrDeferred, or
-	// [eventstore.ErrUnconfirmed] if the transaction failed with the events in it. next becomes Previous
-	// for the following command.
-	Append func(write eventstore.Write, next any) (eventstore.AppendResult, error)
+	// [eventstore.ErrUnconfirmed] if the transaction failed with the events in it. states has an element for each write.
+	Append func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error)
 	// Stored is set before Append returns a success.
 	Stored atomic.Bool
 }

@@ -50,9 +50,9 @@ type Store interface {
 	// Accepts reports whether a repository's store is this store. An undeclared wrapper is not, because it may change
 	// an append.
 	Accepts(store any) bool
-	// Queue adds one append per round to b, and returns a function that gives their results after b was sent. Each write
-	// has events and its own stream in its round, and is accepted or rejected alone. No append waits for a locked stream.
-	Queue(ctx context.Context, b *pgx.Batch, rounds [][]eventstore.Write) func() Results
+	// Queue adds the appends of each round to b, and returns a function that gives their results after b was sent. Each
+	// append has events, and is accepted or rejected as a whole. None waits for a locked stream.
+	Queue(ctx context.Context, b *pgx.Batch, rounds [][][]eventstore.Write) func() Results
 	// Fold applies the events of [Result.Unfolded] to the inline views, and must precede their commit. Its arguments and
 	// results are those of [inlining.Fold].
 	Fold(ctx context.Context, tx pgx.Tx, demand inlining.Demand, appends [][]eventstore.RecordedEvent) (rows int, err error)
@@ -80,7 +80,9 @@ type Results struct {
 
 // Result is the result of one round.
 type Result struct {
-	// AppendResult covers the accepted writes. A stream that is missing from Versions was rejected.
+	// AppendResult covers the accepted appends.
 	eventstore.AppendResult
+	// Accepted has an element for each append.
+	Accepted []bool
 	Unfolded Unfolded
 }

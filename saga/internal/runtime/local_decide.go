@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,12 +35,14 @@ type localStep struct {
 
 	// The command's goroutine sets these fields before it reports to the decider.
 	decided bool
-	write   eventstore.Write
-	state   any // for stage.Command.Previous
+	writes  []eventstore.Write // one for each stream that the command has used
+	states  []any              // for stage.Command.Previous
 
-	// round orders the step's events in the log. A round is appended stream by stream, so a step gets a later round than
-	// the steps that it comes after, unless they have the same stream.
+	// round orders the step's events in the log. Steps with one stream share its append in a round, so such a step gets a
+	// later round than the steps that it comes after, unless they have the same stream.
 	round int
+	// index is that of the step's append in its round, if it has events.
+	index int
 
 	appended bool                     // the transaction has the events, and is about to commit
 	result   *eventstore.AppendResult // set if the transaction has committed the events
@@ -58,8 +61,8 @@ type decider struct {
 	reports  chan *localStep
 
 	decided       []*localStep // in an order in which each step follows those that it depends on
-	lastOfTarget  map[string]*localStep
-	lastOfStream  map[eventstore.StreamID]*localStep
+	lastOfStream  map[eventstore.StreamID]streamEnd
+	states        *sync.Map // by stream; the commands read it
 	ofInstance    map[store.ID][]*localStep
 	events, bytes int
 	began         time.Time
@@ -67,11 +70,17 @@ type decider struct {
 	tried         map[string]bool // its keys are the command types that were started
 }
 
+// streamEnd describes a stream after the decided steps.
+type streamEnd struct {
+	round   int
+	version eventstore.Version
+}
+
 func newDecider(t *txn, ended <-chan struct{}) *decider {
 	return &decider{
 		t: t, preview: t.fork(), ended: ended, queues: map[string][]*localStep{}, deferred: map[string]bool{},
-		running: map[*localStep]time.Time{}, reports: make(chan *localStep, maxDeciding), lastOfTarget: map[string]*localStep{},
-		lastOfStream: map[eventstore.StreamID]*localStep{}, ofInstance: map[store.ID][]*localStep{}, tried: map[string]bool{},
+		running: map[*localStep]time.Time{}, reports: make(chan *localStep, maxDeciding), states: new(sync.Map),
+		lastOfStream: map[eventstore.StreamID]streamEnd{}, ofInstance: map[store.ID][]*localStep{}, tried: map[string]bool{},
 	}
 }
 
@@ -158,18 +167,22 @@ func (d *decider) startReady() {
 // A command that takes too long is not cancelled, because that would close the connection of its load. It runs on, and
 // its events are discarded.
 func (d *decider) start(step *localStep) {
-	local, reports, ended := d.t.local, d.reports, d.ended
+	local, reports, ended, latest := d.t.local, d.reports, d.ended, d.states
 	var reported atomic.Bool
 	report := func() {
 		local.deciding.Add(-1)
 		reports <- step
 	}
 	staged := &stage.Command{ID: step.ID, Accepts: local.Accepts}
-	staged.Append = func(write eventstore.Write, state any) (eventstore.AppendResult, error) {
+	staged.Previous = func(stream eventstore.StreamID) any {
+		state, _ := latest.Load(stream)
+		return state
+	}
+	staged.Append = func(writes []eventstore.Write, states []any) (eventstore.AppendResult, error) {
 		if reported.Swap(true) { // a middleware has called the handler again
 			return eventstore.AppendResult{}, stage.ErrDeferred
 		}
-		step.decided, step.write, step.state = true, write, state
+		step.decided, step.writes, step.states = true, writes, states
 		report()
 		if <-ended; !step.appended {
 			return eventstore.AppendResult{}, stage.ErrDeferred
@@ -179,9 +192,6 @@ func (d *decider) start(step *localStep) {
 		}
 		staged.Stored.Store(true)
 		return *step.result, nil
-	}
-	if previous := d.lastOfTarget[step.PartitionKey]; previous != nil {
-		staged.Previous = previous.state
 	}
 	command := staging.Command{
 		ID: step.ID, Saga: d.t.name, Type: step.Type, Target: step.Target, ContentType: step.ContentType, Data: step.Data, Metadata: step.Metadata,
@@ -221,12 +231,15 @@ func (d *decider) finish(step *localStep) {
 		delete(d.queues, step.PartitionKey)
 		return
 	}
-	d.decided, d.lastOfTarget[step.PartitionKey] = append(d.decided, step), step
-	d.lastOfStream[step.write.Stream] = step
+	d.decided = append(d.decided, step)
 	d.ofInstance[step.From] = append(d.ofInstance[step.From], step)
-	d.events += max(1, len(step.write.Events)) // a step without events holds a goroutine too
-	for _, e := range step.write.Events {
-		d.bytes += len(e.Data)
+	d.events += max(1, step.countEvents()) // a step without events holds a goroutine too
+	for n, w := range step.writes {
+		d.lastOfStream[w.Stream] = streamEnd{step.round, versionBefore(w) + eventstore.Version(len(w.Events))}
+		d.states.Store(w.Stream, step.states[n])
+		for _, e := range w.Events {
+			d.bytes += len(e.Data)
+		}
 	}
 	queue := d.queues[step.PartitionKey][1:]
 	if d.queues[step.PartitionKey] = queue; len(queue) > 0 {
@@ -243,30 +256,41 @@ func (d *decider) finish(step *localStep) {
 // outdated version if commands with different targets address one aggregate.
 func (d *decider) place(step *localStep) bool {
 	for _, before := range step.after {
-		if before.write.Stream == step.write.Stream {
+		if len(step.writes) != 1 || len(before.writes) == 1 && before.writes[0].Stream == step.writes[0].Stream {
 			step.round = max(step.round, before.round)
 		} else {
 			step.round = max(step.round, before.round+1)
 		}
 	}
-	before := d.lastOfStream[step.write.Stream]
-	if before != nil {
-		step.round = max(step.round, before.round)
+	for _, w := range step.writes {
+		if end, used := d.lastOfStream[w.Stream]; used {
+			if step.round = max(step.round, end.round); !w.Expected.Holds(end.version) {
+				return false
+			}
+		}
 	}
-	return step.round < maxRounds && (before == nil || step.write.Expected.Holds(before.version()))
+	return step.round < maxRounds
 }
 
-// version returns the version of the step's stream after its events.
-func (s *localStep) version() eventstore.Version {
-	before, _ := s.write.Expected.Exact()
-	return before + eventstore.Version(len(s.write.Events))
+func versionBefore(w eventstore.Write) eventstore.Version {
+	version, _ := w.Expected.Exact()
+	return version
+}
+
+func (s *localStep) countEvents() (n int) {
+	for _, w := range s.writes {
+		n += len(w.Events)
+	}
+	return n
 }
 
 // predictEvents returns the step's events as far as they are known before the append. They have no position.
 func (s *localStep) predictEvents(now time.Time) []eventstore.RecordedEvent {
-	events := make([]eventstore.RecordedEvent, len(s.write.Events))
-	for n, e := range s.write.Events {
-		events[n] = eventstore.RecordedEvent{EventData: e, Stream: s.write.Stream, Version: s.version() - eventstore.Version(len(events)-n-1), RecordedAt: now}
+	events := make([]eventstore.RecordedEvent, 0, s.countEvents())
+	for _, w := range s.writes {
+		for n, e := range w.Events {
+			events = append(events, eventstore.RecordedEvent{EventData: e, Stream: w.Stream, Version: versionBefore(w) + eventstore.Version(n+1), RecordedAt: now})
+		}
 	}
 	return events
 }

@@ -51,7 +51,7 @@ func (a *stepAppend) splitBySteps(events []eventstore.RecordedEvent) (steps []*l
 	owners := a.owners()
 	for len(events) > 0 {
 		s := owners[events[0].ID]
-		n := len(s.write.Events)
+		n := s.countEvents()
 		steps = append(steps, s)
 		appends = append(appends, events[:n])
 		events = events[n:]

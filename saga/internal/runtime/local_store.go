@@ -49,11 +49,14 @@ func (t *txn) storeSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, steps []*
 func withoutDependents(steps []*localStep, invalid map[*localStep]bool) []*localStep {
 	removed, targets, streams := map[*localStep]bool{}, map[string]bool{}, map[eventstore.StreamID]bool{}
 	isRemoved := func(s *localStep) bool { return removed[s] }
+	isChanged := func(w eventstore.Write) bool { return streams[w.Stream] }
 	for _, s := range steps {
-		if invalid[s] || targets[s.PartitionKey] || streams[s.write.Stream] || slices.ContainsFunc(s.after, isRemoved) {
+		if invalid[s] || targets[s.PartitionKey] || slices.ContainsFunc(s.writes, isChanged) || slices.ContainsFunc(s.after, isRemoved) {
 			removed[s] = true
 			targets[s.PartitionKey] = true
-			streams[s.write.Stream] = true
+			for _, w := range s.writes {
+				streams[w.Stream] = true
+			}
 		}
 	}
 	return slices.DeleteFunc(steps, isRemoved)
@@ -90,7 +93,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 		}
 		b = &pgx.Batch{}
 	}
-	results := local.Queue(ctx, b, writesByRound(a.steps))
+	results := local.Queue(ctx, b, appendsByRound(a.steps))
 	summary := local.summary.Load()
 	query := a.backlogQuery(summary, after)
 	var backlog store.Backlog
@@ -116,9 +119,9 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	overtaken := a.overtaken(summary, recent, max(after, backlog.Checkpoints.Events))
 	busy := distinct(backlog.Targets)
 	for _, s := range a.steps {
-		_, accepted := a.results.Rounds[s.round].Versions[s.write.Stream]
+		rejected := s.countEvents() > 0 && !a.results.Rounds[s.round].Accepted[s.index]
 		_, queued := slices.BinarySearch(busy, s.PartitionKey)
-		if !accepted && len(s.write.Events) > 0 || overtaken[s.From] || queued || slices.Contains(backlog.Paused, s.Type) {
+		if rejected || overtaken[s.From] || queued || slices.Contains(backlog.Paused, s.Type) {
 			a.invalid[s] = true
 		}
 	}
@@ -135,7 +138,7 @@ func (a *stepAppend) backlogQuery(summary *backlogSummary, after int64) store.Ba
 	q := store.BacklogQuery{Types: a.t.filter().Types, Applied: after, Known: summary.through()}
 	for _, s := range a.steps {
 		q.Targets = append(q.Targets, s.PartitionKey)
-		q.Appended += len(s.write.Events)
+		q.Appended += s.countEvents()
 		if a.t.HasTenants.Load() {
 			tenant, _, _ := tenancy.Split(s.From.Key)
 			q.Tenants = append(q.Tenants, tenant)
@@ -147,24 +150,38 @@ func (a *stepAppend) backlogQuery(summary *backlogSummary, after int64) store.Ba
 	return q
 }
 
-// writesByRound returns the writes of each round. A round has one write for each stream that gets events in it.
-func writesByRound(steps []*localStep) (rounds [][]eventstore.Write) {
+// appendsByRound returns the appends of each round, and sets the index of each step. A step with several streams has an
+// append of its own, which views apply whole. Other steps that follow each other on one stream share one.
+func appendsByRound(steps []*localStep) (rounds [][][]eventstore.Write) {
 	type place struct {
 		round  int
 		stream eventstore.StreamID
 	}
-	index := map[place]int{}
+	shared := map[place]int{}
 	for _, s := range steps {
 		for len(rounds) <= s.round {
 			rounds = append(rounds, nil)
 		}
-		w, writes := s.write, rounds[s.round]
-		if n, found := index[place{s.round, w.Stream}]; found {
-			writes[n].Events = append(writes[n].Events, w.Events...)
-		} else if len(w.Events) > 0 {
-			w.Events = slices.Clip(w.Events)
-			index[place{s.round, w.Stream}], rounds[s.round] = len(writes), append(writes, w)
+		if s.countEvents() == 0 {
+			continue
 		}
+		appends, first := rounds[s.round], s.writes[0]
+		if n, found := shared[place{s.round, first.Stream}]; found && len(s.writes) == 1 {
+			appends[n][0].Events = append(appends[n][0].Events, first.Events...)
+			s.index = n
+			continue
+		}
+		s.index = len(appends)
+		writes := s.writes
+		for _, w := range writes {
+			delete(shared, place{s.round, w.Stream})
+		}
+		if len(writes) == 1 {
+			first.Events = slices.Clip(first.Events)
+			writes = []eventstore.Write{first}
+			shared[place{s.round, first.Stream}] = s.index
+		}
+		rounds[s.round] = append(appends, writes)
 	}
 	return rounds
 }
@@ -191,8 +208,10 @@ func (a *stepAppend) sortEvents(events []eventstore.RecordedEvent) (map[*localSt
 func (a *stepAppend) owners() map[uuid.UUID]*localStep {
 	owners := make(map[uuid.UUID]*localStep, len(a.steps))
 	for _, s := range a.steps {
-		for _, e := range s.write.Events {
-			owners[e.ID] = s
+		for _, w := range s.writes {
+			for _, e := range w.Events {
+				owners[e.ID] = s
+			}
 		}
 	}
 	return owners
@@ -347,7 +366,7 @@ func (a *stepAppend) committed() {
 		a.t.local.handled.Add(e.ID, e.Position.Ordinal())
 	}
 	for _, s := range a.steps {
-		if s.result = new(eventstore.AppendResult); len(s.write.Events) > 0 {
+		if s.result = new(eventstore.AppendResult); s.countEvents() > 0 {
 			s.result = &a.results.Rounds[s.round].AppendResult
 		}
 	}

@@ -1,0 +1,171 @@
+package aggregate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/roundtrip"
+	"github.com/daybook-go/daybook/internal/command/refusals"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// The content types of the results that a transaction stores with its key. That of [Work.SetResult] is empty.
+const (
+	wholeResult  = "application/msgpack"
+	erasedResult = "application/msgpack; personal=erased"
+)
+
+// NewTransaction returns the executor of a command over several aggregates, and adds its declarations to set. result is
+// nil if the command has none. It exists for package bus.
+//
+// Deprecated: It only connects Daybook's packages. Use daybook.Transaction.
+func NewTransaction(store Store, result reflect.Type, logger *slog.Logger, set *refusals.Set, opts []HandleOption) (stage.Transaction[*Work], error) {
+	t := &transaction{store: store, logger: logger}
+	for _, opt := range opts {
+		if opt == nil {
+			return nil, errors.New("an option is nil: remove it")
+		}
+		opt.applyHandle(&t.config)
+	}
+	if c := t.config; c.returns != nil || c.creates || c.expectedVersion != nil || c.key != nil {
+		return nil, errors.New("a transaction takes none of the options Returns, NewID, IfVersion and WithIdempotencyKey: " +
+			"return its result, use Member.Create, and let the sender give the version and the key")
+	}
+	if result != nil {
+		if err := errors.Join(checkResultType(result), personal.CheckTags(result)); err != nil {
+			return nil, err
+		}
+		t.result = &returnsOption{result: result}
+	}
+	for _, r := range t.config.refusals {
+		set.Add(refusals.Declaration{Code: r.code, Err: r.err})
+	}
+	return t.execute, nil
+}
+
+type transaction struct {
+	store  Store
+	logger *slog.Logger
+	config handleConfig
+	result *returnsOption // nil without a result
+}
+
+func (t *transaction) execute(ctx context.Context, decide func(context.Context, *Work) (any, error)) (stage.Transacted, error) {
+	var refusal error
+	c := command{store: t.store, config: t.config, registered: true}
+	c.run = func(w *Work) error {
+		result, err := decide(stage.Deciding(w.ctx), w)
+		if refusal = w.refusal(err); refusal != nil || w.failed != nil {
+			return refusal
+		}
+		return t.setResult(w, result)
+	}
+	receipt, err := c.transact(ctx)
+	done := stage.Transacted{Token: receipt.Token, Attempts: receipt.Attempts, Repeated: receipt.Repeated}
+	if err != nil {
+		done.Refused = refusal != nil && errors.Is(err, refusal) && isRefusal(err)
+		return done, err
+	}
+	if streams := named(keydetail.TargetFrom(ctx), maps.Keys(receipt.Versions)); len(streams) == 1 {
+		done.Stream, done.Version = streams[0], receipt.Versions[streams[0]]
+	}
+	switch {
+	case t.result == nil, c.outcome.Kind != eventstore.OutcomeDone: // a replay knows no outcome
+	case !receipt.Repeated:
+		done.Result = c.work.value
+	default:
+		if done.Result, err = t.firstResult(ctx, &c, receipt); err != nil {
+			err = wrapStoreError(c.operation, fmt.Errorf("the command has taken effect, but its result cannot be read: %w", err))
+		}
+	}
+	return done, err
+}
+
+// setResult gives the caller a copy of the value that result points to. An outcome is not encrypted, so it gets no personal
+// values.
+func (t *transaction) setResult(w *Work, result any) (err error) {
+	if t.result == nil {
+		return nil
+	}
+	w.resultType = wholeResult
+	if w.result, err = eventstore.Msgpack.Marshal(result); err == nil {
+		w.value, err = t.result.decode(w.result)
+	}
+	if err == nil && personal.Has(t.result.result) {
+		w.resultType = erasedResult
+		w.result, err = eventstore.Msgpack.Marshal(personal.Erase(w.value))
+	}
+	if err != nil {
+		return w.fail(&storeError{w.operation, fmt.Errorf("the result: %w", err)})
+	}
+	if len(w.result) > maxStoredResult {
+		w.result = nil
+	}
+	return nil
+}
+
+// firstResult returns the result for a duplicate. Unless its outcome has that whole, it is computed again.
+func (t *transaction) firstResult(ctx context.Context, c *command, first Receipt) (any, error) {
+	stored, storedErr := t.result.decode(first.Result)
+	known := storedErr == nil && len(first.Result) > 0 && encodesAs(stored, first.Result)
+	if known && c.outcome.ContentType == wholeResult {
+		return stored, nil
+	}
+	value, err := t.computeAgain(ctx, c, first)
+	switch {
+	case errors.Is(err, eventstore.ErrStreamDeleted):
+		t.logger.WarnContext(ctx, "aggregate: a duplicate gets the zero result, because one of its streams has been deleted")
+		return reflect.Zero(t.result.result).Interface(), nil
+	case err != nil:
+		return nil, err
+	case known && c.outcome.ContentType == erasedResult:
+		times := roundtrip.Times(stored) // the bus has given this call a later time
+		maps.DeleteFunc(times, func(_ string, at time.Time) bool { return at.IsZero() })
+		if value = roundtrip.WithTimes(value, times); !encodesAs(personal.Erase(value), first.Result) {
+			return nil, errDecidesOtherwise
+		}
+	}
+	return value, nil
+}
+
+var errDecidesOtherwise = errors.New("its function now decides otherwise on the same states")
+
+// computeAgain runs the function on the states that the first call saw, and returns its result.
+func (t *transaction) computeAgain(ctx context.Context, c *command, first Receipt) (any, error) {
+	w := &Work{
+		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
+		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
+	}
+	for stream, events := range first.events {
+		w.pinned[stream] = first.Versions[tenancy.Short(c.tenant, stream)] - eventstore.Version(events)
+	}
+	refusal := c.decideAgain(w)
+	if w.failed != nil {
+		return nil, w.failed
+	}
+	_, streams, _ := w.writes()
+	decided := map[eventstore.StreamID]int{}
+	for _, s := range streams {
+		decided[s.Stream] = s.Events
+	}
+	if refusal != nil || w.value == nil || !maps.Equal(decided, first.events) {
+		return nil, errDecidesOtherwise
+	}
+	return w.value, nil
+}
+
+// encodesAs reports whether data is the encoding of value. Decoding ignores the fields that a type has lost or gained.
+func encodesAs(value any, data []byte) bool {
+	encoded, err := eventstore.Msgpack.Marshal(value)
+	return err == nil && bytes.Equal(encoded, data)
+}
