@@ -7,7 +7,6 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5/stdlib"
@@ -218,7 +217,7 @@ func ExampleApp_Store_boundary() {
 
 // A counter and its invoice commit together, so neither a refusal nor a rollback leaves a gap in the numbers. The number
 // is stored with the command's idempotency key, so a duplicate gets it again.
-func ExampleApp_Store_invoiceNumbers() {
+func ExampleTransaction() {
 	type (
 		NumberTaken struct{ Number int }
 		Billed      struct{ Number, Cents int }
@@ -230,7 +229,10 @@ func ExampleApp_Store_invoiceNumbers() {
 	billType := aggregate.Define("bill", func(_ Billed, e Billed) Billed { return e },
 		eventstore.NewCatalog(eventstore.TypeOf[Billed]("bill.issued")))
 
-	type Bill struct{ Cents int }
+	type Bill struct {
+		Order string
+		Cents int
+	}
 
 	ctx := context.Background()
 	pool, drop := newDatabase() // in an application: pgxpool.New
@@ -241,29 +243,19 @@ func ExampleApp_Store_invoiceNumbers() {
 	counters, bills := daybook.Aggregate(app, counterType, aggregate.WithCache(1<<20)), daybook.Aggregate(app, billType)
 
 	// region invoice
-	daybook.Handle(app, "order.bill", func(ctx context.Context, order string, c Bill) (bus.Reply, error) {
-		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-			var number int
-			err := counters.In(w, "invoices-2026").Decide(func(last int) ([]NumberTaken, error) {
-				number = last + 1
-				return []NumberTaken{{number}}, nil
-			})
-			if err != nil {
-				return err
-			}
-			w.SetResult([]byte(strconv.Itoa(number)))
-			return bills.In(w, order).Create(func(Billed) ([]Billed, error) {
-				if c.Cents <= 0 {
-					return nil, errors.New("nothing to bill")
-				}
-				return []Billed{{number, c.Cents}}, nil
-			})
-		})
+	daybook.Transaction(app, "order.bill", func(_ context.Context, w *aggregate.Work, c Bill) (int, error) {
+		counter := counters.In(w, "invoices-2026")
+		last, err := counter.State()
 		if err != nil {
-			return bus.Reply{}, err
+			return 0, err
 		}
-		number, err := strconv.Atoi(string(receipt.Result)) // for a duplicate, the first number
-		return bus.Reply{Result: number}, err
+		counter.Append(NumberTaken{last + 1})
+		return last + 1, bills.In(w, c.Order).Create(func(Billed) ([]Billed, error) {
+			if c.Cents <= 0 {
+				return nil, errors.New("nothing to bill")
+			}
+			return []Billed{{last + 1, c.Cents}}, nil
+		})
 	})
 	// endregion
 	if err := app.Migrate(ctx); err != nil {
@@ -271,8 +263,8 @@ func ExampleApp_Store_invoiceNumbers() {
 	}
 
 	bill := func(ctx context.Context, order string, cents int) {
-		reply, err := app.Send(ctx, order, Bill{Cents: cents}, bus.WithKey("bill "+order))
-		fmt.Printf("%s: %v, %v\n", order, reply.Result, err)
+		number, _, err := app.Call[int](ctx, "", Bill{order, cents}, bus.WithKey("bill "+order))
+		fmt.Printf("%s: %v, %v\n", order, number, err)
 	}
 	bill(ctx, "a", 500)
 	bill(ctx, "b", 0)
@@ -288,7 +280,7 @@ func ExampleApp_Store_invoiceNumbers() {
 	bill(ctx, "a", 500) // a duplicate
 	// Output:
 	// a: 1, <nil>
-	// b: <nil>, nothing to bill
+	// b: 0, nothing to bill
 	// c: 2, <nil>
 	// rollback: <nil>
 	// d: 2, <nil>

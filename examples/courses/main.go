@@ -22,7 +22,6 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 )
@@ -63,9 +62,12 @@ func run(ctx context.Context, pool *pgxpool.Pool, out io.Writer) (err error) {
 	app := daybook.New(pool, daybook.Config{Schema: schema, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
 	defer app.Close()
 	school := School{daybook.Aggregate(app, StudentType), daybook.Aggregate(app, CourseType), daybook.Aggregate(app, SubscriptionType)}
-	handle(app, "student.register", school.Register)
-	handle(app, "course.offer", school.Offer)
-	handle(app, "student.subscribe", school.Subscribe)
+	daybook.Transaction(app, "student.register", school.Register)
+	daybook.Transaction(app, "course.offer", school.Offer)
+	// region register
+	daybook.Transaction(app, "student.subscribe", school.Subscribe,
+		aggregate.Refuses("course_full", ErrFull), aggregate.Refuses("too_many_courses", ErrTooMany))
+	// endregion
 	if err := app.Migrate(ctx); err != nil {
 		return err
 	}
@@ -94,14 +96,3 @@ func run(ctx context.Context, pool *pgxpool.Pool, out io.Writer) (err error) {
 		race("students for one course", 20, ErrFull, func(i int) any { return Subscribe{Course: "15", Student: id(i)} }),
 		race("courses for one student", 15, ErrTooMany, func(i int) any { return Subscribe{Course: id(i), Student: "ada"} }))
 }
-
-// region handle
-func handle[C any](app *daybook.App, name string, decide func(*aggregate.Work, C) error) {
-	daybook.Handle(app, name, func(ctx context.Context, _ string, c C) (bus.Reply, error) {
-		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return decide(w, c) },
-			aggregate.Refuses("course_full", ErrFull), aggregate.Refuses("too_many_courses", ErrTooMany))
-		return bus.Reply{}, err
-	})
-}
-
-// endregion

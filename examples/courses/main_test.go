@@ -35,12 +35,10 @@ func TestCourseHasACapacity(t *testing.T) {
 	t.Parallel()
 	s := aggregatetest.ForWork(t)
 	school := newSchool(s.Store()) // calls aggregate.NewRepository for each type
-	subscribe := func(student string) func(*aggregate.Work) error {
-		return func(w *aggregate.Work) error { return school.Subscribe(w, Subscribe{Course: "go", Student: student}) }
-	}
 	s.Given(aggregatetest.In(school.Courses, "go", Offered{Course: "go", Seats: 1}))
-	s.When(subscribe("ada")).Then(aggregatetest.In(school.Subscriptions, "go/ada", Subscribed{Course: "go", Student: "ada"}))
-	s.When(subscribe("bob")).ThenError(ErrFull)
+	s.WhenCommand(school.Subscribe, Subscribe{Course: "go", Student: "ada"}).ThenResult(0).
+		Then(aggregatetest.In(school.Subscriptions, "go/ada", Subscribed{Course: "go", Student: "ada"}))
+	s.WhenCommand(school.Subscribe, Subscribe{Course: "go", Student: "bob"}).ThenError(ErrFull)
 }
 
 // endregion
@@ -53,7 +51,7 @@ func TestStudentTakesAtMostTenCourses(t *testing.T) {
 	for i := range 10 {
 		s.Given(aggregatetest.In(school.Subscriptions, fmt.Sprint(i, "/ada"), Subscribed{fmt.Sprint(i), "ada"}))
 	}
-	s.When(func(w *aggregate.Work) error { return school.Subscribe(w, Subscribe{"go", "ada"}) }).ThenError(ErrTooMany)
+	s.WhenCommand(school.Subscribe, Subscribe{"go", "ada"}).ThenError(ErrTooMany)
 }
 
 func TestEmailIsUniqueInAnyCase(t *testing.T) {
@@ -61,7 +59,7 @@ func TestEmailIsUniqueInAnyCase(t *testing.T) {
 	s := aggregatetest.ForWork(t)
 	school := newSchool(s.Store())
 	s.Given(aggregatetest.In(school.Students, "ada", Registered{"ada", "ada@example.com"}))
-	s.When(func(w *aggregate.Work) error { return school.Register(w, Register{"bob", "Ada@Example.com"}) }).ThenError(eventstore.ErrTaken)
-	s.When(func(w *aggregate.Work) error { return school.Register(w, Register{"bob", "bob@example.com"}) }).
+	s.WhenCommand(school.Register, Register{"bob", "Ada@Example.com"}).ThenError(eventstore.ErrTaken)
+	s.WhenCommand(school.Register, Register{"bob", "bob@example.com"}).
 		Then(aggregatetest.In(school.Students, "bob", Registered{"bob", "bob@example.com"}))
 }

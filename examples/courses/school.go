@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"strings"
 
@@ -70,27 +71,27 @@ type (
 	Subscribe Subscribed
 )
 
-func (s School) Register(w *aggregate.Work, c Register) error {
-	return s.Students.In(w, c.Student).Create(with(Registered(c)))
+func (s School) Register(_ context.Context, w *aggregate.Work, c Register) (struct{}, error) {
+	return struct{}{}, s.Students.In(w, c.Student).Create(with(Registered(c)))
 }
 
-func (s School) Offer(w *aggregate.Work, c Offer) error {
-	return s.Courses.In(w, c.Course).Create(with(Offered(c)))
+func (s School) Offer(_ context.Context, w *aggregate.Work, c Offer) (struct{}, error) {
+	return struct{}{}, s.Courses.In(w, c.Course).Create(with(Offered(c)))
 }
 
 // region subscribe
-func (s School) Subscribe(w *aggregate.Work, c Subscribe) error {
+func (s School) Subscribe(_ context.Context, w *aggregate.Work, c Subscribe) (seatsLeft int, _ error) {
 	free, courseErr := FreeSeats.Read(w, c.Course)
 	taken, studentErr := CoursesTaken.Read(w, c.Student)
 	switch err := cmp.Or(courseErr, studentErr); {
 	case err != nil:
-		return err
+		return 0, err
 	case free <= 0:
-		return ErrFull
+		return 0, ErrFull
 	case taken >= 10:
-		return ErrTooMany
+		return 0, ErrTooMany
 	}
-	return s.Subscriptions.In(w, c.Course+"/"+c.Student).Create(with(Subscribed(c)))
+	return free - 1, s.Subscriptions.In(w, c.Course+"/"+c.Student).Create(with(Subscribed(c)))
 }
 
 // endregion

@@ -1,7 +1,6 @@
 package main_test
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -19,24 +18,9 @@ import (
 	"github.com/daybook-go/daybook/examples/ledger/journal"
 )
 
-// memoryStore adds HeadToken, which the bus needs, to the in-memory store.
-type memoryStore struct{ *memory.Store }
-
-// HeadToken returns a token for the last event.
-func (e memoryStore) HeadToken(ctx context.Context) (eventstore.Token, error) {
-	var last eventstore.Mark
-	for event, err := range e.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
-		if err != nil {
-			return eventstore.Token{}, err
-		}
-		last = eventstore.Mark{Partition: event.Partition, Position: event.Position}
-	}
-	return eventstore.MakeToken(uuid.UUID{1}, last), nil
-}
-
-func newBus(t *testing.T) (*bus.Bus, *book.Book, memoryStore) {
+func newBus(t *testing.T) (*bus.Bus, *book.Book, *memory.Store) {
 	t.Helper()
-	store := memoryStore{memory.New(memory.Config{})}
+	store := memory.New(memory.Config{})
 	ledger := book.New(store, store.Snapshots(), nil, book.Cached(1<<16))
 	return commands.NewBus(store, ledger, commands.Config{}), ledger, store
 }
@@ -51,11 +35,11 @@ func TestCommandsTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	b, _, store := newBus(t)
 	first, err := b.Send(t.Context(), lunch("4.00"), bus.WithKey("k1"))
-	if err != nil || first.Repeated || first.Token.IsZero() || first.Version != 1 {
-		t.Fatalf("first send: got %+v, %v; want version 1 with a token", first, err)
+	if err != nil || first.Repeated || first.Token.IsZero() {
+		t.Fatalf("first send: got %+v, %v; want a token", first, err)
 	}
 	again, err := b.Send(t.Context(), lunch("4.00"), bus.WithKey("k1"))
-	if err != nil || !again.Repeated || again.Result != first.Result || again.Token.String() != first.Token.String() || again.Stream != first.Stream {
+	if err != nil || !again.Repeated || again.Result != first.Result || again.Token.String() != first.Token.String() {
 		t.Errorf("second send: got %+v, %v; want %+v", again, err, first)
 	}
 	if _, err := b.Send(t.Context(), lunch("5.00"), bus.WithKey("k1")); !errors.Is(err, eventstore.ErrReusedKey) {

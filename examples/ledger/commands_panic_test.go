@@ -19,7 +19,7 @@ import (
 const privateAmount = "731946.25"
 
 // panickingStore panics with a message that contains posted data.
-type panickingStore struct{ memoryStore }
+type panickingStore struct{ *memory.Store }
 
 func (panickingStore) AppendOnce(context.Context, eventstore.Claim, eventstore.Outcome, ...eventstore.Write) (eventstore.Outcome, error) {
 	panic("Lunch for " + privateAmount)
@@ -27,10 +27,10 @@ func (panickingStore) AppendOnce(context.Context, eventstore.Claim, eventstore.O
 
 func TestPanicHidesPayload(t *testing.T) {
 	t.Parallel()
-	store := panickingStore{memoryStore{memory.New(memory.Config{})}}
+	store := panickingStore{memory.New(memory.Config{})}
 	var log bytes.Buffer
 	b := commands.NewBus(store, book.New(store, store.Snapshots(), nil), commands.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	_, err := b.Send(t.Context(), lunch(privateAmount))
+	_, err := b.Send(t.Context(), lunch(privateAmount), bus.WithKey("k1"))
 	var panicked *bus.PanicError
 	if !errors.As(err, &panicked) || strings.Contains(err.Error(), "Lunch") {
 		t.Errorf("got %v, want a *PanicError without the payload", err)

@@ -22,8 +22,8 @@ import (
 // region pay
 
 type Pay struct {
-	To    string
-	Cents int64
+	From, To string
+	Cents    int64
 }
 
 func (c Pay) Validate() error {
@@ -34,6 +34,8 @@ func (c Pay) Validate() error {
 }
 
 // endregion
+
+type Receipt struct{ Balance int64 }
 
 // bank is the running App of the write guides. Ada's account starts with 100 cents.
 type bank struct {
@@ -52,15 +54,15 @@ func startBank(t *testing.T, config daybook.Config) bank {
 			aggregate.Refuses("insufficient_funds", ErrFunds))
 		// endregion
 
-		// region handle
-		daybook.Handle(app, "account.pay", func(ctx context.Context, id string, c Pay) (bus.Reply, error) {
-			_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-				if err := accounts.In(w, id).Decide(Withdraw{c.Cents}.Decide); err != nil {
-					return err
-				}
-				return accounts.In(w, c.To).Decide(Deposit{c.Cents}.Decide)
-			})
-			return bus.Reply{}, err
+		// region transaction
+		daybook.Transaction(app, "account.pay", func(_ context.Context, w *aggregate.Work, c Pay) (Receipt, error) {
+			from := accounts.In(w, c.From)
+			if err := from.Decide(Withdraw{c.Cents}.Decide); err != nil {
+				return Receipt{}, err
+			}
+			accounts.In(w, c.To).Append(Deposited{c.Cents})
+			payer, err := from.State()
+			return Receipt{Balance: payer.Balance}, err
 		})
 		// endregion
 		b.accounts = accounts
@@ -124,10 +126,10 @@ func TestGuideSendsCommands(t *testing.T) {
 			t.Errorf("withdrawal: %q, %v; want %q", got, err, want)
 		}
 	}
-	if _, err := app.Send(ctx, "ada", Pay{Cents: 5}); !errors.Is(err, bus.ErrInvalidCommand) {
+	if _, err := app.Send(ctx, "", Pay{From: "ada", Cents: 5}); !errors.Is(err, bus.ErrInvalidCommand) {
 		t.Errorf("payment without a payee: %v, want an invalid command", err)
 	}
-	if reply, err := app.Send(ctx, "ada", Pay{"bob", 21}); reply.Code != "insufficient_funds" {
+	if reply, err := app.Send(ctx, "", Pay{"ada", "bob", 21}); reply.Code != "insufficient_funds" {
 		t.Errorf("payment above the balance: %+v, %v; want the code of the withdrawal", reply, err)
 	}
 	if _, err := app.balance(ctx, "bob"); !errors.Is(err, errNoAccount) {
@@ -153,6 +155,21 @@ func TestGuideSendsCommands(t *testing.T) {
 	app.wantBalance(t, "bob", 20)
 }
 
+func TestGuidePaysOnce(t *testing.T) {
+	t.Parallel()
+	app, ctx := startBank(t, daybook.Config{}), t.Context()
+	for _, repeated := range []bool{false, true} {
+		const requestID = "request-1"
+		// region call
+		receipt, reply, err := app.Call[Receipt](ctx, "", Pay{"ada", "bob", 40}, bus.WithKey(requestID))
+		// endregion
+		if err != nil || receipt.Balance != 60 || reply.Repeated != repeated {
+			t.Errorf("got %+v, %+v, %v; want a balance of 60, and Repeated %t", receipt, reply, err, repeated)
+		}
+	}
+	app.wantBalance(t, "bob", 40)
+}
+
 func TestGuideReturnsAResult(t *testing.T) {
 	t.Parallel()
 	type Open = Deposit
@@ -172,12 +189,9 @@ func TestGuideReturnsAResult(t *testing.T) {
 	})
 	open := func(ctx context.Context, requestID string) (Opened, error) {
 		// region result
-		reply, err := app.Send(ctx, "", Open{Cents: 100}, bus.WithKey(requestID))
-		if err != nil {
-			return Opened{}, err
-		}
-		return reply.Result.(Opened), nil
+		opened, _, err := app.Call[Opened](ctx, "", Open{Cents: 100}, bus.WithKey(requestID))
 		// endregion
+		return opened, err
 	}
 	first, err := open(t.Context(), "request-1")
 	check(t, err)

@@ -43,8 +43,8 @@ func newAPI(app *daybook.App, accounts *aggregate.Repository[Account, Event]) (*
 
 	// region fill
 	commandhttp.Command(api, "POST /payees/{payee}/payments", commandhttp.Endpoint[Pay]{
-		To: func(r *http.Request, _ Pay) string { return commandhttp.CallerFrom(r.Context()).Actor },
 		Fill: func(r *http.Request, c *Pay) error {
+			c.From = commandhttp.CallerFrom(r.Context()).Actor
 			c.To = r.PathValue("payee")
 			return nil
 		},

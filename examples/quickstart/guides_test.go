@@ -39,23 +39,17 @@ func registerSecondVersion(app *daybook.App) {
 }
 
 type Transfer struct {
-	To         string
+	From, To   string
 	Cents, Fee int64
 }
 
 func registerTransfer(app *daybook.App, accounts *aggregate.Repository[Account, Event]) {
 	// region transfer
-	daybook.Handle(app, "account.transfer", func(ctx context.Context, payer string, c Transfer) (bus.Reply, error) {
-		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-			if err := accounts.In(w, payer).Decide(Withdraw{c.Cents + c.Fee}.Decide); err != nil {
-				return err
-			}
-			if err := accounts.In(w, c.To).Decide(Deposit{c.Cents}.Decide); err != nil {
-				return err
-			}
-			return accounts.In(w, "fees").Decide(Deposit{c.Fee}.Decide) // the hot account
-		})
-		return bus.Reply{Token: receipt.Token}, err
+	daybook.Transaction(app, "account.transfer", func(_ context.Context, w *aggregate.Work, c Transfer) (struct{}, error) {
+		err := accounts.In(w, c.From).Decide(Withdraw{c.Cents + c.Fee}.Decide)
+		accounts.In(w, c.To).Append(Deposited{c.Cents})
+		accounts.In(w, "fees").Append(Deposited{c.Fee}) // the hot account
+		return struct{}{}, err                          // after an error, nothing is stored
 	})
 	// endregion
 }
@@ -98,7 +92,7 @@ func TestOpeningExamplesOfTheGuides(t *testing.T) {
 		registerTransfer(app, accounts)
 		registerReceipts(app, &mailer)
 	})
-	for _, command := range []any{Deposit{100}, Transfer{"bob", 40, 1}, Transfer{"bob", 20, 2}} {
+	for _, command := range []any{Deposit{100}, Transfer{"ada", "bob", 40, 1}, Transfer{"ada", "bob", 20, 2}} {
 		_, err := app.Send(ctx, "ada", command)
 		check(t, err)
 	}

@@ -90,33 +90,23 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, seller.BuyLabelType, s.Parts, func(c seller.BuyLabel) string { return seller.Ref(c).ID() }, seller.BuyLabel.Decide)
 	bus.HandleAggregate(b, seller.VoidLabelType, s.Parts, func(c seller.VoidLabel) string { return seller.Ref(c).ID() }, seller.VoidLabel.Decide)
 
-	bus.Handle(b, shipping.DispatchType, s.dispatch) // also changes the order
+	bus.HandleTransaction(b, shipping.DispatchType, s.store, s.dispatch) // also changes the order
 }
 
 // endregion
 
 // dispatch hands the parcel to the carrier and marks the order as sent, in one transaction. A cancelled order therefore
 // never ships.
-func (s *Shop) dispatch(ctx context.Context, c shipping.Dispatch) (bus.Reply, error) {
-	id := c.Order
-	receipt, err := aggregate.Transact(ctx, s.store, func(w *aggregate.Work) error {
-		shipment := s.Shipments.In(w, id)
-		if err := shipment.Decide(c.Decide); err != nil {
-			return err
-		}
-		parcel, err := shipment.State()
-		if err != nil || parcel.Items() == nil {
-			return err
-		}
-		return s.Orders.In(w, id).Decide(order.Send{}.Decide)
-	})
-	if code, refused := aggregate.KeyRefusal(ctx); refused {
-		err = bus.Refuse(code, err) // tells the saga that nothing has happened
+func (s *Shop) dispatch(_ context.Context, w *aggregate.Work, c shipping.Dispatch) (none struct{}, _ error) {
+	shipment := s.Shipments.In(w, c.Order)
+	if err := shipment.Decide(c.Decide); err != nil {
+		return none, err
 	}
-	return bus.Reply{
-		Stream: shipping.Type.Stream(id), Version: receipt.Versions[shipping.Type.Stream(id)], Token: receipt.Token,
-		Repeated: receipt.Repeated, Attempts: receipt.Attempts,
-	}, err
+	parcel, err := shipment.State()
+	if err != nil || parcel.Items() == nil {
+		return none, err
+	}
+	return none, s.Orders.In(w, c.Order).Decide(order.Send{}.Decide)
 }
 
 // Drain waits for pending snapshots. It ignores errors, because snapshots are only an optimization.

@@ -7,7 +7,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/examples/ledger/commands"
-	"github.com/daybook-go/daybook/examples/ledger/entry"
 )
 
 // registerCommands registers the POST and PUT routes. Commands on one account require a precondition. Posting and
@@ -72,11 +71,10 @@ func noEntryProblem(key string) error {
 	return &commandhttp.Problem{Kind: "no-entry", Field: "key", Value: commandhttp.Shorten(key), Rule: "entry-exists"}
 }
 
-// entryLocation returns the URL path of the new entry. It uses the reply's stream, which is also set for an
-// asynchronous command.
+// entryLocation returns the URL path of the new entry.
 func entryLocation[C any](_ *http.Request, _ C, reply bus.Reply) string {
-	if reply.Stream.Category != entry.Type.Category() {
-		return ""
+	if receipt, ok := reply.Result.(commands.Receipt); ok {
+		return "/entries/" + receipt.Key
 	}
-	return "/entries/" + reply.Stream.ID
+	return ""
 }

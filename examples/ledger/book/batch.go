@@ -15,7 +15,7 @@ type Keyed struct {
 }
 
 // PostAll posts new entries atomically, in one append. Each entry is checked against the balances after the earlier
-// ones. A broken rule returns a [*RejectedError]. Without [Comparing], a duplicate returns an error that matches
+// ones. A broken rule returns a [*RejectedError]. A duplicate returns an error that matches
 // [aggregate.ErrExists].
 func (b *Book) PostAll(ctx context.Context, entries []Keyed, opts ...PostOption) (eventstore.Token, error) {
 	var p postRequest

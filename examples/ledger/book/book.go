@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
@@ -82,12 +83,8 @@ type Posted struct {
 	Key string
 	// Already is true if an entry with this key existed and nothing was written.
 	Already bool
-	// Version is the version of the entry's stream, or 0 if it is unknown.
-	Version eventstore.Version
 	// Token lets a reader wait for the entry. It is zero if nothing was written.
 	Token eventstore.Token
-	// Repeated is true if this is the stored result of an earlier command with the same idempotency key.
-	Repeated bool
 }
 
 // PostOption configures one call of [Book.Post] or [Book.PostAll].
@@ -96,28 +93,16 @@ type PostOption func(*postRequest)
 // OpeningAccounts opens any of the entry's accounts that are not yet open, in the same append.
 func OpeningAccounts() PostOption { return func(p *postRequest) { p.openAccounts = true } }
 
-// Comparing makes the call compare the entry with any entry already stored under its key, and fail with
-// [entry.ErrKeyUsed] if they differ. Without it, keys are assumed to derive from the content, so the stored entry is
-// not read.
-func Comparing() PostOption { return func(p *postRequest) { p.compareExisting = true } }
-
 // postRequest is an entry to post, with its key and options.
 type postRequest struct {
-	key             string
-	entry           journal.Entry
-	reverses        string
-	openAccounts    bool
-	compareExisting bool
+	key          string
+	entry        journal.Entry
+	reverses     string
+	openAccounts bool
 }
 
-// resultAlready is the stored result of a command whose entry already existed.
-const resultAlready = "already"
-
 // Post records an entry under key and posts it to its accounts, in one append. If the entry already exists, Post
-// succeeds and writes nothing. A broken rule returns a [*RejectedError].
-//
-// If ctx has an idempotency key, use [Comparing]. Without it, finding a duplicate is not stored as the command's
-// outcome.
+// succeeds and writes nothing. It assumes that the key derives from the content. A broken rule returns a [*RejectedError].
 func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...PostOption) (Posted, error) {
 	p := postRequest{key: key, entry: e}
 	for _, opt := range opts {
@@ -129,7 +114,7 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 		}
 	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.post(w, p) })
-	if (errors.Is(err, journal.ErrRule) || errors.Is(err, account.ErrYearClosed)) && !p.compareExisting {
+	if errors.Is(err, journal.ErrRule) || errors.Is(err, account.ErrYearClosed) {
 		// An entry that breaks a rule may have been stored with AsIs, or under earlier rules. It is then a duplicate.
 		stored, loadErr := b.entries.Load(ctx, key)
 		if loadErr != nil || stored.Exists() {
@@ -139,43 +124,51 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 	if errors.Is(err, aggregate.ErrExists) {
 		return Posted{Key: key, Already: true}, nil
 	}
-	return postedFromReceipt(key, receipt), err
+	return Posted{Key: key, Token: receipt.Token}, err
 }
 
-func postedFromReceipt(key string, r aggregate.Receipt) Posted {
-	return Posted{
-		Key: key, Already: string(r.Result) == resultAlready, Version: r.Versions[entry.Type.Stream(key)],
-		Token: r.Token, Repeated: r.Repeated,
+// PostIn posts an entry in a unit of work, and opens its accounts if necessary. It reports whether the key already has that
+// entry, and fails with [entry.ErrKeyUsed] if it has another.
+func (b *Book) PostIn(w *aggregate.Work, key string, e journal.Entry) (already bool, _ error) {
+	member := b.entries.In(w, key)
+	version, err := member.Version()
+	if err != nil {
+		return false, err
 	}
+	if err := member.Decide(entry.RecordAgain{Entry: e}.Decide); err != nil {
+		return false, wrapRejection(e.Line, "", err)
+	}
+	if version == 0 {
+		return false, b.postToAccounts(w, postRequest{key: key, entry: e, openAccounts: true})
+	}
+	for _, posting := range e.Postings { // the reply's token covers what has been read
+		if _, err := b.accounts.In(w, posting.Account).Version(); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
-// transact runs a unit of work with the ledger's refusals declared, so that a replayed refusal still matches its error.
-func (b *Book) transact(ctx context.Context, run func(*aggregate.Work) error) (aggregate.Receipt, error) {
-	var opts []aggregate.HandleOption
-	for _, r := range append(entry.Refusals, account.Refusals...) {
+// Refusals declares the ledger's rules, so that a replayed refusal still matches its error.
+func Refusals() (opts []aggregate.HandleOption) {
+	for _, r := range slices.Concat(entry.Refusals, account.Refusals) {
 		opts = append(opts, r)
 	}
-	return aggregate.Transact(ctx, b.store, run, opts...)
+	return opts
+}
+
+func (b *Book) transact(ctx context.Context, run func(*aggregate.Work) error) (aggregate.Receipt, error) {
+	return aggregate.Transact(ctx, b.store, run, Refusals()...)
 }
 
 func (b *Book) post(w *aggregate.Work, p postRequest) error {
-	record := entry.Record{Entry: p.entry, Reverses: p.reverses}
-	member := b.entries.In(w, p.key)
-	if p.compareExisting {
-		version, err := member.Version()
-		if err != nil {
-			return err
-		}
-		if err := member.Decide(entry.RecordAgain(record).Decide); err != nil {
-			return wrapRejection(p.entry.Line, "", err)
-		}
-		if version > 0 {
-			w.SetResult([]byte(resultAlready))
-			return nil
-		}
-	} else if err := member.Create(record.Decide); err != nil {
+	if err := b.entries.In(w, p.key).Create(entry.Record{Entry: p.entry, Reverses: p.reverses}.Decide); err != nil {
 		return wrapRejection(p.entry.Line, "", err)
 	}
+	return b.postToAccounts(w, p)
+}
+
+func (b *Book) postToAccounts(w *aggregate.Work, p postRequest) error {
 	if err := b.preload(w, Keyed{Entry: p.entry}); err != nil {
 		return err
 	}
@@ -213,21 +206,24 @@ func openIfNew(member aggregate.Member[account.Account, account.Event]) error {
 // Reverse posts the opposite of the entry with the given key, dated date, and marks the original as reversed. An entry
 // can be reversed once. A broken rule returns a [*RejectedError].
 func (b *Book) Reverse(ctx context.Context, key string, date journal.Date) (Posted, error) {
+	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.ReverseIn(w, key, date) })
+	return Posted{Key: entry.ReversalKey(key), Token: receipt.Token}, err
+}
+
+// ReverseIn is [Book.Reverse] in a unit of work.
+func (b *Book) ReverseIn(w *aggregate.Work, key string, date journal.Date) error {
 	reversalKey := entry.ReversalKey(key)
-	receipt, err := b.transact(ctx, func(w *aggregate.Work) error {
-		original := b.entries.In(w, key)
-		if err := original.Decide(entry.Reverse{By: reversalKey}.Decide); err != nil {
-			return wrapRejection(0, "", err)
-		}
-		recorded, err := original.State()
-		if err != nil {
-			return err
-		}
-		opposite := recorded.Opposite(date)
-		opposite.AsIs = true // the original may have been stored with AsIs
-		return b.post(w, postRequest{key: reversalKey, entry: opposite, reverses: key})
-	})
-	return postedFromReceipt(reversalKey, receipt), err
+	original := b.entries.In(w, key)
+	if err := original.Decide(entry.Reverse{By: reversalKey}.Decide); err != nil {
+		return wrapRejection(0, "", err)
+	}
+	recorded, err := original.State()
+	if err != nil {
+		return err
+	}
+	opposite := recorded.Opposite(date)
+	opposite.AsIs = true // the original may have been stored with AsIs
+	return b.post(w, postRequest{key: reversalKey, entry: opposite, reverses: key})
 }
 
 // Open opens an account. If it is already open with the same terms, Open succeeds and writes nothing.

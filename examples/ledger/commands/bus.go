@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"log/slog"
 
 	"github.com/daybook-go/daybook"
@@ -13,20 +12,17 @@ import (
 
 // Register adds the ledger's commands to app. The ledger must use app's store.
 func Register(app *daybook.App, ledger *book.Book) {
-	register(app.Bus(), handlers{ledger: ledger, headToken: func(ctx context.Context) (eventstore.Token, error) {
-		store, err := app.Open(ctx)
-		if err != nil {
-			return eventstore.Token{}, err
-		}
-		return store.HeadToken(ctx)
-	}})
+	h := handlers{ledger}
+	daybook.TransactionWith(app, PostEntryType.Name(), h.post, bus.EncodedAs(eventstore.JSON), book.Refusals()...)
+	daybook.TransactionWith(app, ReverseEntryType.Name(), h.reverse, bus.EncodedAs(eventstore.JSON), book.Refusals()...)
+	bus.Handle(app.Bus(), OpenAccountType, h.open)
+	bus.Handle(app.Bus(), ChangeTermsType, h.changeTerms)
 }
 
 // Store is the part of the event store that the bus uses directly. *postgres.Store implements it.
 type Store interface {
+	aggregate.Store
 	eventstore.OnceAppender
-	// HeadToken returns a token that covers all committed events.
-	HeadToken(ctx context.Context) (eventstore.Token, error)
 }
 
 // Config configures [NewBus]. The zero value is valid.
@@ -56,6 +52,10 @@ func NewBus(store Store, ledger *book.Book, cfg Config) *bus.Bus {
 	}
 	b := bus.New(bus.Config{Logger: log}, append(middleware,
 		bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(store, once...))...)
-	register(b, handlers{ledger: ledger, headToken: store.HeadToken})
+	h := handlers{ledger}
+	bus.HandleTransaction(b, PostEntryType, store, h.post, book.Refusals()...)
+	bus.HandleTransaction(b, ReverseEntryType, store, h.reverse, book.Refusals()...)
+	bus.Handle(b, OpenAccountType, h.open)
+	bus.Handle(b, ChangeTermsType, h.changeTerms)
 	return b
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/ledger/account"
 	"github.com/daybook-go/daybook/examples/ledger/book"
 	"github.com/daybook-go/daybook/examples/ledger/entry"
@@ -30,49 +29,28 @@ type Terms struct {
 	NeverBelowZero bool   `json:"neverBelowZero"`
 }
 
-type handlers struct {
-	ledger    *book.Book
-	headToken func(context.Context) (eventstore.Token, error)
-}
+type handlers struct{ ledger *book.Book }
 
-func register(b *bus.Bus, h handlers) {
-	bus.Handle(b, PostEntryType, h.post)
-	bus.Handle(b, ReverseEntryType, h.reverse)
-	bus.Handle(b, OpenAccountType, h.open)
-	bus.Handle(b, ChangeTermsType, h.changeTerms)
-}
-
-func (h handlers) post(ctx context.Context, c PostEntry) (bus.Reply, error) {
+func (h handlers) post(ctx context.Context, w *aggregate.Work, c PostEntry) (Receipt, error) {
 	content, err := c.parse()
 	if err != nil {
-		return bus.Reply{}, err
+		return Receipt{}, err
 	}
 	key := EntryKey(c.Key)
 	if c.Key == "" {
 		command, _ := bus.CommandFrom(ctx) // always present in a handler
 		key = commandKey(command.Scope, command.Key)
 	}
-	posted, err := h.ledger.Post(ctx, key, content, book.OpeningAccounts(), book.Comparing())
-	if err == nil && posted.Already { // the entry's own token is not stored, but the head token covers it
-		posted.Token, err = h.headToken(ctx)
-	}
-	return receiptReply(posted, err), err
+	already, err := h.ledger.PostIn(w, key, content)
+	return Receipt{Key: key, Already: already}, err
 }
 
-func (h handlers) reverse(ctx context.Context, c ReverseEntry) (bus.Reply, error) {
+func (h handlers) reverse(_ context.Context, w *aggregate.Work, c ReverseEntry) (Receipt, error) {
 	date, err := parseDate(c.Date)
 	if err != nil {
-		return bus.Reply{}, err
+		return Receipt{}, err
 	}
-	posted, err := h.ledger.Reverse(ctx, c.Key, date)
-	return receiptReply(posted, err), err
-}
-
-func receiptReply(posted book.Posted, err error) bus.Reply {
-	return bus.Reply{
-		Refused: isRefusal(err), Result: Receipt{Key: posted.Key, Already: posted.Already}, Token: posted.Token, Repeated: posted.Repeated,
-		Stream: entry.Type.Stream(posted.Key), Version: posted.Version,
-	}
+	return Receipt{Key: entry.ReversalKey(c.Key)}, h.ledger.ReverseIn(w, c.Key, date)
 }
 
 func (h handlers) open(ctx context.Context, c OpenAccount) (bus.Reply, error) {
