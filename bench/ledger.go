@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -94,12 +95,12 @@ func buildTwice(ctx context.Context, program, temp string) (own, released string
 	}
 	own = filepath.Join(temp, "own")
 	released = filepath.Join(temp, "released")
-	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released))
+	return own, released, errors.Join(buildProgram(ctx, ".", program, own), buildProgram(ctx, module, program, released, "release"))
 }
 
-func buildProgram(ctx context.Context, module, program, binary string) error {
+func buildProgram(ctx context.Context, module, program, binary string, tags ...string) error {
 	// With -trimpath, runs share the compiled packages of an extracted release.
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program)
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-tags="+strings.Join(tags, ","), "-o", binary, program)
 	cmd.Dir = module
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s in %s: %w: %s", program, module, err, out)

@@ -22,8 +22,12 @@ func latestSagaFigures(ctx context.Context, e *env) (figures []figure, _ error) 
 	if err != nil {
 		return nil, err
 	}
-	for _, saga := range []struct{ kind, name string }{
-		{"local", "local steps"}, {"function", "function steps"}, {"basket", "a basket"}, {"children", "3 children"},
+	for _, saga := range []struct {
+		kind, name string
+		target     float64
+	}{
+		{"local", "local steps", 1}, {"transfers", "steps with two aggregates", 1.5}, {"function", "function steps", 1},
+		{"basket", "a basket", 1}, {"children", "3 children", 1},
 	} {
 		name := "saga rate, " + saga.name
 		rates, err := compareSagaBuilds(ctx, e, name, [2]*sagaBuild{
@@ -33,7 +37,7 @@ func latestSagaFigures(ctx context.Context, e *env) (figures []figure, _ error) 
 		if err != nil {
 			return figures, err
 		}
-		figures = append(figures, newFigure("latest", name, "", "release "+release.Version, 1, true, rates))
+		figures = append(figures, newFigure("latest", name, "", "release "+release.Version, saga.target, true, rates))
 	}
 	return figures, nil
 }

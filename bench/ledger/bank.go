@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/bench/ledger/transaction"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -51,8 +52,8 @@ func addChange[E event](balance int64, e projection.Event[E]) int64 {
 
 // transfer is sent to the account that pays.
 type transfer struct {
-	To    string
-	Cents int64
+	From, To string
+	Cents    int64
 }
 
 func (t transfer) withdraw(balance int64) ([]event, error) {
@@ -64,7 +65,7 @@ func (t transfer) withdraw(balance int64) ([]event, error) {
 
 func (t transfer) deposit(int64) ([]event, error) { return []event{deposited{t.Cents}}, nil }
 
-// bank is an App with the manual's handler for a command that changes two aggregates.
+// bank is an App with the manual's command that changes two aggregates.
 type bank struct {
 	pool     *pgxpool.Pool
 	app      *daybook.App
@@ -95,15 +96,12 @@ func newBank(pool *pgxpool.Pool, choice Choice) *bank {
 	} else {
 		b.decide = plainAccounts(app)
 	}
-	daybook.Handle(app, "account.transfer", func(ctx context.Context, id string, c transfer) (bus.Reply, error) {
-		receipt, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
-			b.attempts.Add(1)
-			if err := b.decide(w, id, c.withdraw); err != nil {
-				return err
-			}
-			return b.decide(w, c.To, c.deposit)
-		})
-		return bus.Reply{Token: receipt.Token}, err
+	transaction.Register(app, "account.transfer", func(w *aggregate.Work, c transfer) error {
+		b.attempts.Add(1)
+		if err := b.decide(w, c.From, c.withdraw); err != nil {
+			return err
+		}
+		return b.decide(w, c.To, c.deposit)
 	})
 	app.Project(b.view)
 	if choice.UnrelatedView {
@@ -163,7 +161,7 @@ func (b *bank) fund(ctx context.Context) error {
 
 func (b *bank) send(ctx context.Context, l load) tally {
 	sent := l.run(ctx, func(ctx context.Context, r request) error {
-		reply, err := b.app.Send(ctx, strconv.Itoa(r.from), transfer{To: strconv.Itoa(r.to), Cents: r.cents}, bus.WithKey(r.key))
+		reply, err := b.app.Send(ctx, "", transfer{From: strconv.Itoa(r.from), To: strconv.Itoa(r.to), Cents: r.cents}, bus.WithKey(r.key))
 		if err != nil || !l.Read {
 			return err
 		}

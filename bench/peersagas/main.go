@@ -1,9 +1,10 @@
 // Command peersagas runs orders through one of the sagas of the group peers, which its argument names: local, function,
-// basket or children. It is also built with the latest release, so it may use only that release's public API.
+// transfers, basket or children. It is also built with the latest release, so it may use only that release's public API.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/bench/ledger/transaction"
 	"github.com/daybook-go/daybook/bench/sagaturns"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/saga"
@@ -36,6 +38,7 @@ type (
 	cancelled struct{}
 	worked    struct{}
 	work      struct{}
+	transfer  struct{ From, To string }
 )
 
 var (
@@ -76,6 +79,12 @@ func localStep() saga.Step[order] {
 	return saga.Step[order]{Do: send, Undo: send, Succeeded: onWorked(), Deadline: time.Hour}
 }
 
+// transferStep lets two aggregates append an event each.
+func transferStep() saga.Step[order] {
+	send := saga.Send(func(o order) (string, transfer) { return o.ID, transfer{From: o.ID, To: o.ID + "-payee"} })
+	return saga.Step[order]{Do: send, Undo: send, Deadline: time.Hour}
+}
+
 // functionStep inserts a row into table.
 func functionStep(pool *pgxpool.Pool, table string) saga.Step[order] {
 	write := func(ctx context.Context, o order, _ saga.Invocation) (int, error) {
@@ -101,6 +110,8 @@ func define(kind string, function saga.Step[order]) (saga.Definition, error) {
 	switch kind {
 	case "local":
 		p.Steps = repeat(localStep())
+	case "transfers":
+		p.Steps = repeat(transferStep())
 	case "function":
 		p.Steps = repeat(function)
 	case "basket":
@@ -112,7 +123,7 @@ func define(kind string, function saga.Step[order]) (saga.Definition, error) {
 	case "children":
 		return splitBySeller(repeat(function)), nil
 	default:
-		return nil, fmt.Errorf("peersagas: the saga is %q: use local, function, basket or children", kind)
+		return nil, fmt.Errorf("peersagas: the saga is %q: use local, transfers, function, basket or children", kind)
 	}
 	return saga.Define(p), nil
 }
@@ -160,6 +171,10 @@ func serve(ctx context.Context, kind string) error {
 		targets := daybook.Aggregate(app, aggregate.Define("work", func(n int, _ worked) int { return n + 1 }, workEvents))
 		daybook.Command(app, "order.place", orders, func(sagaturns.Place, int) ([]any, error) { return []any{placed{}}, nil })
 		daybook.Command(app, "work.do", targets, func(work, int) ([]worked, error) { return []worked{{}}, nil })
+		transaction.Register(app, "work.transfer", func(w *aggregate.Work, c transfer) error {
+			one := func(int) ([]worked, error) { return []worked{{}}, nil }
+			return errors.Join(targets.In(w, c.From).Decide(one), targets.In(w, c.To).Decide(one))
+		})
 		app.Sagas(definition)
 	})
 }
