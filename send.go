@@ -31,7 +31,8 @@ import (
 //
 // With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id causes
 // an [*eventstore.ReusedKeyError]. A command handler may run more than once, so a command that it sends needs a key or
-// [bus.WithID]. A scheduled job and the function of a saga.Call need neither: their retries repeat no command.
+// [bus.WithID]. A scheduled job, the function of a saga.Call and the handler of an inbox need neither: their retries
+// repeat no command.
 //
 // A deadline of ctx limits this call, not the command: after a timeout, retry with the same key.
 func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (_ bus.Reply, err error) {
@@ -56,8 +57,12 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if request := origin.From(ctx); request != nil {
 		return a.enqueueInRequest(ctx, request, id, command, opts)
 	}
-	payload := a.payloadOf(command)
-	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), payload, append([]bus.SendOption{bus.To(id)}, opts...)...)
+	payload, attempt, keyed := a.payloadOf(command), keydetail.AttemptFrom(ctx), hasKey(opts)
+	opts = append([]bus.SendOption{bus.To(id)}, opts...)
+	if attempt != nil && !keyed {
+		opts = append(opts, bus.WithKey("-")) // the attempt replaces it
+	}
+	prepared, err := a.bus.Prepare(context.WithoutCancel(ctx), payload, opts...)
 	if err != nil {
 		endings.CountUnknown(&a.tally, err)
 		return uuid.Nil, fmt.Errorf("daybook: enqueue: %w", err)
@@ -66,71 +71,115 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if err := validation.CheckCopy(payload); err != nil {
 		invalid = &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
-	switch attempt := keydetail.AttemptFrom(ctx); {
-	case hasKey(opts):
-		return a.enqueueUnlessInvalid(ctx, prepared, invalid)
-	case attempt != nil && !joined.Active(ctx): // in a transaction, the command belongs to the commit, even if it is a repeat
+	switch {
+	case keyed:
+		operation, err := a.enqueueUnlessInvalid(ctx, prepared, invalid)
+		if err == nil {
+			keydetail.NoteKey(ctx)
+		}
+		return operation, err
+	case attempt != nil:
 		return a.enqueueInAttempt(ctx, attempt, prepared, invalid)
 	case invalid != nil:
 		return uuid.Nil, invalid
 	}
-	return a.enqueue(ctx, prepared)
+	return a.enqueueUnlessInvalid(ctx, prepared, nil)
 }
 
 // enqueueInAttempt queues a command without a key for a function that Daybook retries, under a key from the attempt.
 func (a *App) enqueueInAttempt(ctx context.Context, attempt *keydetail.Attempt, prepared bus.Command, invalid error) (_ uuid.UUID, err error) {
 	var operation uuid.UUID
-	series := strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00")
-	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
-	if a.bus.RouteInfo(prepared.Type).MakesID { // it has no target yet, and a retry must find it among any number of others
-		series += string(personal.Redacted(prepared.Data))
+	w := keydetail.Write{
+		Series:    strings.Join([]string{prepared.Metadata.Tenant, "enqueue", prepared.Type, prepared.Target}, "\x00"),
+		Operation: "enqueue " + prepared.Type,
 	}
-	attempt.Write(ctx, series, "enqueue "+prepared.Type, func(key string) keydetail.Verdict {
+	//lint:ignore SA1019 RouteInfo is deprecated only for applications.
+	if a.bus.RouteInfo(prepared.Type).MakesID {
+		w.Former = w.Series + string(personal.Redacted(prepared.Data))
+	}
+	var found bus.Operation
+	w.IsUsed = func(key string) (bool, error) {
+		var err error
+		found, err = a.queue.Operation(eventstore.WithMetadata(ctx, prepared.Metadata), prepared.Scope, keydetail.OperationID(prepared.Scope, key))
+		if errors.Is(err, bus.ErrNoOperation) {
+			return false, nil
+		}
+		return err == nil, err
+	}
+	w.Try = func(key string) keydetail.Verdict {
 		prepared.Key = key
-		operation, err = a.enqueueUnlessInvalid(ctx, prepared, invalid)
+		var repeated bool
+		operation, repeated, err = a.addUnlessInvalid(ctx, prepared, invalid)
 		switch {
 		case errors.Is(err, eventstore.ErrReusedKey):
-			return keydetail.Different
+			if used, _ := w.IsUsed(key); used && found.State == bus.OperationRefused {
+				return keydetail.Different
+			}
+			return keydetail.Varied
 		case err != nil:
 			return keydetail.Unused
+		case repeated:
+			err = duplicateInQueue(ctx, prepared, operation)
+			return keydetail.Repeated
 		}
 		return keydetail.Stored
-	})
+	}
+	if err := attempt.Write(ctx, w); err != nil {
+		return uuid.Nil, fmt.Errorf("daybook: %w", err)
+	}
 	return operation, err
 }
 
 // enqueueUnlessInvalid queues a command that has a key. invalid is the error of its validation, or nil. It does not count
 // if the same command was queued or executed under that key, because queueing it again then leads to its first outcome.
 func (a *App) enqueueUnlessInvalid(ctx context.Context, prepared bus.Command, invalid error) (uuid.UUID, error) {
-	if invalid != nil {
-		repeat := prepared
-		keydetail.SetInvalid(&repeat, invalid)
-		if operation, err := a.enqueue(ctx, repeat); !errors.Is(err, invalid) {
-			return operation, err
-		}
-		if _, err := a.bus.Dispatch(ctx, repeat); err != nil {
-			return uuid.Nil, err
-		}
+	operation, repeated, err := a.addUnlessInvalid(ctx, prepared, invalid)
+	if err == nil && repeated {
+		err = duplicateInQueue(ctx, prepared, operation)
 	}
-	return a.enqueue(ctx, prepared)
+	return operation, err
 }
 
-func (a *App) enqueue(ctx context.Context, prepared bus.Command) (uuid.UUID, error) {
-	if !joined.Active(ctx) {
-		operation, err := a.queue.Enqueue(ctx, prepared)
-		if errors.Is(err, postgres.ErrNoRange) { // the first write after a failover
-			if store, openErr := a.Open(ctx); openErr == nil && store.EnsureRanges(ctx) == nil {
-				return a.queue.Enqueue(ctx, prepared)
-			}
-		}
-		return operation, err
+// duplicateInQueue returns the error for a command that was queued earlier, or nil outside a caller's transaction.
+func duplicateInQueue(ctx context.Context, prepared bus.Command, operation uuid.UUID) error {
+	if !keydetail.MustRollBack(ctx) {
+		return nil
 	}
-	var operation uuid.UUID
-	err := a.writeInTx(ctx, func(ctx context.Context, _ pgx.Tx) (err error) {
-		operation, err = a.queue.Enqueue(ctx, prepared)
+	return &bus.DuplicateError{Type: prepared.Type, Reply: bus.Reply{Repeated: true}, Operation: operation}
+}
+
+// addUnlessInvalid implements enqueueUnlessInvalid. repeated reports that the command was queued or executed before.
+func (a *App) addUnlessInvalid(ctx context.Context, prepared bus.Command, invalid error) (_ uuid.UUID, repeated bool, _ error) {
+	if invalid == nil {
+		return a.add(ctx, prepared)
+	}
+	repeat := prepared
+	keydetail.SetInvalid(&repeat, invalid)
+	if operation, repeated, err := a.add(ctx, repeat); !errors.Is(err, invalid) {
+		return operation, repeated, err
+	}
+	if _, err := a.bus.Dispatch(ctx, repeat); err != nil {
+		return uuid.Nil, false, err
+	}
+	operation, _, err := a.add(ctx, prepared)
+	return operation, true, err
+}
+
+// add stores a command in the queue, in the transaction of ctx if there is one.
+func (a *App) add(ctx context.Context, prepared bus.Command) (operation uuid.UUID, repeated bool, err error) {
+	add := func(ctx context.Context, _ pgx.Tx) (err error) {
+		//lint:ignore SA1019 Add is deprecated only for applications.
+		operation, repeated, err = a.queue.Add(ctx, prepared)
 		return err
-	})
-	return operation, err
+	}
+	if joined.Active(ctx) {
+		err = a.writeInTx(ctx, add)
+	} else if err = add(ctx, nil); errors.Is(err, postgres.ErrNoRange) { // the first write after a failover
+		if store, openErr := a.Open(ctx); openErr == nil && store.EnsureRanges(ctx) == nil {
+			err = add(ctx, nil)
+		}
+	}
+	return operation, repeated, err
 }
 
 // checkSend opens the App. It rejects a nested command without a key, which a retry of the outer handler would repeat.

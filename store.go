@@ -60,12 +60,11 @@ func (a *App) setUpStore(*wiring.Program) error {
 	a.abilities.AwaitKey = store.awaitKey
 	// The bus needs the store, and the checks need the bus, so neither exists yet.
 	a.abilities.App = ability.On(ability.App{
-		Hooks:                    a.hooks,
-		Build:                    report.BuildID,
-		Refusals:                 func() *refusals.Set { return a.bus.Refusals() },
-		ReplayChecker:            func() *replaycheck.Checker { return a.checks.ReplayChecker() },
-		ReportStale:              func(ctx context.Context, category string) { a.checks.ReportStale(ctx, a.pool, &a.latency, category) },
-		ReportUncheckedDuplicate: func(operation string) { a.checks.ReportUncheckedDuplicate(operation) },
+		Hooks:         a.hooks,
+		Build:         report.BuildID,
+		Refusals:      func() *refusals.Set { return a.bus.Refusals() },
+		ReplayChecker: func() *replaycheck.Checker { return a.checks.ReplayChecker() },
+		ReportStale:   func(ctx context.Context, category string) { a.checks.ReportStale(ctx, a.pool, &a.latency, category) },
 	})
 	if a.cfg.ObserveStore == nil {
 		return nil

@@ -9,8 +9,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
@@ -26,6 +28,10 @@ import (
 //
 // A conflict is retried inside the transaction. A refusal or any other rejected write leaves the transaction usable.
 // After [eventstore.ErrBusy], such as a deadlock, roll back and retry the whole transaction.
+//
+// A write that has succeeded earlier under its key returns its first result, and an error that matches
+// [bus.ErrDuplicate]. Roll back, so that the transaction's other statements are not stored twice. For a command, the
+// error is a [*bus.DuplicateError], which has the first reply.
 //
 // Commit soon: from its first write until it ends, the transaction holds back the safe head, and all consumers wait.
 type Tx struct {
@@ -82,9 +88,15 @@ func (t Tx) Enqueue(ctx context.Context, id string, command any, opts ...bus.Sen
 	return t.app.Enqueue(t.Context(ctx), id, command, opts...)
 }
 
-// Append appends events in the transaction; see [eventstore.Appender].
+// Append appends events in the transaction; see [eventstore.Appender]. If events with the same IDs are stored already,
+// it returns their result and [aggregate.ErrDuplicate].
 func (t Tx) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	return t.app.Store().Append(t.Context(ctx), writes...)
+	ctx = t.Context(ctx)
+	result, err := t.app.Store().Append(ctx, writes...)
+	if err == nil && result.Repeated && keydetail.MustRollBack(ctx) {
+		err = fmt.Errorf("daybook: append: %w", aggregate.ErrDuplicate)
+	}
+	return result, err
 }
 
 // Publish writes messages to the App's outbox, as [outbox.Enqueue] does. They are published only if the transaction

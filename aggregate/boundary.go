@@ -178,8 +178,10 @@ func (b *boundary) readAll(w *Work, store ability.TagReader, q tagging.Query) (s
 		defer checker.NoteRead(b.replayFold(q.Key), read)
 	}
 	var seen tokens.Builder
+	later := false // the read has reached the events that a repeated command did not see
 	err = store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
-		if version, pinned := w.pinned[e.Stream]; pinned && e.Version > version {
+		if version, pinned := w.pinned[e.Stream]; later || pinned && e.Version > version {
+			later = true
 			return nil
 		}
 		condition.Seen.Add(e.Position.Ordinal())

@@ -34,6 +34,7 @@ type command struct {
 	key        *commandKey    // nil without an idempotency key
 	staged     *stage.Command // nil unless a saga stores the events
 	ahead      *decision      // the decision of the next attempt, if it is already made; see executeInAttempt
+	empty      bool           // the command must not store events; see [keydetail.Write.TryEmpty]
 
 	covered *covered.Set       // nil outside the handler of a bus
 	outcome eventstore.Outcome // that of the receipt
@@ -128,9 +129,6 @@ func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 	}
 	if c.key == nil {
 		return receipt, nil
-	}
-	if outcome.Repeated && c.key.unchecked && c.abilities.App.IsOn() {
-		c.abilities.App.Value.ReportUncheckedDuplicate(c.name)
 	}
 	return receipt, c.key.outcomeError(outcome)
 }

@@ -17,7 +17,7 @@ type (
 // does for one call. Use it in middleware, which knows the key but does not call Handle or Transact itself. An option
 // passed to the call takes precedence. Pass an empty key to remove the inherited key before a nested command.
 //
-// Pass [ForRequest], so that reusing the key for a different command is an error. The command bus does this for you.
+// [ForRequest] is required, so that reusing the key for a different command is an error. The command bus does this for you.
 //
 // A key covers one call of Handle or Transact, which may be retried after an error. Once its outcome is stored, a
 // second call with the same context fails with [ErrMisuse]. Use one [Transact] for changes that belong together.

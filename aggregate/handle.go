@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -25,7 +26,7 @@ type Result[S any] struct {
 	Token eventstore.Token
 	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
 	Repeated bool
-	// Attempts is the number of times that the decision ran. It is 0 if a duplicate was detected first.
+	// Attempts is the number of times that the command was decided. It is 0 if a duplicate was detected first.
 	Attempts int
 	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
 	Merged int
@@ -78,6 +79,10 @@ func NewID() NewIDOption { return NewIDOption{} }
 // After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
 // decide may therefore run more than once. It must have no side effects, and a change that it makes to the state is
 // lost. Pass the time, the actor and random values as fields of the command; a bus can set them, see bus.TypeOf.
+//
+// In the handler of a command or of a request, and in a function that Daybook retries, decide runs last on the state
+// that the first call saw if the command is the duplicate of a success. A variable that it sets then has its first
+// value. Elsewhere a duplicate may skip decide, so take a result from [Returns] or [Result.State].
 //
 // If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
 // Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
@@ -153,13 +158,14 @@ func (r *repository) handle(ctx context.Context, id string, decide decider, opts
 	c.observe(receipt, err)
 	result := Result[stateBox]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}
 	switch {
-	case receipt.Repeated && err == nil:
+	case receipt.Repeated && (err == nil || errors.Is(err, ErrDuplicate)):
 		result.Written = receipt.events[stream]
 		result.Version = receipt.Versions[short]
 		r.loadOriginalState(ctx, stream, &result, receipt)
 		if _, known := receipt.events[stream]; known && c.config.returns != nil { // a replay knows no outcome
-			if result.Value, err = r.firstResult(ctx, c.config.returns, id, stream, result, receipt.Result); err != nil {
-				err = wrapStoreError(c.operation, fmt.Errorf("the command has taken effect, but its result cannot be read: %w", err))
+			var readErr error
+			if result.Value, readErr = r.firstResult(ctx, c.config.returns, id, stream, result, receipt.Result); readErr != nil {
+				err = wrapStoreError(c.operation, fmt.Errorf("the command has taken effect, but its result cannot be read: %w", readErr))
 			}
 		}
 	case receipt.Repeated:

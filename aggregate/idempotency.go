@@ -22,8 +22,8 @@ import (
 // set. Refusals are stored too: the duplicate of a refused command gets a [*RefusedError], even if the command would
 // now succeed.
 //
-// Always pass [ForRequest]. Handle and Transact see only a function, so without it they cannot tell a retry from a
-// different command that reuses the key, and treat both as duplicates.
+// [ForRequest] is required, because Handle and Transact see only a function, and must tell a retry from a different
+// command that reuses the key. Without it, they return [ErrMisuse].
 //
 //	aggregate.WithIdempotencyKey(key, aggregate.ForRequest(body))
 //
@@ -37,7 +37,8 @@ import (
 // command can be retried with the same key.
 //
 // The store must be an [eventstore.OnceAppender], and determines how long keys are retained. Keys work in a
-// daybook.Tx, but not with the store that postgres.Store.WithTx returns.
+// daybook.Tx, where the duplicate of a success also returns [ErrDuplicate]. They do not work with the store that
+// postgres.Store.WithTx returns.
 func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
 	option := IdempotencyOption{key: key}
 	for _, opt := range opts {
@@ -51,6 +52,7 @@ type IdempotencyOption struct {
 	key           string
 	scope         *string
 	request       []byte
+	payload       eventstore.Encodings
 	failIfRunning bool
 	usage         *keyUsage // nil unless the key came from a context
 	derived       bool      // see executeInAttempt
@@ -75,7 +77,17 @@ func InScope(scope string) KeyOption { return func(o *IdempotencyOption) { o.sco
 // are equal for equal requests, such as an HTTP body. Only a keyed hash of them is stored. The operation, such as
 // "handle account-42", is always compared as well.
 func ForRequest(request []byte) KeyOption {
-	return func(o *IdempotencyOption) { o.request = append([]byte{}, request...) }
+	if len(request) == 0 { // no bytes at all stand for a key that release 0.7 stored without a request
+		request = []byte{0}
+	}
+	return func(o *IdempotencyOption) { o.request, o.payload = slices.Clone(request), eventstore.Encodings{} }
+}
+
+// ForCommand is [ForRequest] for a command with the given wire name. It exists for package bus.
+//
+// Deprecated: It only connects Daybook's packages. Use [ForRequest].
+func ForCommand(name string, payload eventstore.Encodings) KeyOption {
+	return func(o *IdempotencyOption) { o.request, o.payload = keydetail.Request(name, payload.Data), payload }
 }
 
 // TellIfRunning makes a duplicate fail at once with an [*eventstore.InProgressError] while the original call is still
@@ -107,7 +119,7 @@ func (o *IdempotencyOption) claim(ctx context.Context, tenant, operation string)
 	if err != nil {
 		return eventstore.Claim{}, err
 	}
-	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, scope), Key: o.key, Request: encodeRequest(operation, o.request), Call: call}
+	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, scope), Key: o.key, Request: encodeRequest(operation, o.request), Call: call, Payload: o.payload}
 	return claim, claim.Validate()
 }
 
@@ -128,7 +140,6 @@ type commandKey struct {
 	// likelyDuplicate makes the command look up its outcome before it decides.
 	likelyDuplicate bool
 	stored          bool // an outcome is known to be stored
-	unchecked       bool // a duplicate cannot be verified: there is no ForRequest and no bus command
 	// private is set if no other call can use the key. Only a refusal is then stored: an erasure needs its text to find
 	// the copies of that text.
 	private bool
@@ -148,6 +159,11 @@ func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, o
 	if err != nil {
 		return nil, &storeError{operation, err}
 	}
+	detail, payload := option.detail(ctx)
+	if option.request == nil && payload.Data == nil && !option.derived && operation != expireOperation {
+		return nil, misuse("%s has an idempotency key without a request, so a different command under that key would be lost: "+
+			"add aggregate.ForRequest(body), with bytes that are equal for equal requests", operation)
+	}
 	if usage := option.usage; usage != nil {
 		if usage.stored.Load() {
 			return nil, misuse("%s is a second command with the idempotency key of one context: "+
@@ -155,24 +171,29 @@ func newCommandKey(ctx context.Context, abilities *ability.Set, tenant string, o
 		}
 		usage.used.Store(true)
 	}
-	k := &commandKey{store: keys.Value, abilities: abilities, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
+	k := &commandKey{store: keys.Value, abilities: abilities, claim: claim, option: option, refusals: refusals}
 	k.resends = maxResend
 	if private := keydetail.PrivateFrom(ctx); private.Key == option.key {
 		k.private, k.resends = true, maxResend+private.Retries*(1+maxResend)
 	}
 	k.aliases = [][]byte{encodeRequest(expireOperation, option.request)} // Expire does not know the operation
-	if detail := option.detail(ctx); detail != nil && operation != expireOperation {
+	if detail != nil && operation != expireOperation {
 		k.aliases = append(k.aliases, claim.Request) // as stored by earlier releases
 		k.claim.Request = slices.Concat(claim.Request, detail)
+	}
+	if option.request == nil {
+		k.claim.Payload = payload
+	} else if option.payload.Data == nil { // release 0.7 accepted a key without a request
+		k.aliases = append(k.aliases, encodeRequest(operation, nil), encodeRequest(expireOperation, nil))
 	}
 	return k, nil
 }
 
-// detail returns the bytes that a command bus adds to the request, or nil.
-func (o *IdempotencyOption) detail(ctx context.Context) []byte {
+// detail returns the bytes that a command bus adds to the request, or nil; see [keydetail.Func].
+func (o *IdempotencyOption) detail(ctx context.Context) ([]byte, eventstore.Encodings) {
 	describe := keydetail.From(ctx)
 	if describe == nil {
-		return nil
+		return nil, eventstore.Encodings{}
 	}
 	return describe(keydetail.Key{Name: o.key, Inherited: o.usage != nil && !o.usage.inHandler, HasRequest: o.request != nil})
 }
@@ -258,7 +279,7 @@ func isRefusal(err error) bool {
 	}
 	return !slices.ContainsFunc([]error{
 		context.Canceled, context.DeadlineExceeded, eventstore.ErrUnconfirmed, eventstore.ErrInProgress, ErrMisuse, ErrVersion,
-		eventstore.ErrTenantSuspended,
+		eventstore.ErrTenantSuspended, ErrDuplicate, keydetail.ErrVaried,
 	}, func(target error) bool { return errors.Is(err, target) })
 }
 

@@ -61,7 +61,7 @@ func TestContextKeyCoversOneCommand(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	for range 2 {
-		ctx := aggregate.ContextWithIdempotencyKey(t.Context(), "k")
+		ctx := aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
 		if code, refused := aggregate.KeyRefusal(ctx); code != "" || refused {
 			t.Error("KeyRefusal reports a refusal before the command")
 		}
@@ -70,7 +70,7 @@ func TestContextKeyCoversOneCommand(t *testing.T) {
 			t.Errorf("got %v, refused %t, code %q, want a stored refusal with code funds", err, refused, code)
 		}
 	}
-	retried := aggregate.ContextWithIdempotencyKey(t.Context(), "l")
+	retried := aggregate.ContextWithIdempotencyKey(t.Context(), "l", aggregate.ForRequest(nil))
 	_, err := accounts.Handle(retried, "a", func(Account) ([]Event, error) { return nil, aggregate.Transient(errors.New("later")) })
 	if _, refused := aggregate.KeyRefusal(retried); err == nil || !aggregate.IsTransient(err) || refused {
 		t.Errorf("got %v, refused %t, want a transient error and no refusal", err, refused)
@@ -170,7 +170,7 @@ func TestKeyUsed(t *testing.T) {
 	if aggregate.KeyUsed(t.Context()) {
 		t.Fatal("KeyUsed is true without a key")
 	}
-	handle := aggregate.ContextWithIdempotencyKey(t.Context(), "k")
+	handle := aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil))
 	if aggregate.KeyUsed(handle) {
 		t.Fatal("KeyUsed is true before any command")
 	}
@@ -184,7 +184,7 @@ func TestKeyUsed(t *testing.T) {
 	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide); err != nil || !aggregate.KeyUsed(handle) {
 		t.Fatalf("Handle: got error %v or an unused key, want neither", err)
 	}
-	transact := aggregate.ContextWithIdempotencyKey(handle, "l")
+	transact := aggregate.ContextWithIdempotencyKey(handle, "l", aggregate.ForRequest(nil))
 	if aggregate.KeyUsed(transact) {
 		t.Fatal("KeyUsed is true for a new key")
 	}

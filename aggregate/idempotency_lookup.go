@@ -47,7 +47,8 @@ func (o *IdempotencyOption) firstOutcome(ctx context.Context, abilities *ability
 	if errors.Is(err, eventstore.ErrReusedKey) {
 		if len(outcome.Streams) > 0 {
 			request := encodeRequest(handleOperation(tenancy.Short(tenant, outcome.Streams[0].Stream)), o.request)
-			k.aliases = slices.Insert(k.aliases, 0, slices.Concat(request, o.detail(ctx)))
+			detail, _ := o.detail(ctx)
+			k.aliases = slices.Insert(k.aliases, 0, slices.Concat(request, detail))
 		}
 		outcome, found, err = k.lookUpAliases(ctx, nil)
 	}

@@ -22,7 +22,7 @@ func noWork(*aggregate.Work) error { return nil }
 func TestKeyInProgressInOneStoreIsFreeInAnother(t *testing.T) {
 	a, b := memory.New(memory.Config{}), memory.New(memory.Config{})
 	for name, stores := range map[string][2]aggregate.Store{"pointers": {a, b}, "values": {storeValue{Store: a}, storeValue{Store: b}}} {
-		key := aggregate.WithIdempotencyKey(name, aggregate.TellIfRunning())
+		key := aggregate.WithIdempotencyKey(name, aggregate.ForRequest(nil), aggregate.TellIfRunning())
 		var inner aggregate.Receipt
 		outer, err := aggregate.Transact(t.Context(), stores[0], func(*aggregate.Work) (err error) {
 			inner, err = aggregate.Transact(t.Context(), stores[1], noWork, key)
@@ -37,7 +37,7 @@ func TestKeyInProgressInOneStoreIsFreeInAnother(t *testing.T) {
 func TestTrafficOfAnotherStoreDoesNotChangeAResult(t *testing.T) {
 	quiet, busy := memory.New(memory.Config{}), memory.New(memory.Config{})
 	send := func(store aggregate.Store, key string) aggregate.Receipt {
-		return must[aggregate.Receipt](t)(aggregate.Transact(t.Context(), store, noWork, aggregate.WithIdempotencyKey(key)))
+		return must[aggregate.Receipt](t)(aggregate.Transact(t.Context(), store, noWork, aggregate.WithIdempotencyKey(key, aggregate.ForRequest(nil))))
 	}
 	send(quiet, "0")
 	for i := range 5000 { // more keys than a process remembers
@@ -59,7 +59,7 @@ func TestDuplicatesRunOneAtATimeAfterATransientFailure(t *testing.T) {
 			go aggregate.Transact(t.Context(), store, func(*aggregate.Work) error {
 				runs.Add(1)
 				return <-results
-			}, aggregate.WithIdempotencyKey("key"))
+			}, aggregate.WithIdempotencyKey("key", aggregate.ForRequest(nil)))
 		}
 		synctest.Wait()
 		for _, result := range []error{aggregate.Transient(errors.New("timeout")), nil} {

@@ -36,7 +36,7 @@ func otherProcess(store aggregate.Store) *aggregate.Repository[Account, Event] {
 }
 
 func key(name string, opts ...aggregate.KeyOption) aggregate.HandleOption {
-	return aggregate.WithIdempotencyKey(name, opts...)
+	return aggregate.WithIdempotencyKey(name, append([]aggregate.KeyOption{aggregate.ForRequest(nil)}, opts...)...)
 }
 
 func mustNotDecide(t *testing.T) func(Account) ([]Event, error) {
@@ -396,7 +396,7 @@ func TestKeyFromContext(t *testing.T) {
 	store := newStub()
 	accounts := newAccounts(store)
 	withKey := func() context.Context {
-		return aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.InScope("s"))
+		return aggregate.ContextWithIdempotencyKey(t.Context(), "k", aggregate.ForRequest(nil), aggregate.InScope("s"))
 	}
 	repeated := func(ctx context.Context, opts ...aggregate.HandleOption) bool {
 		t.Helper()

@@ -92,7 +92,9 @@ func testLostEvents(t *testing.T, pool *pgxpool.Pool, store aggregate.Store) {
 		"one_event":   func(id string, decide decision) error { return handle(id, decide) },
 		"few_events":  func(id string, decide decision) error { return handle(id, times(2, decide)) },
 		"many_events": func(id string, decide decision) error { return handle(id, times(20, decide)) },
-		"keyed":       func(id string, decide decision) error { return handle(id, decide, aggregate.WithIdempotencyKey(id)) },
+		"keyed": func(id string, decide decision) error {
+			return handle(id, decide, aggregate.WithIdempotencyKey(id, aggregate.ForRequest(nil)))
+		},
 		"two_streams": transact,
 		"only_read":   func(id string, decide decision) error { return transact(id, times(0, decide)) },
 	}

@@ -88,10 +88,7 @@ func (c *command) identifyRefusal(ctx context.Context, err error) error {
 		return err
 	}
 	outcome := *c.key.unidentified
-	w := &Work{
-		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
-		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
-	}
+	w := c.workBefore(ctx, Receipt{})
 	for _, s := range outcome.Streams {
 		w.pinned[s.Stream] = s.Version
 	}

@@ -3,6 +3,7 @@ package aggregate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"time"
 
@@ -25,32 +26,39 @@ func (c *command) executeInAttempt(ctx context.Context, attempt *keydetail.Attem
 		ahead = c.decideAhead(ctx)
 		series += "\x00" + ahead.work.firstUsed
 	}
-	attempt.Write(ctx, series, c.name, func(key string) keydetail.Verdict {
+	try := func(key string, empty bool) keydetail.Verdict {
 		*c = unused
+		c.empty = empty
 		if ahead != nil {
 			c.ahead = ahead
 			ahead = nil
 		}
-		option := WithIdempotencyKey(key, InScope(keydetail.AttemptScope), ForRequest(nil))
+		option := WithIdempotencyKey(key, InScope(keydetail.AttemptScope))
 		option.derived = true
 		receipt, err = c.executeWithKey(ctx, &option)
 		switch {
+		case empty && errors.Is(err, keydetail.ErrVaried):
+			return keydetail.Varied
 		case err != nil, !receipt.Repeated && !c.sent:
 			return keydetail.Unused
 		case !receipt.Repeated:
 			return keydetail.Stored
 		}
-		same, compareErr := c.repeats(ctx, &receipt, attempt.Began)
-		switch {
-		case compareErr != nil:
-			receipt = Receipt{}
-			err = compareErr
-			return keydetail.Unused
-		case same:
-			return keydetail.Repeated
+		verdict, compareErr := c.compare(ctx, &receipt, attempt.Began)
+		if compareErr != nil {
+			receipt, err = Receipt{}, compareErr
 		}
-		return keydetail.Different
-	})
+		return verdict
+	}
+	write := keydetail.Write{
+		Series: series, Operation: c.name,
+		Try:      func(key string) keydetail.Verdict { return try(key, false) },
+		TryEmpty: func(key string) keydetail.Verdict { return try(key, true) },
+		IsUsed:   keydetail.UsedIn(ctx, c.abilities.Keys.Value, tenancy.Scope(c.tenant, keydetail.AttemptScope)),
+	}
+	if err := attempt.Write(ctx, write); err != nil {
+		return Receipt{}, fmt.Errorf("aggregate: %w", err)
+	}
 	return receipt, err
 }
 
@@ -76,61 +84,68 @@ func (c *command) decideAhead(ctx context.Context) (d *decision) {
 	return d
 }
 
-// repeats reports whether the command is the one that returned earlier. A function cannot be compared, so repeats runs
+// compare says whether the command is the one that returned earlier. A function cannot be compared, so compare runs
 // it on the states that the earlier command saw, and compares the events. It also sets the result, which is not stored.
-func (c *command) repeats(ctx context.Context, earlier *Receipt, began time.Time) (bool, error) {
-	w := &Work{
-		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
-		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
-	}
+func (c *command) compare(ctx context.Context, earlier *Receipt, began time.Time) (keydetail.Verdict, error) {
+	w := c.workBefore(ctx, *earlier)
 	written := 0
-	for stream, events := range earlier.events {
-		w.pinned[stream] = earlier.Versions[tenancy.Short(c.tenant, stream)] - eventstore.Version(events)
+	for _, events := range earlier.events {
 		written += events
 	}
 	refusal := c.run(w)
 	w.ended.Store(true)
 	if w.failed != nil && !errors.Is(w.failed, errOtherStream) && !errors.Is(w.failed, eventstore.ErrStreamDeleted) {
-		return false, w.failed
+		return keydetail.Unused, w.failed
 	}
 	if _, _, decided := w.writes(); w.failed != nil || refusal != nil || decided != written {
-		return false, nil
+		return keydetail.Different, nil
 	}
+	all := keydetail.Repeated
 	for stream, m := range w.members {
 		if write, _ := m.write(); len(write.Events) != earlier.events[stream] {
-			return false, nil
+			return keydetail.Different, nil
 		}
-		if same, err := m.pendingAreStored(began); !same {
-			return false, err
+		switch verdict, err := m.comparePending(began); verdict {
+		case keydetail.Repeated:
+		case keydetail.Varied:
+			all = verdict
+		default:
+			return verdict, err
 		}
 	}
 	earlier.Result = w.result
-	return true, nil
+	return all, nil
 }
 
-// pendingAreStored reports whether the stream has the pending events, directly after the member's base version.
-func (m *member) pendingAreStored(began time.Time) (bool, error) {
+// comparePending compares the pending events with those that the stream has directly after the member's base version.
+func (m *member) comparePending(began time.Time) (keydetail.Verdict, error) {
+	verdict := keydetail.Repeated
 	if len(m.pending) == 0 {
-		return true, nil
+		return verdict, nil
 	}
 	catalog := m.repository.typ.catalog
 	compared := 0
 	for recorded, err := range m.work.store.ReadStream(m.work.ctx, m.id, eventstore.Range{From: m.base.version + 1, To: m.version()}) {
 		if err != nil {
-			return false, wrapStoreError(m.work.operation, err)
+			return keydetail.Unused, wrapStoreError(m.work.operation, err)
 		}
 		stored, storedErr := catalog.Decode(recorded)
 		recorded.EventData = m.pending[compared]
 		pending, pendingErr := catalog.Decode(recorded)
-		if err := errors.Join(storedErr, pendingErr); err != nil {
-			return false, wrapStoreError(m.work.operation, err)
-		}
-		if !equalButForClock(stored, pending, began) {
-			return false, nil
+		switch err := errors.Join(storedErr, pendingErr); {
+		case err != nil:
+			return keydetail.Unused, wrapStoreError(m.work.operation, err)
+		case reflect.TypeOf(stored) != reflect.TypeOf(pending):
+			return keydetail.Different, nil
+		case !equalButForClock(stored, pending, began):
+			verdict = keydetail.Varied
 		}
 		compared++
 	}
-	return compared == len(m.pending), nil
+	if compared != len(m.pending) {
+		return keydetail.Different, nil
+	}
+	return verdict, nil
 }
 
 // equalButForClock reports whether two decoded values are equal, apart from times that the second took from the clock

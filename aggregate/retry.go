@@ -101,13 +101,22 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	if s := stage.Active(ctx); s != nil {
 		return c.executeStaged(ctx, s)
 	}
+	c.empty = keydetail.HandlerFrom(ctx).Empty
 	option := cmp.Or(c.config.key, keyFromContext(ctx))
 	if c.abilities.Keys.IsOn() && option == nil {
 		if attempt := keydetail.AttemptFrom(ctx); attempt != nil {
-			return c.executeInAttempt(ctx, attempt)
+			receipt, err = c.executeInAttempt(ctx, attempt)
+			return receipt, cmp.Or(err, c.duplicateError(ctx, receipt))
 		}
 	}
-	return c.executeWithKey(ctx, option)
+	if receipt, err = c.executeWithKey(ctx, option); err != nil || option == nil {
+		return receipt, err
+	}
+	if !receipt.Repeated {
+		keydetail.NoteKey(ctx)
+		return receipt, nil
+	}
+	return receipt, cmp.Or(c.restoreVariables(ctx, receipt), c.duplicateError(ctx, receipt))
 }
 
 // executeWithKey is the retry loop of [command.execute]. option is nil for a command without a key.
@@ -267,6 +276,9 @@ func (c *command) decide(ctx context.Context) error {
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)
+	if err == nil && c.empty && w.hasEvents() {
+		err = keydetail.ErrVaried
+	}
 	return cmp.Or(w.failed, err)
 }
 

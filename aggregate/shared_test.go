@@ -82,7 +82,7 @@ func TestNoAnswerRestsOnAWithdrawnAppend(t *testing.T) {
 					return withoutPen()
 				}
 				return reserve("pen")(state)
-			}, aggregate.WithIdempotencyKey("second"))
+			}, aggregate.WithIdempotencyKey("second", aggregate.ForRequest(nil)))
 			cancel()
 			if got := <-impatient; !errors.Is(got.err, context.Canceled) || errors.Is(got.err, eventstore.ErrUnconfirmed) {
 				t.Errorf("the cancelled caller got %v, want only its context's error", got.err)

@@ -87,8 +87,8 @@ type Receipt struct {
 // except through the Work. If run returns an error, Transact returns it unchanged. If run panics, the panic propagates.
 // Nothing is written in either case.
 //
-// Return a value from run with [Work.SetResult], and not through a variable. For a duplicate, run is skipped or runs
-// again, and only [Receipt.Result] has the first value.
+// Return a value from run with [Work.SetResult], which stores it for a duplicate. A variable that run sets has its first
+// value only in a handler; see [Repository.Handle].
 //
 // On PostgreSQL, the commands of a process that wait for the same aggregate share a transaction. Each is decided on the
 // state that the previous one leaves, before that is committed. If it is not, run is called again, which does not count

@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
-	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -142,13 +141,7 @@ var errDecidesOtherwise = errors.New("its function now decides otherwise on the 
 
 // computeAgain runs the function on the states that the first call saw, and returns its result.
 func (t *transaction) computeAgain(ctx context.Context, c *command, first Receipt) (any, error) {
-	w := &Work{
-		ctx: ctx, store: c.store, abilities: c.abilities, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]*member{},
-		resumePoints: map[eventstore.StreamID]resumePoint{}, pinned: map[eventstore.StreamID]eventstore.Version{},
-	}
-	for stream, events := range first.events {
-		w.pinned[stream] = first.Versions[tenancy.Short(c.tenant, stream)] - eventstore.Version(events)
-	}
+	w := c.workBefore(ctx, first)
 	refusal := c.decideAgain(w)
 	if w.failed != nil {
 		return nil, w.failed

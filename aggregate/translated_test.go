@@ -63,7 +63,7 @@ func TestCommandsWorkBehindAWrapperThatTranslatesIDs(t *testing.T) {
 	first, second := aggregate.NewRepository(store, shelfType), aggregate.NewRepository(store, shelfType)
 	_, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
 		return errors.Join(first.In(w, "plain").Decide(stock("ink")), second.In(w, "cached").Decide(stock("ink")))
-	}, aggregate.WithIdempotencyKey("both"), aggregate.WithRetry(aggregate.Retry{Retries: -1}))
+	}, aggregate.WithIdempotencyKey("both", aggregate.ForRequest(nil)), aggregate.WithRetry(aggregate.Retry{Retries: -1}))
 	livetest.Check(t, err)
 	if n := strings.Count(log.String(), "check for lost events"); n != 1 {
 		t.Errorf("the log reports the check %d times, want once:\n%s", n, log.String())

@@ -135,7 +135,9 @@ func keyFigure(ctx context.Context, e *env) (figure, error) {
 	}
 	defer store.Close()
 	r := aggregate.NewRepository(store, notebook)
-	newKey := func() aggregate.HandleOption { return aggregate.WithIdempotencyKey(uuid.NewString()) }
+	newKey := func() aggregate.HandleOption {
+		return aggregate.WithIdempotencyKey(uuid.NewString(), aggregate.ForRequest(nil))
+	}
 	ratios, err := alternately("32 callers, 3 events of 300 bytes, without and with a key (commands/s)",
 		func() (float64, error) { return commandsFor(ctx, r, callers, freshStreams(), note, nil) },
 		func() (float64, error) { return commandsFor(ctx, r, callers, freshStreams(), note, newKey) })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strconv"
 	"time"
 
@@ -42,6 +43,20 @@ type Claim struct {
 	// Call identifies one call among those with the same key. It lets an append that is retried after a lost response
 	// recognize its own outcome. If it is zero, every call counts as a different one.
 	Call uuid.UUID
+	// Payload is set by a command bus, and describes the command inside Request. It lets the PostgreSQL and in-memory
+	// stores recognize the request of another release. A store that ignores it compares Request alone.
+	Payload Encodings
+}
+
+// Encodings are the forms that one command has in releases whose types differ only in zero fields or in their order.
+type Encodings struct {
+	// Data is the command as it was sent.
+	Data []byte
+	// Stable is equal in all those releases. It is nil if the codec has no such form.
+	Stable []byte
+	// Earlier yields Data, and then what it may have been before the type gained fields. A store consults it only for a
+	// key that was stored without Stable, and stops at the form that matches. It may be nil.
+	Earlier iter.Seq[[]byte]
 }
 
 // Validate returns an [*InvalidError] if the key or scope cannot be stored. The error's Field is "key" or "scope", the
@@ -193,8 +208,8 @@ type OnceAppender interface {
 	// FirstOutcome returns the outcome stored under the claim, and whether there is one. Repeated is set unless the
 	// outcome has the same Call as the claim.
 	//
-	// With a [*ReusedKeyError], the outcome may name the first stream of the stored one, and has nothing else. A bus needs
-	// that to recognize the duplicate of a call of Handle without running its handler.
+	// With a [*ReusedKeyError], the outcome may have the kind and the first stream of the stored one, and has nothing
+	// else. A bus needs that to recognize the duplicate of a call of Handle without running its handler.
 	FirstOutcome(ctx context.Context, claim Claim) (Outcome, bool, error)
 	// HoldKey marks the command as running, for all processes, until release is called. If another call holds the key,
 	// HoldKey returns an [*InProgressError] without waiting. The mark is advisory: AppendOnce deduplicates commands

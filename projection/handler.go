@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"slices"
 
@@ -13,8 +14,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/readmodel/handlertx"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -226,7 +229,9 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	tables := handlertx.Qualify(p.h.schema, p.h.tables)
-	for _, part := range p.parts {
+	var attempt *keydetail.Attempt
+	own := callertx.FromPgx(guarded)
+	for i, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
 		session.Handle(part.event, p.h.inline)
 		if p.h.guard != nil && p.h.guard.Build.Segments > 1 {
@@ -236,6 +241,13 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {
 			ctx = replay.Mark(ctx)
+		}
+		if !p.h.inline && !p.h.replaying { // a write outside the transaction must not be repeated with the batch
+			if i == 0 || p.parts[i-1].index != part.index {
+				attempt = p.newAttempt(&p.events[part.index])
+				attempt.Guard(own)
+			}
+			ctx = keydetail.WithAttempt(ctx, attempt)
 		}
 		for _, handler := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
@@ -255,6 +267,11 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	}
 	session.Release() // an inline projection shares its transaction
 	return session.Err()
+}
+
+// newAttempt returns the attempt that gives keys to the writes of an event's handlers.
+func (p *handlerPlan) newAttempt(e *eventstore.RecordedEvent) *keydetail.Attempt {
+	return keydetail.NewAttempt(p.h.name, slog.Default(), func() string { return fmt.Sprintf("projection %q %s", p.h.name, e.ID) })
 }
 
 func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, handler Handler, part decoded) (err error) {

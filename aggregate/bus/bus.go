@@ -52,6 +52,8 @@ type Bus struct {
 	// lookUp is [Idempotent] in front of [requireOutcome], or nil if the bus lacks that middleware.
 	lookUp Handler
 	keying Middleware // that [Idempotent]
+	// outcomes is the store of that middleware, or nil.
+	outcomes eventstore.OnceAppender
 
 	mu     sync.Mutex // serializes registration
 	routes atomic.Pointer[routes]
@@ -91,6 +93,7 @@ func New(config Config, middleware ...Middleware) *Bus {
 		if b.lookUp == nil && conduct.Of(wrap) == conduct.Keying {
 			b.lookUp = wrap(requireOutcome)
 			b.keying = wrap
+			b.outcomes = storeOf(wrap)
 		}
 	}
 	return b
@@ -115,7 +118,7 @@ func Handle[C any](b *Bus, t CommandType[C], h func(ctx context.Context, c C) (R
 	if h == nil {
 		r.fail("the handler is nil: pass the function that executes the command")
 	}
-	r.add(b, routing{}, watchResults(func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) }))
+	r.add(b, routing{}, func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) })
 }
 
 // HandleAggregate registers a command that one aggregate decides. The function id returns the aggregate's ID from the

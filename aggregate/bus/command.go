@@ -10,16 +10,20 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Command is the envelope of a payload: its type, sender, idempotency key and deadline. It is a plain value that can be
 // stored or sent to another process. [Bus.Prepare] creates a Command, and [Bus.Dispatch] executes it. Middleware
 // receives a pointer to a copy that is private to the dispatch.
 type Command struct {
-	// ID identifies the command. If it is zero, the bus generates an ID.
+	// ID identifies the command. If it is zero, the bus derives it from the tenant, the scope and the key, so that every
+	// retry has the same one. A command without a key gets a new ID.
 	ID uuid.UUID
 	// Type is the wire name, such as "account.withdraw".
 	Type string
@@ -128,7 +132,7 @@ type Middleware func(next Handler) Handler
 // SendOption sets a field of a command before it is sent.
 type SendOption func(*Command)
 
-// WithID sets the command's ID. By default, each call generates a new ID.
+// WithID sets the command's ID. By default it is derived from the key, or new for each call without one.
 func WithID(id uuid.UUID) SendOption { return func(c *Command) { c.ID = id } }
 
 // WithKey sets the command's idempotency key; see [Idempotent]. The default key is the command's ID, which is new for
@@ -195,7 +199,15 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 	if !c.state.keyed && (nested || c.state.route.withoutKey) {
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, "")
 	}
-	ctx = keydetail.With(ctx, c.keyDetail, c.Target, c.state.private, c.newAttempt(), &c.state.declared)
+	s := c.state
+	h := keydetail.Handler{
+		Detail: c.keyDetail, Target: c.Target, Private: s.private, Attempt: c.newAttempt(), Declared: &s.declared,
+		Pure: s.route.info.Pure, Empty: s.empty,
+	}
+	if s.keyed && c.Key != s.generatedKey {
+		h.Tx = joined.From(s.base)
+	}
+	ctx = keydetail.With(ctx, h)
 	ctx = covered.With(copies.Without(ctx), &c.state.covered)
 	return context.WithValue(c.withMetadata(ctx), commandKey{}, c)
 }
@@ -203,25 +215,41 @@ func handlerContext(ctx context.Context, c *Command) context.Context {
 // keyDetail returns the extra bytes that are compared when the sender's key is reused: the payload and the target,
 // unless the key's request already covers them. It returns nil for a key that the handler derived itself, because
 // different commands may share such a key on purpose.
-func (c *Command) keyDetail(key keydetail.Key) []byte {
+func (c *Command) keyDetail(key keydetail.Key) (detail []byte, payload eventstore.Encodings) {
 	if !key.Inherited && key.Name != c.Key {
-		return nil
+		return nil, payload
 	}
-	var detail []byte
 	route := c.state.route
 	if !key.HasRequest {
-		data, err := route.comparedData(c)
-		if err != nil { // a local command need not be encodable
-			return nil
+		var err error
+		if payload, err = c.compared(); err != nil { // a local command need not be encodable
+			return nil, eventstore.Encodings{}
 		}
-		detail = requestOf(c.Type, data)
+		detail = keydetail.Request(c.Type, payload.Data)
 	}
 	// The target is already covered if it comes from the payload or is the aggregate's stream. A command whose key is
 	// its ID omits the target, as the requests that earlier releases stored do.
 	if c.Target != "" && route.payloadAddress == nil && route.stream == nil && key.Name != c.ID.String() {
 		detail = append(detail, keydetail.Target(c.Target)...)
 	}
-	return detail
+	return detail, payload
+}
+
+// deriveID gives c the ID that it would have in the queue, unless its sender or middleware has set one. ctx has the
+// command's metadata.
+func (c *Command) deriveID(ctx context.Context) {
+	s := c.state
+	if s.keyID == uuid.Nil || c.ID != s.keyID {
+		return
+	}
+	tenant := c.Metadata.Tenant
+	if store := s.bus.outcomes; store != nil && tenant != "" {
+		if served, err := ability.Of(store).Tenant(ctx); err == nil && served == "" { // the store has no tenants
+			tenant = ""
+		}
+	}
+	c.ID = tenancy.CommandID(tenant, keydetail.OperationID(c.Scope, c.Key))
+	s.keyID = c.ID
 }
 
 // withCancelOf returns a context that has the values of ctx and ends when base ends.

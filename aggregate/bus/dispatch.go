@@ -43,6 +43,8 @@ type dispatchState struct {
 	private keydetail.Private
 	// generatedKey is the command's key if Send generated it. No earlier call has an outcome under it.
 	generatedKey string
+	// keyID is the ID that follows from the command's key, or zero if the command has come with another.
+	keyID uuid.UUID
 	// invalid is the error of Validate, if it has let the command pass as a duplicate.
 	invalid error
 	// duplicate is set if the bus itself has answered with the command's first outcome.
@@ -58,6 +60,10 @@ type dispatchState struct {
 	ending bool
 	// queued is set if a dispatcher retries the command.
 	queued bool
+	// firstData is the command as an earlier attempt of its sender has encoded it, or nil; see [Bus.takePlace].
+	firstData []byte
+	// empty is set if the command must not store events; see [keydetail.Write.TryEmpty].
+	empty bool
 	// identity is shared by the attempts of all runs of the handler; see [Command.newAttempt].
 	identity string
 	// spent is set if the key already held a refusal or an expiry.
@@ -97,7 +103,11 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 	if attempt := keydetail.AttemptFrom(ctx); attempt != nil && generated {
 		return b.sendInAttempt(ctx, attempt, c, route)
 	}
-	return b.runChain(ctx, &c, route, generated)
+	reply, err = b.runChain(ctx, &c, &dispatchState{route: route}, generated)
+	if err == nil && !generated && !route.withoutKey {
+		keydetail.NoteKey(ctx)
+	}
+	return reply, err
 }
 
 // Dispatch executes a command in this process and returns its result. If the command has no Payload, Data is decoded.
@@ -125,7 +135,7 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 	if invalid := keydetail.InvalidOf(&c); invalid != nil {
 		return Reply{}, b.requireDuplicate(c.withMetadata(ctx), c, route, invalid)
 	}
-	return b.runChain(ctx, &c, route, false)
+	return b.runChain(ctx, &c, &dispatchState{route: route}, false)
 }
 
 // Prepare encodes a payload as a command that can be stored and later passed to [Bus.Dispatch], in any process. The
@@ -149,12 +159,12 @@ func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (com
 	if err := route.encodePayload(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	if keydetail.MaskOf(&c.mask) != nil {
-		compared, err := route.comparedData(&c)
+	if !generated || keydetail.MaskOf(&c.mask) != nil {
+		compared, err := route.encodings(&c)
 		if err != nil {
 			return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 		}
-		keydetail.SetMaskedData(&c.mask, compared)
+		keydetail.SetCompared(&c.mask, c.Data, compared)
 	}
 	c.Payload = nil
 	return c, nil
@@ -189,7 +199,7 @@ func (b *Bus) newCommand(ctx context.Context, payload any, opts []SendOption) (_
 
 // fillDefaults sets the ID, key, scope and target if they are missing.
 func (c *Command) fillDefaults(r *route) error {
-	if c.ID == uuid.Nil {
+	if c.ID == uuid.Nil && c.Key == "" {
 		id, err := uuid.NewV7()
 		if err != nil {
 			return fmt.Errorf("bus: generate an ID for command %s: %w", quoteShort(c.Type), err)
@@ -197,6 +207,9 @@ func (c *Command) fillDefaults(r *route) error {
 		c.ID = id
 	}
 	c.fillKeyAndScope()
+	if c.ID == uuid.Nil {
+		c.ID = keydetail.OperationID(c.Scope, c.Key)
+	}
 	if err := r.resolveTarget(c); err != nil {
 		return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
@@ -236,14 +249,16 @@ func (r *route) encodePayload(c *Command) error {
 	return nil
 }
 
-// runChain passes a complete command through the middleware to its handler.
-func (b *Bus) runChain(ctx context.Context, c *Command, r *route, generated bool) (Reply, error) {
+// runChain passes a complete command through the middleware to its handler. state is new, and has the route.
+func (b *Bus) runChain(ctx context.Context, c *Command, state *dispatchState, generated bool) (Reply, error) {
 	if replay.Active(ctx) { // a projection that replays the log must not send its commands again
 		return Reply{Repeated: true}, nil
 	}
+	r := state.route
 	r.assignNewID(c)
 	c.To = "" // the address is in Target from here on
-	c.state = &dispatchState{bus: b, route: r, base: ctx, stage: stage.Offered(ctx, c.ID)}
+	state.bus, state.base, state.stage = b, ctx, stage.Offered(ctx, c.ID)
+	c.state = state
 	queued := keydetail.QueuedFrom(ctx)
 	if queued.Type == r.name {
 		c.state.queued = true
@@ -251,6 +266,9 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, generated bool
 	}
 	if generated {
 		c.state.generatedKey = c.Key
+	} else if !state.queued && state.stage == nil && c.ID == keydetail.OperationID(c.Scope, c.Key) {
+		state.keyID = c.ID
+		c.deriveID(c.withMetadata(ctx))
 	}
 	if generated && r.info.Pure && !b.sharesKeys {
 		c.state.private.Key = c.Key
@@ -262,9 +280,11 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route, generated bool
 		ctx, cancel = context.WithTimeout(ctx, left)
 		defer cancel()
 	}
-	state := c.state // middleware may overwrite *c
 	reply, err := b.chain(ctx, c)
 	state.reportEffect(queued, reply, err)
+	if err == nil && reply.Repeated && keydetail.MustRollBack(ctx) {
+		err = &DuplicateError{Type: r.name, Reply: reply}
+	}
 	return reply, err
 }
 
@@ -280,6 +300,10 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	}
 	handlerCtx := handlerContext(ctx, c)
 	refusal, err := c.confirmDuplicate(handlerCtx)
+	if err != nil {
+		return Reply{}, err
+	}
+	filled, err := c.withServerFields(handlerCtx)
 	if err != nil {
 		return Reply{}, err
 	}
@@ -332,7 +356,10 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 	if refusal != nil {
 		return Reply{}, refusal
 	}
-	reply, err = state.route.handle(handlerCtx, c.withServerFields())
+	reply, err = state.route.handle(handlerCtx, filled)
+	if errors.Is(err, ErrDuplicate) && state.keyed && aggregate.KeyRepeated(handlerCtx) {
+		err = nil // the handler has rolled back a transaction of its own, which the command's key guards
+	}
 	saysRefused = reply.Refused
 	if err != nil && c.refusedBeforeKey(handlerCtx, reply, err) {
 		return c.preferFirstSuccess(handlerCtx, reply, err)

@@ -53,12 +53,12 @@ func requireOutcome(ctx context.Context, c *Command) (Reply, error) {
 }
 
 // firstOutcome returns the outcome of the command itself, or errNoOutcome. ctx is the handler's context.
-func (c *Command) firstOutcome(ctx context.Context) (eventstore.Outcome, error) {
+func (c *Command) firstOutcome(ctx context.Context, opts ...aggregate.KeyOption) (eventstore.Outcome, error) {
 	s := c.state
 	if !s.keyed {
 		return eventstore.Outcome{}, errNoOutcome
 	}
-	outcome, err := aggregate.Expire(ctx, s.outcomes, c.Key, onlyRepeating(s.keyOptions, errNoOutcome)...) // stores nothing
+	outcome, err := aggregate.Expire(ctx, s.outcomes, c.Key, onlyRepeating(slices.Concat(s.keyOptions, opts), errNoOutcome)...) // stores nothing
 	if err == nil && s.route.stream != nil && len(outcome.Streams) > 0 && outcome.Streams[0].Stream.String() != c.Target {
 		err = errNoOutcome
 	}

@@ -43,10 +43,12 @@ type idempotent struct {
 // repeat it. This does not apply to handlers registered with [Handle], or to a bus with middleware from outside Daybook.
 // Such code may pass the key on.
 //
-// Reusing a key for a different request causes an [*eventstore.ReusedKeyError]. Requests are compared by type, encoded
-// data and address. The same payload in another codec, or encoded by a release with other fields, is a different
-// request, so resend the stored bytes. A command that expired under the key is reported as expired, whatever its
-// address.
+// Reusing a key for a different request causes an [*eventstore.ReusedKeyError]. Requests are compared by type, payload
+// and address. With the built-in codecs, neither the zero fields of the payload nor the order of its fields count, so a
+// release can add a field between two attempts. A command that expired under the key is reported as expired, whatever
+// its address.
+//
+// In a caller's transaction, the repeat of a success returns its first reply and a [*DuplicateError].
 //
 // A command past its deadline is stored as expired. It then never runs, even in a process whose clock is behind. If a
 // late and a timely copy race, either both get the timely copy's result or both expire. A command that already has an
@@ -63,28 +65,40 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 	})
 }
 
+// storeOf returns the store of the middleware that [Idempotent] has returned.
+func storeOf(keying Middleware) eventstore.OnceAppender {
+	state := &dispatchState{route: &route{withoutKey: true}, base: context.Background()}
+	_, _ = keying(func(context.Context, *Command) (Reply, error) { return Reply{}, nil })(state.base, &Command{state: state})
+	return state.outcomes
+}
+
 func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Reply, error) {
 	state := c.state
 	if err := i.checkTenant(ctx, c); err != nil {
 		return Reply{}, err
 	}
-	if state == nil || state.route.withoutKey {
+	if state == nil {
 		return next(ctx, c)
 	}
-	state.route.assignNewID(c) // middleware may have replaced the key or the scope
+	state.outcomes = i.store
+	c.deriveID(ctx) // middleware may have replaced the key or the scope
+	if state.route.withoutKey {
+		return next(ctx, c)
+	}
+	state.route.assignNewID(c)
 	if err := state.route.encodePayload(c); err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	compared, err := state.route.comparedData(c)
+	compared, err := c.compared()
 	if err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
-	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForRequest(requestOf(c.Type, compared))}
+	//lint:ignore SA1019 ForCommand is deprecated only for applications.
+	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForCommand(c.Type, compared)}
 	if i.failIfRunning {
 		options = append(options, aggregate.TellIfRunning())
 	}
 	state.keyed = true
-	state.outcomes = i.store
 	if c.Key != state.private.Key { // middleware has replaced the generated key
 		state.private.Key = ""
 	}
@@ -148,13 +162,6 @@ func (i *idempotent) expire(ctx context.Context, c *Command, options []aggregate
 		return &ExpiredError{Type: c.Type, ID: c.ID, Deadline: c.Deadline, At: outcome.At}
 	}
 	return nil
-}
-
-// requestOf returns the bytes that are compared when a key is reused. A zero byte separates the type from the data,
-// because a type name cannot contain one.
-func requestOf(commandType string, data []byte) []byte {
-	request := make([]byte, 0, len(commandType)+1+len(data))
-	return append(append(append(request, commandType...), 0), data...)
 }
 
 // comparedData returns the encoding of c's payload that is compared when a key is reused.

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {
@@ -33,10 +37,89 @@ func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
 	wantError(t, err, eventstore.ErrReusedKey)
 
 	// Earlier releases stored such a key without a request.
-	if _, err := f.tills.Handle(t.Context(), "a", payIn{"a", 100}.Decide, aggregate.WithIdempotencyKey("old")); err != nil {
+	storeWithoutRequest(t, f, "old", "handle till-a")
+	wantRepeated(t, true)(send("old", 100))
+}
+
+// storeWithoutRequest stores a success as release 0.7 did for a key without ForRequest.
+func storeWithoutRequest(t *testing.T, f *fixture, key, operation string) {
+	t.Helper()
+	claim := eventstore.Claim{Key: key, Request: []byte(operation + "\x00")}
+	if _, err := f.store.AppendOnce(t.Context(), claim, eventstore.Outcome{Kind: eventstore.OutcomeDone}); err != nil {
 		t.Fatal(err)
 	}
-	wantRepeated(t, true)(send("old", 100))
+}
+
+func TestKeyWithoutRequestIsRefused(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, bus.Config{}, noMiddleware)
+	ctx, pay := t.Context(), payIn{Cents: 1}.Decide
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("of the handler"))
+		return bus.Reply{}, err
+	}
+	_, option := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey("k", aggregate.InScope("s")))
+	_, inherited := f.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, "k"), "a", pay)
+	_, transact := aggregate.Transact(ctx, f.store, func(w *aggregate.Work) error { return f.tills.In(w, "a").Decide(pay) }, aggregate.WithIdempotencyKey("k"))
+	_, inHandler := f.Send(ctx, anything{})
+	for i, err := range []error{option, inherited, transact, inHandler} {
+		if !errors.Is(err, aggregate.ErrMisuse) || !strings.Contains(err.Error(), "aggregate.ForRequest") {
+			t.Errorf("call %d: got %v, want ErrMisuse with the remedy", i, err)
+		}
+	}
+	if n := len(events(t, f.store, "a")); n != 0 {
+		t.Errorf("got %d events, want none", n)
+	}
+
+	handle := func(key, request string) (bus.Reply, error) {
+		result, err := f.tills.Handle(ctx, "a", pay, aggregate.WithIdempotencyKey(key, aggregate.ForRequest([]byte(request))))
+		return bus.Reply{Repeated: result.Repeated}, err
+	}
+	storeWithoutRequest(t, f, "old", "handle till-a")
+	wantRepeated(t, true)(handle("old", "the request that the program now passes"))
+	wantRepeated(t, false)(handle("empty", ""))
+	wantRepeated(t, true)(handle("empty", ""))
+	_, err := handle("empty", "another")
+	wantError(t, err, eventstore.ErrReusedKey)
+}
+
+func TestRepeatedSendHasTheSameID(t *testing.T) {
+	t.Parallel()
+	scope := ""
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
+		return []bus.Middleware{func(next bus.Handler) bus.Handler {
+			return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
+				c.Scope = cmp.Or(scope, c.Scope)
+				return next(ctx, c)
+			}
+		}, bus.Idempotent(s)}
+	})
+	var seen uuid.UUID
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		c, _ := bus.CommandFrom(ctx)
+		seen = c.ID
+		return bus.Reply{}, errEmpty
+	}
+	idOf := func(opts ...bus.SendOption) uuid.UUID {
+		_, err := f.Send(t.Context(), anything{}, opts...)
+		wantError(t, err, errEmpty)
+		return seen
+	}
+	first := idOf(bus.WithKey("k"))
+	if again, queued := idOf(bus.WithKey("k")), keydetail.OperationID("", "k"); again != first || first != queued {
+		t.Errorf("got the IDs %s and %s, want %s as in the queue", first, again, queued)
+	}
+	ids := []uuid.UUID{first, idOf(bus.WithKey("l")), idOf(bus.WithKey("k"), bus.InScope("bob")), idOf(), idOf()}
+	scope = "set by middleware"
+	ids = append(ids, idOf(bus.WithKey("k")))
+	for i, id := range ids {
+		if slices.Index(ids, id) != i {
+			t.Errorf("command %d has the ID of another", i)
+		}
+	}
+	if got := idOf(bus.WithKey("k"), bus.WithID(id(1))); got != id(1) {
+		t.Errorf("got the ID %s, want the sender's", got)
+	}
 }
 
 func TestKeyPassedOnByAHandler(t *testing.T) {
@@ -45,7 +128,11 @@ func TestKeyPassedOnByAHandler(t *testing.T) {
 	derived := ""
 	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		c, _ := bus.CommandFrom(ctx)
-		result, err := f.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, cmp.Or(derived, c.Key)), "a", payIn{Cents: 1}.Decide)
+		keyed := aggregate.ContextWithIdempotencyKey(ctx, c.Key)
+		if derived != "" {
+			keyed = aggregate.ContextWithIdempotencyKey(ctx, derived, aggregate.ForRequest([]byte(derived)))
+		}
+		result, err := f.tills.Handle(keyed, "a", payIn{Cents: 1}.Decide)
 		return bus.Reply{Repeated: result.Repeated}, err
 	}
 	wantRepeated(t, false)(f.Send(t.Context(), anything{"100"}, bus.WithKey("k")))

@@ -3,13 +3,17 @@ package bus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -24,7 +28,7 @@ func (c *Command) newAttempt() *keydetail.Attempt {
 	case state.identity != "":
 	case sender != nil:
 		// Different commands can share a key if their type ignores it.
-		state.identity = strings.Join([]string{sender.Identity(), c.Scope, c.Key, c.Type, c.Target, state.route.redactedPayload(*c)}, "\x00")
+		state.identity = strings.Join([]string{sender.Identity(), c.Scope, c.Key, c.Type, c.Target, state.route.redactedPayload(*c, state.firstData)}, "\x00")
 	case state.route.withoutKey && !state.route.info.Pure && state.private.Retries > 0 && !joined.Active(state.base):
 		state.identity = uuid.NewString() // only Retry repeats it: each Send of such a type is meant to run
 	default:
@@ -36,40 +40,105 @@ func (c *Command) newAttempt() *keydetail.Attempt {
 
 // sendInAttempt sends a command without a key for a function that Daybook retries, under a key from the attempt.
 func (b *Bus) sendInAttempt(ctx context.Context, attempt *keydetail.Attempt, command Command, r *route) (reply Reply, err error) {
-	series := strings.Join([]string{command.Metadata.Tenant, "send", command.Type, command.Target}, "\x00")
-	if r.makesID { // it has no target yet, and a retry must find it among any number of others
-		series += r.redactedPayload(command)
+	withTenant := command.withMetadata(ctx)
+	compares := b.outcomes != nil && !replay.Active(ctx)
+	var tenant string
+	if compares {
+		if tenant, err = ability.Of(b.outcomes).Tenant(withTenant); err != nil {
+			return Reply{}, err
+		}
 	}
-	try := func(key string) keydetail.Verdict {
-		c := command
-		c.Key = key
-		reply, err = b.runChain(ctx, &c, r, false)
+	w := keydetail.Write{
+		Series:    strings.Join([]string{command.Metadata.Tenant, "send", command.Type, command.Target}, "\x00"),
+		Operation: "send " + command.Type,
+		IsUsed:    keydetail.UsedIn(withTenant, b.outcomes, tenancy.Scope(tenant, command.Scope)),
+	}
+	var firstData []byte
+	try := func(key string, empty bool) keydetail.Verdict {
+		c, state := command, &dispatchState{route: r, firstData: firstData, empty: empty}
+		c.Key, c.ID = key, keydetail.OperationID(c.Scope, key)
+		reply, err = b.runChain(ctx, &c, state, false)
 		reused, isReused := errors.AsType[*eventstore.ReusedKeyError](err)
 		switch {
-		case isReused && reused.Key == key:
+		case isReused && reused.Key == key && (!compares || !r.info.Pure):
 			return keydetail.Different
-		case c.state != nil && c.state.spent:
+		case isReused && reused.Key == key:
+			other, _, _ := b.outcomes.FirstOutcome(withTenant, eventstore.Claim{Scope: tenancy.Scope(tenant, c.Scope), Key: key})
+			if other.Kind == eventstore.OutcomeDone {
+				return keydetail.Varied
+			}
+			return keydetail.Different
+		case empty && errors.Is(err, keydetail.ErrVaried):
+			return keydetail.Varied
+		case state.spent:
 			return keydetail.Spent
+		case reply.Repeated && (err == nil || errors.Is(err, ErrDuplicate)):
+			return keydetail.Repeated
 		case err != nil && !reply.Stored:
 			return keydetail.Unused
-		case err == nil && reply.Repeated:
+		}
+		return keydetail.Stored
+	}
+	w.Try = func(key string) keydetail.Verdict { return try(key, false) }
+	if r.makesID && compares {
+		w.Former = w.Series + r.redactedPayload(command, nil)
+	}
+	if r.info.Pure {
+		w.TryEmpty = func(key string) keydetail.Verdict { return try(key, true) }
+		if err := attempt.Write(ctx, w); err != nil {
+			return Reply{}, fmt.Errorf("bus: %w", err)
+		}
+		return reply, err
+	}
+	// The handler may pass the key to a provider, so different commands must not try the same one.
+	if compares {
+		if firstData, err = b.takePlace(withTenant, attempt, w, tenant, command, r); err != nil {
+			return Reply{}, fmt.Errorf("bus: %w", err)
+		}
+	}
+	attempt.WriteEqual(w.Series+"\x00"+r.redactedPayload(command, firstData), w.Operation, w.Try)
+	return reply, err
+}
+
+// takePlace stores that an attempt sends a command with its own handler, before that handler can have an effect. A
+// later attempt is compared with this record. takePlace returns the command as the first attempt has encoded it, or nil.
+func (b *Bus) takePlace(ctx context.Context, attempt *keydetail.Attempt, w keydetail.Write, tenant string, c Command, r *route) (firstData []byte, _ error) {
+	payload, err := r.encodings(&c)
+	if err != nil { // a local command need not be encodable
+		return nil, nil
+	}
+	payload.Stable = nil // so that the store finds the first form
+	claim := eventstore.Claim{
+		Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Payload: notingMatch(payload, &firstData),
+		Request: append([]byte("send\x00"), keydetail.Request(c.Type, payload.Data)...),
+	}
+	w.IsUsed = keydetail.UsedIn(ctx, b.outcomes, claim.Scope)
+	w.Try = func(key string) keydetail.Verdict {
+		var place eventstore.Outcome
+		claim.Key = key
+		place, err = b.outcomes.AppendOnce(ctx, claim, eventstore.Outcome{Kind: eventstore.OutcomeDone})
+		switch {
+		case errors.Is(err, eventstore.ErrReusedKey):
+			return keydetail.Varied
+		case err != nil:
+			return keydetail.Unused
+		case place.Repeated:
 			return keydetail.Repeated
 		}
 		return keydetail.Stored
 	}
-	switch {
-	case r.info.Pure:
-		attempt.Write(ctx, series, "send "+command.Type, try)
-	case joined.Active(ctx): // its writes belong to the commit, even if they are repeats
-		try(command.Key)
-	default: // the handler may pass the key to a provider, so different commands must not try the same one
-		attempt.WriteEqual(series+"\x00"+r.redactedPayload(command), "send "+command.Type, try)
+	if err := attempt.Write(ctx, w); err != nil {
+		return nil, err
 	}
-	return reply, err
+	return firstData, err
 }
 
-// redactedPayload returns c's encoded payload without its personal values, or "" if it cannot be encoded.
-func (r *route) redactedPayload(c Command) string {
+// redactedPayload returns c's encoded payload without its personal values, or "" if it cannot be encoded. firstData
+// takes its place unless it is nil.
+func (r *route) redactedPayload(c Command, firstData []byte) string {
+	if firstData != nil {
+		c.Data = firstData
+	}
 	if r.encodePayload(&c) != nil {
 		return ""
 	}

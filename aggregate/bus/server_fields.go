@@ -1,7 +1,9 @@
 package bus
 
 import (
+	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -90,10 +93,14 @@ func (s *serverFieldFinder) add(field serverField, f reflect.StructField, settab
 
 // withServerFields returns c for its handler: a copy whose payload has the time and the IDs. The payload of c stays as
 // it was sent, because a reused key is compared with it.
-func (c *Command) withServerFields() *Command {
+func (c *Command) withServerFields(ctx context.Context) (*Command, error) {
 	r := c.state.route
 	if len(r.serverFields) == 0 {
-		return c
+		return c, nil
+	}
+	source, err := c.idSource(ctx)
+	if err != nil {
+		return nil, err
 	}
 	now := c.state.bus.fieldClock().UTC().Truncate(time.Microsecond) // as a view would store it
 	payload := reflect.New(r.goType).Elem()
@@ -103,20 +110,59 @@ func (c *Command) withServerFields() *Command {
 		case !f.isID:
 			field.Set(reflect.ValueOf(now))
 		case field.Kind() == reflect.String:
-			field.SetString(c.fieldID(f.path).String())
+			field.SetString(c.fieldID(f.path, source).String())
 		default:
-			field.Set(reflect.ValueOf(c.fieldID(f.path)).Convert(field.Type()))
+			field.Set(reflect.ValueOf(c.fieldID(f.path, source)).Convert(field.Type()))
 		}
 	}
 	filled := *c
 	filled.Payload = payload.Interface()
-	return &filled
+	return &filled, nil
+}
+
+// exposesIDs reports whether the IDs of a command's fields can matter outside the events that its first call stores. A
+// handler may return them or pass them on, and they may name the stream.
+func (r *route) exposesIDs() bool {
+	return (!r.info.Pure || r.payloadAddress != nil) && slices.ContainsFunc(r.serverFields, func(f serverField) bool { return f.isID })
+}
+
+// idSource returns the encoding of c from which its IDs are derived. If they are exposed, it must be the same in every
+// release, so it is the stable one. A queued command keeps its bytes, and its key is stored without a stable form, as
+// are the keys of release 0.7. For such a key, the source is the form that was stored. ctx is the handler's context.
+func (c *Command) idSource(ctx context.Context) ([]byte, error) {
+	s := c.state
+	if s.route.ofWork && c.Key != s.generatedKey { // a duplicate may compute its result again
+		if all, _ := s.route.encodings(c); all.Stable != nil {
+			return all.Stable, nil
+		}
+	}
+	if !s.route.exposesIDs() {
+		data, _ := s.route.comparedData(c) // a local command need not be encodable
+		return data, nil
+	}
+	own, _ := c.compared()
+	source := own.Stable
+	if source == nil {
+		source = own.Data
+	}
+	if !s.keyed || c.Key == s.generatedKey || s.stage != nil {
+		return source, nil
+	}
+	all, _ := s.route.encodings(c)
+	stored := all.Stable
+	//lint:ignore SA1019 ForCommand is deprecated only for applications.
+	switch _, err := c.firstOutcome(ctx, aggregate.ForCommand(c.Type, notingMatch(all, &stored))); {
+	case errors.Is(err, errNoOutcome), err == nil && stored == nil:
+		return source, nil
+	case err != nil:
+		return nil, err
+	}
+	return stored, nil
 }
 
 // fieldID derives the ID for a field from the command's key and request. Every attempt and every duplicate therefore
 // gets the same ID, in any process. The derivation must not change, and must not depend on a personal value.
-func (c *Command) fieldID(path string) uuid.UUID {
-	data, _ := c.state.route.comparedData(c) // a local command need not be encodable
+func (c *Command) fieldID(path string, data []byte) uuid.UUID {
 	return derivedID(c.Metadata.Tenant, c.Scope, c.Key, c.Type, c.Target, path, string(personal.Redacted(data)))
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/hmac"
 	"fmt"
 	"slices"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/covered"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 var (
@@ -127,7 +127,9 @@ func (s *Store) lookUpOutcome(claim eventstore.Claim) (eventstore.Outcome, bool,
 	if record == nil {
 		return eventstore.Outcome{}, false, nil
 	}
-	if !hmac.Equal(record.request, keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request)) {
+	if same, err := s.requestOf(claim).Matches(record.request); err != nil {
+		return eventstore.Outcome{}, false, err
+	} else if !same {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o := copyOutcome(record.outcome)
@@ -144,7 +146,14 @@ func (s *Store) buildOutcome(claim eventstore.Claim, o eventstore.Outcome, write
 	for _, w := range writes {
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: w.Stream, Version: b.result.Versions[w.Stream], Events: len(w.Events)})
 	}
-	return &storedOutcome{lockName: keyLock(claim), call: claim.Call, request: keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, claim.Request), outcome: copyOutcome(o)}
+	hash, digests, _ := s.requestOf(claim).Fingerprint() // only a sealed payload can fail, and its hash is still compared
+	return &storedOutcome{lockName: keyLock(claim), call: claim.Call, request: append(hash, digests...), outcome: copyOutcome(o)}
+}
+
+func (s *Store) requestOf(claim eventstore.Claim) personal.Request {
+	return personal.ParseRequest(claim.Request, personal.Encodings(claim.Payload), func(request []byte) []byte {
+		return keydetail.Hash(s.outcomes.secret, claim.Scope, claim.Key, request)
+	})
 }
 
 func (o *outcomeTable) add(record *storedOutcome) {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -43,19 +44,27 @@ func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt,
 	}
 	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, keydetail.AttemptScope), Request: request, Call: uuid.New()}
 	var outcome eventstore.Outcome
-	attempt.Write(ctx, series, "append "+writes[0].Stream.Category, func(key string) keydetail.Verdict {
+	try := func(key string) keydetail.Verdict {
 		claim.Key = key
 		outcome, err = s.appendOnceAtAnyVersion(ctx, claim, writes)
 		switch {
 		case errors.Is(err, eventstore.ErrReusedKey):
-			return keydetail.Different
+			var verdict keydetail.Verdict
+			verdict, err = s.compareTypes(ctx, claim, writes)
+			return verdict
 		case err != nil:
 			return keydetail.Unused
 		case outcome.Repeated:
 			return keydetail.Repeated
 		}
 		return keydetail.Stored
-	})
+	}
+	write := keydetail.Write{
+		Series: series, Operation: "append " + writes[0].Stream.Category, Try: try, IsUsed: keydetail.UsedIn(ctx, s, claim.Scope),
+	}
+	if err := attempt.Write(ctx, write); err != nil {
+		return eventstore.AppendResult{}, fmt.Errorf("postgres: %w", err)
+	}
 	if err != nil {
 		return eventstore.AppendResult{}, err
 	}
@@ -65,7 +74,38 @@ func (s *Store) appendInAttempt(ctx context.Context, attempt *keydetail.Attempt,
 	for _, stream := range outcome.Streams {
 		result.Versions[stream.Stream] = stream.Version
 	}
+	if result.Repeated && keydetail.MustRollBack(ctx) {
+		return result, fmt.Errorf("postgres: append: %w", sentinel.ErrDuplicate)
+	}
 	return result, nil
+}
+
+// compareTypes takes a key that holds another append to the streams of writes, and says whether its types differ too.
+func (s *Store) compareTypes(ctx context.Context, claim eventstore.Claim, writes []eventstore.Write) (keydetail.Verdict, error) {
+	var versions []eventstore.Version
+	var events []int
+	row := s.db(ctx).QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key)
+	if err := row.Scan(nil, nil, nil, nil, nil, nil, nil, nil, &versions, &events, nil, nil); err != nil {
+		return keydetail.Unused, fmt.Errorf("postgres: append: read outcome: %w", markOutage(err))
+	}
+	if !slices.EqualFunc(events, writes, func(n int, w eventstore.Write) bool { return n == len(w.Events) }) {
+		return keydetail.Different, nil
+	}
+	for i, w := range writes {
+		if len(w.Events) == 0 {
+			continue
+		}
+		from := versions[i] - eventstore.Version(events[i]) + 1
+		for e, err := range s.readStream(ctx, s.db(ctx), w.Stream, eventstore.Range{From: from, To: versions[i]}) {
+			if err != nil {
+				return keydetail.Unused, err
+			}
+			if e.Type != w.Events[e.Version-from].Type {
+				return keydetail.Different, nil
+			}
+		}
+	}
+	return keydetail.Varied, nil
 }
 
 // appendOnceAtAnyVersion is [Store.AppendOnce] for writes that need not expect exact versions. An outcome needs those,

@@ -211,7 +211,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	} else if !same {
-		return onlyFirstStream(streams), false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
+		return onlyKindAndStream(eventstore.OutcomeKind(kind), streams), false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
 	}
 	o.Kind, o.At = eventstore.OutcomeKind(kind), o.At.UTC()
 	o.Repeated = claim.Call == uuid.Nil || claim.Call != uuid.UUID(call.Bytes)
@@ -228,8 +228,9 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	return o, true, s.findEvents(ctx, q, &o)
 }
 
-// onlyFirstStream returns what FirstOutcome tells of the outcome of another request.
-func onlyFirstStream(streams []string) (o eventstore.Outcome) {
+// onlyKindAndStream returns what FirstOutcome tells of the outcome of another request.
+func onlyKindAndStream(kind eventstore.OutcomeKind, streams []string) eventstore.Outcome {
+	o := eventstore.Outcome{Kind: kind}
 	if len(streams) == 0 {
 		return o
 	}

@@ -5,6 +5,7 @@ package pgbouncer
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -41,17 +42,19 @@ func TestTxAndEventTableBehindPooler(t *testing.T) {
 	check(t, app.Migrate(ctx))
 	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
 
-	send := func(cents int64, end func(*sql.Tx) error) eventstore.Token {
+	send := func(cents int64, want error, end func(*sql.Tx) error) eventstore.Token {
 		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 		check(t, err)
 		reply, err := app.WithSQLTx(tx).Send(ctx, "a", deposit{cents}, bus.WithKey("once"))
-		check(t, err)
+		if !errors.Is(err, want) {
+			t.Fatalf("got %v, want %v", err, want)
+		}
 		check(t, end(tx))
 		return reply.Token
 	}
-	send(1, (*sql.Tx).Rollback)
-	send(10, (*sql.Tx).Commit)
-	token := send(10, (*sql.Tx).Commit) // repeats the outcome
+	send(1, nil, (*sql.Tx).Rollback)
+	send(10, nil, (*sql.Tx).Commit)
+	token := send(10, bus.ErrDuplicate, (*sql.Tx).Rollback) // repeats the outcome
 
 	if row, err := view.Get(ctx, pool, "a", projection.AtLeast(token)); err != nil || row.Cents != 10 {
 		t.Errorf("view: got %d, %v; want 10", row.Cents, err)

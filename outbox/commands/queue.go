@@ -99,40 +99,49 @@ func OperationID(scope, key string) uuid.UUID { return keydetail.OperationID(sco
 //
 // A deadline of ctx limits this call, not the command.
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
+	id, _, err := q.Add(ctx, c)
+	return id, err
+}
+
+// Add is [Queue.Enqueue], and also reports whether the command was queued before. It exists for package daybook.
+//
+// Deprecated: It only connects Daybook's packages. Use [Queue.Enqueue].
+func (q *Queue) Add(ctx context.Context, c bus.Command) (id uuid.UUID, repeated bool, err error) {
 	if invalid := keydetail.InvalidOf(&c); invalid != nil {
-		return q.firstOperation(ctx, c, invalid)
+		id, err = q.firstOperation(ctx, c, invalid)
+		return id, err == nil, err
 	}
 	call := q.beginCall(ctx, "enqueue")
-	id, err := q.enqueue(ctx, c)
+	id, repeated, err = q.enqueue(ctx, c)
 	keydetail.NoteWrite(ctx, err)
 	endCall(ctx, call, pgsql.MarkOwn(err))
 	if err != nil {
-		return uuid.Nil, fmt.Errorf("commands: enqueue %q: %w", c.Type, pgsql.MarkOwn(err))
+		return uuid.Nil, false, fmt.Errorf("commands: enqueue %q: %w", c.Type, pgsql.MarkOwn(err))
 	}
-	return id, nil
+	return id, repeated, nil
 }
 
-func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
+func (q *Queue) enqueue(ctx context.Context, c bus.Command) (_ uuid.UUID, repeated bool, _ error) {
 	c, err := wire.AssignIdentity(ctx, c)
 	if err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	m, err := wire.Encode(c)
 	if err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	if replay.Active(ctx) {
-		return c.ID, nil
+		return c.ID, false, nil
 	}
 	if err := keydetail.CheckFence(ctx); err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	var db pgsql.DB = q.pool
 	callerTx := callertx.Writing(ctx)
 	if callerTx != nil {
 		db = callerTx
 	} else if joined.Active(ctx) {
-		return uuid.Nil, &eventstore.InvalidError{
+		return uuid.Nil, false, &eventstore.InvalidError{
 			Field: "ctx", Reason: "has a transaction, which a Queue cannot join", Remedy: "call App.Enqueue instead",
 		}
 	}
@@ -143,12 +152,12 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		}
 	}
 	if err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	request, scope := wire.RequestOf(secret, c), tenancy.Scope(tenant, c.Scope)
 	fingerprint, err := q.keyring.Fingerprint(tenancy.With(ctx, tenant), db, q.schema, request)
 	if err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	var added bool
 	operation := keyed.Operation{Scope: scope, Request: fingerprint, Deadline: wire.DeadlineOf(c)}
@@ -158,10 +167,10 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		added, err = q.add(ctx, operation, m)
 	}
 	if err != nil {
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	}
 	if added {
-		return c.ID, nil
+		return c.ID, false, nil
 	}
 	var same bool
 	if err = db.QueryRow(ctx, q.existingSQL, c.ID.String(), scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
@@ -169,13 +178,13 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows): // the operation had finished long ago and was just removed
-		return c.ID, nil
+		return c.ID, true, nil
 	case err != nil:
-		return uuid.Nil, err
+		return uuid.Nil, false, err
 	case !same:
-		return uuid.Nil, &eventstore.ReusedKeyError{Scope: c.Scope, Key: wire.KeyOf(c)}
+		return uuid.Nil, false, &eventstore.ReusedKeyError{Scope: c.Scope, Key: wire.KeyOf(c)}
 	}
-	return c.ID, nil
+	return c.ID, true, nil
 }
 
 // add stores a command and its operation, and commits. It reports false if the operation exists.

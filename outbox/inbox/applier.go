@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -10,7 +11,9 @@ import (
 	"github.com/daybook-go/daybook/internal/base/sentinel"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -94,6 +97,11 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	}
 	defer consumer.Recover(&err, "inbox: the handler of ", p.in.ref.Name)
 	ctx = copies.InInbox(p.EventContext(ctx, i), p.events[i].Position)
+	attempt := keydetail.NewAttempt(p.in.ref.Name, p.in.cfg.Logger, func() string {
+		return fmt.Sprintf("inbox %q %s %d", p.in.ref.Name, p.events[i].ID, p.events[i].Position.Ordinal())
+	})
+	attempt.Guard(callertx.FromPgx(guarded)) // it commits with the checkpoint
+	ctx = keydetail.WithAttempt(ctx, attempt)
 	err = p.in.handler(tenancy.AsWorker(ctx, tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic})
 	if errors.Is(err, sentinel.ErrDeletedElsewhere) {
 		p.in.state.dropDeleted(tenant)

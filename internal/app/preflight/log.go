@@ -29,18 +29,6 @@ func (l *findingLog) has(f Finding) bool {
 	return logged
 }
 
-// ReportUncheckedDuplicate logs a finding for an idempotency key that was repeated without a request to compare. A
-// start-up check cannot detect this, because the key is passed at run time.
-func (c *Checker) ReportUncheckedDuplicate(operation string) {
-	found := []Finding{{
-		Code: "key-without-request", Subject: operation,
-		Cause:  "a call was answered as a duplicate by its idempotency key alone, so a different command under that key would be lost",
-		Remedy: "pass aggregate.ForRequest with the request's bytes, or use App.Send with bus.WithKey",
-	}}
-	finding.Accept(found, c.release.Accept)
-	c.log.once(found)
-}
-
 // LogRemains logs the findings of the removal of a tenant that has moved, and returns them with their acceptance.
 func (c *Checker) LogRemains(status erasure.Status) []Finding {
 	found := status.Findings()

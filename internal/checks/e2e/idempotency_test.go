@@ -3,7 +3,6 @@ package e2e_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/daybook-go/daybook"
@@ -11,24 +10,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
-	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
-
-func TestIdempotencyKeyWithoutRequestIsReported(t *testing.T) {
-	t.Parallel()
-	app, warnings := apptest.NewLogged(t, pgtest.New(t))
-	orders := apptest.RegisterOrders(app)
-	for range 3 {
-		_, err := orders.Handle(t.Context(), "1", apptest.Pay{}.Decide, aggregate.WithIdempotencyKey("a"))
-		livetest.Check(t, err)
-		_, err = aggregate.Transact(t.Context(), app.Store(), func(*aggregate.Work) error { return nil }, aggregate.WithIdempotencyKey("b", aggregate.ForRequest(nil)))
-		livetest.Check(t, err)
-	}
-	if log := warnings(); strings.Count(log, "key-without-request") != 1 || !strings.Contains(log, "handle order") {
-		t.Errorf("got log %s, want one finding about Handle", log)
-	}
-}
 
 func TestTransactChecksTheVersionOfTheAddressedAggregate(t *testing.T) {
 	t.Parallel()

@@ -163,10 +163,10 @@ func TestInvalidDuplicateInTheCallersTransaction(t *testing.T) {
 		queued, err := inTx.Enqueue(d.ctx, "1", d.command, bus.WithKey("queued"))
 		livetest.Check(t, err)
 		d.lapse()
-		if reply, err := inTx.Send(d.ctx, "1", d.command, bus.WithKey("sent")); err != nil || !reply.Repeated {
+		if reply, err := inTx.Send(d.ctx, "1", d.command, bus.WithKey("sent")); !errors.Is(err, bus.ErrDuplicate) || !reply.Repeated {
 			t.Errorf("got %+v, %v; want the first success", reply, err)
 		}
-		if again, err := inTx.Enqueue(d.ctx, "1", d.command, bus.WithKey("queued")); err != nil || again != queued {
+		if again, err := inTx.Enqueue(d.ctx, "1", d.command, bus.WithKey("queued")); !errors.Is(err, bus.ErrDuplicate) || again != queued {
 			t.Errorf("got the operation %s and %v, want %s", again, err, queued)
 		}
 		_, sendErr := inTx.Send(d.ctx, "1", d.command, bus.WithKey("new"))

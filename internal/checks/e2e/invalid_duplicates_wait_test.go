@@ -50,6 +50,8 @@ func answerAfterEnd(t *testing.T, first pgx.Tx, commit bool, duplicate func() st
 func describeAnswer(success bool, err error) string {
 	if errors.Is(err, errQuoteLapsed) {
 		return "422"
+	} else if errors.Is(err, bus.ErrDuplicate) {
+		return fmt.Sprint(success, " duplicate")
 	}
 	return fmt.Sprint(success, err)
 }
@@ -77,9 +79,9 @@ func TestInvalidDuplicateWaitsForAnOpenFirstCall(t *testing.T) {
 			want             string
 		}{
 			"send":                    {send, send, false, success},
-			"send in a tx":            {send, send, true, success},
+			"send in a tx":            {send, send, true, "true duplicate"},
 			"enqueue":                 {enqueue, enqueue, false, success},
-			"enqueue in a tx":         {enqueue, enqueue, true, success},
+			"enqueue in a tx":         {enqueue, enqueue, true, "true duplicate"},
 			"enqueue after send":      {send, enqueue, false, success},
 			"post":                    {send, post(""), false, "200"},
 			"asynchronous":            {enqueue, post("respond-async"), false, "202"},

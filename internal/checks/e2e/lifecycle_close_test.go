@@ -27,7 +27,7 @@ func TestEveryAppendPathClosesTheStream(t *testing.T) {
 				}
 				var opts []aggregate.HandleOption
 				if i&2 > 0 {
-					opts = append(opts, aggregate.WithIdempotencyKey("shut "+id))
+					opts = append(opts, aggregate.WithIdempotencyKey("shut "+id, aggregate.ForRequest(nil)))
 				}
 				if i&4 > 0 {
 					opts = append(opts, aggregate.Exclusive())
@@ -51,12 +51,12 @@ func TestEveryAppendPathClosesTheStream(t *testing.T) {
 			mustHandleTill(t, r, fmt.Sprint("other", i), tillEmits(tillPaid{1}))
 		}
 
-		if again, err := r.Handle(ctx, "3", shut, aggregate.WithIdempotencyKey("shut 3")); err != nil || !again.Repeated || again.State.total() != 2 {
+		if again, err := r.Handle(ctx, "3", shut, aggregate.WithIdempotencyKey("shut 3", aggregate.ForRequest(nil))); err != nil || !again.Repeated || again.State.total() != 2 {
 			t.Errorf("duplicate of the closing command: %+v, error %v", again, err)
 		}
 		for key, repository := range map[string]*tills{"refused by the aggregate": r, "refused by the store": old} {
-			_ = wantClosed(t, repository, "3", aggregate.WithIdempotencyKey(key))
-			stored, ok := errors.AsType[*aggregate.RefusedError](wantClosed(t, repository, "3", aggregate.WithIdempotencyKey(key)))
+			_ = wantClosed(t, repository, "3", aggregate.WithIdempotencyKey(key, aggregate.ForRequest(nil)))
+			stored, ok := errors.AsType[*aggregate.RefusedError](wantClosed(t, repository, "3", aggregate.WithIdempotencyKey(key, aggregate.ForRequest(nil))))
 			if !ok || stored.Code != "stream_closed" {
 				t.Errorf("%s: the duplicate got %+v", key, stored)
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
@@ -23,10 +22,9 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// callTwice runs write as a call that fails once after it, and waits for the second attempt. It returns the App's log.
-func callTwice(t *testing.T, a *amounts, register func(*daybook.App), write func(ctx context.Context, app *daybooktest.App, first bool) error) string {
+// callTwice runs write as a call that fails once after it, and waits for the second attempt.
+func callTwice(t *testing.T, a *amounts, register func(*daybook.App), write func(ctx context.Context, app *daybooktest.App, first bool) error) {
 	t.Helper()
-	var log livetest.LogBuffer
 	started := make(chan struct{})
 	var app *daybooktest.App
 	call := failingOnce(errProviderDown, func(ctx context.Context, first bool) error {
@@ -37,10 +35,9 @@ func callTwice(t *testing.T, a *amounts, register func(*daybook.App), write func
 		}
 		return bus.Permanent(err)
 	})
-	app = startSignupWith(t, daybook.Config{Logger: log.Logger()}, signupSaga(saga.Step[signup]{Name: "book", Do: callOf(call), Pivot: true}), a.register, register)
+	app = startSignupWith(t, daybook.Config{}, signupSaga(saga.Step[signup]{Name: "book", Do: callOf(call), Pivot: true}), a.register, register)
 	close(started)
 	awaitRow(t, app, "daybook.saga_commands WHERE state <> 'sent'")
-	return log.String()
 }
 
 func TestConcurrentWritesOfARetryTakeEffectOnce(t *testing.T) {
@@ -74,23 +71,38 @@ func TestConcurrentWritesOfARetryTakeEffectOnce(t *testing.T) {
 	a.want(t, want)
 }
 
-func TestRetriedTransactionKeepsItsEvents(t *testing.T) {
+func TestRetriedTransactionCommitsOnceUnlessAKeyGuardsIt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var a amounts
-	// Each attempt takes another row of the application, so its events belong to the commit.
-	log := callTwice(t, &a, func(*daybook.App) {}, func(ctx context.Context, app *daybooktest.App, _ bool) error {
-		return pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
-			ctx := app.WithTx(tx).Context(ctx)
-			_, queued := app.Enqueue(ctx, "queued", apptest.Place{Cents: 1})
-			return errors.Join(queued, a.handle(ctx, "handled", 1), a.append(ctx, "appended", 1), a.send(ctx, "sent", 1))
-		})
+	callTwice(t, &a, func(*daybook.App) {}, func(ctx context.Context, app *daybooktest.App, first bool) error {
+		writes := []func(ctx context.Context, id string) error{
+			func(ctx context.Context, id string) error { return a.handle(ctx, id, 1) },
+			func(ctx context.Context, id string) error { return a.append(ctx, id, 1) },
+			func(ctx context.Context, id string) error { return a.send(ctx, id, 1) },
+			func(ctx context.Context, id string) error {
+				_, err := app.Enqueue(ctx, id, apptest.Place{Cents: 1})
+				return err
+			},
+		}
+		for i, write := range writes {
+			err := pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error { return write(app.WithTx(tx).Context(ctx), "unguarded") })
+			if first && err != nil || !first && !errors.Is(err, bus.ErrDuplicate) {
+				t.Errorf("write %d, first %t: got %v", i, first, err)
+			}
+			// Each attempt takes another item, whose key guards the transaction.
+			err = pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
+				_, err := app.WithTx(tx).Send(ctx, "item", apptest.Place{Cents: 1}, bus.WithKey(fmt.Sprint(i, first)))
+				return errors.Join(err, write(app.WithTx(tx).Context(ctx), "guarded"))
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	livetest.Check(t, a.app.WaitIdle(t.Context()))
-	a.want(t, map[string][]int64{"handled": {1, 1}, "appended": {1, 1}, "sent": {1, 1}, "queued": {1, 1}})
-	if !strings.Contains(log, "repeated a write in its own transaction") {
-		t.Errorf("got no warning: %s", log)
-	}
+	a.want(t, map[string][]int64{"unguarded": {1, 1, 1, 1}, "guarded": {1, 1, 1, 1, 1, 1, 1, 1}})
 }
 
 func TestRetriedCallWithLargeResultsAndSharedKeys(t *testing.T) {
@@ -120,7 +132,7 @@ func TestRetriedCallWithLargeResultsAndSharedKeys(t *testing.T) {
 	a.want(t, map[string][]int64{"counted": {1, 1}, "large": {1}})
 }
 
-func TestRetriedWritesThatDifferInAPersonalValueAreKept(t *testing.T) {
+func TestRetriedWritesThatDifferInAPersonalValueFail(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const ada, before, after = "ada@example.com", "before@example.com", "after@example.com"
@@ -150,20 +162,38 @@ func TestRetriedWritesThatDifferInAPersonalValueAreKept(t *testing.T) {
 		if first {
 			changed.Email = before
 		}
-		_, handled := contacts.Handle(ctx, "handled", func(int) ([]noted, error) { return []noted{fixed, changed}, nil })
-		_, sent := app.Send(ctx, "sent", changed)
-		_, queued := app.Enqueue(ctx, "queued", changed)
-		return errors.Join(handled, sent, queued,
-			appendTo(ctx, "equal", fixed, noted{Customer: "bob", Email: before}),
-			appendTo(ctx, "first", changed, fixed),
-			appendTo(ctx, "later", fixed, changed),
-			appendTo(ctx, "one-subject", fixed, noted{Customer: "ada", Email: changed.Email}))
+		writes := []func() error{
+			func() error {
+				_, err := contacts.Handle(ctx, "handled", func(int) ([]noted, error) { return []noted{fixed, changed}, nil })
+				return err
+			},
+			func() error {
+				_, err := app.Send(ctx, "sent", changed)
+				return err
+			},
+			func() error {
+				_, err := app.Enqueue(ctx, "queued", changed)
+				return err
+			},
+			func() error { return appendTo(ctx, "first", changed, fixed) },
+			func() error { return appendTo(ctx, "later", fixed, changed) },
+			func() error { return appendTo(ctx, "one-subject", fixed, noted{Customer: "ada", Email: changed.Email}) },
+		}
+		err := appendTo(ctx, "equal", fixed, noted{Customer: "bob", Email: before})
+		if !first {
+			wantVaried(t, writes...)
+			return err
+		}
+		for _, write := range writes {
+			err = errors.Join(err, write())
+		}
+		return err
 	})
 	livetest.Check(t, a.app.WaitIdle(t.Context()))
 
 	for id, want := range map[string][]string{
-		"handled": {ada, before, ada, after}, "sent": {before, after}, "queued": {before, after},
-		"equal": {ada, before}, "first": {before, ada, after, ada}, "later": {ada, before, ada, after}, "one-subject": {ada, before, ada, after},
+		"handled": {ada, before}, "sent": {before}, "queued": {before},
+		"equal": {ada, before}, "first": {before, ada}, "later": {ada, before}, "one-subject": {ada, before},
 	} {
 		var got []string
 		for e, err := range a.app.Store().ReadStream(t.Context(), contactType.Stream(id), eventstore.Range{}) {

@@ -4,21 +4,24 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
@@ -110,8 +113,6 @@ func failingOnce(cause error, write func(ctx context.Context, first bool) error)
 
 var errProviderDown = errors.New("the provider is down")
 
-const differentWrite = "a retried function made a different write"
-
 func TestWritesOfRetriedFunctionsTakeEffectOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -120,7 +121,6 @@ func TestWritesOfRetriedFunctionsTakeEffectOnce(t *testing.T) {
 		direct struct{}
 	)
 	var a amounts
-	var log livetest.LogBuffer
 	book := failingOnce(errProviderDown, func(ctx context.Context, first bool) error {
 		order := []int64{1, 2, 3}
 		if !first {
@@ -148,7 +148,7 @@ func TestWritesOfRetriedFunctionsTakeEffectOnce(t *testing.T) {
 	def := signupSaga(
 		saga.Step[signup]{Name: "book", Do: callOf(book), Undo: callOf(cancel)},
 		saga.Step[signup]{Name: "admit", Pivot: true, Do: callOf(func(context.Context) error { return bus.Refuse("full", errors.New("no room")) })})
-	app := startSignupWith(t, daybook.Config{Logger: log.Logger()}, def, a.register, func(app *daybook.App) {
+	app := startSignupWith(t, daybook.Config{}, def, a.register, func(app *daybook.App) {
 		app.Sagas(saga.Define(processOf("pivot", saga.Step[signup]{Name: "ship", Do: callOf(ship), Pivot: true})),
 			saga.CallOn("mail", CustomerType.Catalog(), func(ctx context.Context, _ saga.Event[Registered], _ saga.Invocation) error { return mail(ctx) }))
 		handleWith[queued](app, "queued", failingOnce(errProviderDown, func(ctx context.Context, _ bool) error { return a.handle(ctx, "queued", 1) }), bus.WithoutKey())
@@ -170,35 +170,69 @@ func TestWritesOfRetriedFunctionsTakeEffectOnce(t *testing.T) {
 	})
 	awaitRow(t, app, "daybook.saga_commands WHERE step = 'admit'")
 	awaitRow(t, app, "daybook.streams WHERE stream_id = 'stamp-1' AND version = 1")
-	if strings.Contains(log.String(), differentWrite) {
-		t.Errorf("got a warning about equal writes: %s", log.String())
-	}
 }
 
-func TestDifferentWritesOfARetryAreKeptAndReported(t *testing.T) {
+// wantVaried makes writes that differ from those of an earlier attempt only in their values. Each waits before it fails,
+// so they run concurrently.
+func wantVaried(t *testing.T, writes ...func() error) {
+	var all sync.WaitGroup
+	for i, write := range writes {
+		all.Go(func() {
+			if err := write(); !errors.Is(err, keydetail.ErrVaried) {
+				t.Errorf("write %d: got %v, want the error for other values", i, err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+func TestRetryKeepsOtherWritesAndRefusesOtherValues(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var a amounts
-	var log livetest.LogBuffer
-	book := failingOnce(errProviderDown, func(ctx context.Context, first bool) error {
-		cents, stream := int64(1), "first"
-		if !first {
-			cents, stream = 2, "second"
-		}
+	paid, err := apptest.Events.Encode(apptest.Paid{})
+	livetest.Check(t, err)
+	callTwice(t, &a, func(*daybook.App) {}, func(ctx context.Context, app *daybooktest.App, first bool) error {
 		_, _ = a.orders.Handle(ctx, "refused", func(o apptest.Order) ([]apptest.Event, error) {
 			if first {
 				return nil, errors.New("not yet")
 			}
 			return apptest.Place{Cents: 1}.Decide(o)
 		})
-		return errors.Join(a.handle(ctx, "handled", cents), a.transact(ctx, stream), a.append(ctx, "appended", cents), a.send(ctx, "sent", cents))
+		enqueue := func(cents int64) error {
+			_, err := app.Enqueue(ctx, "queued", apptest.Place{Cents: cents})
+			return err
+		}
+		if first {
+			return errors.Join(a.handle(ctx, "handled", 1), a.transact(ctx, "first"), a.append(ctx, "appended", 1), a.append(ctx, "paid", 1),
+				a.send(ctx, "sent", 1), enqueue(1))
+		}
+		wantVaried(t, func() error { return a.handle(ctx, "handled", 2) }, func() error { return a.append(ctx, "appended", 2) },
+			func() error { return a.send(ctx, "sent", 2) }, func() error { return enqueue(2) })
+		_, err := app.Store().Append(ctx, eventstore.To(apptest.OrderType.Stream("paid"), eventstore.AnyVersion, paid))
+		return errors.Join(err, a.transact(ctx, "second"))
 	})
-	app := startSignupWith(t, daybook.Config{Logger: log.Logger()}, signupSaga(saga.Step[signup]{Name: "book", Do: callOf(book), Pivot: true}), a.register)
-	awaitRow(t, app, "daybook.sagas WHERE state = 'completed'")
-	a.want(t, map[string][]int64{"refused": {1}, "handled": {1, 2}, "first": {1}, "second": {1}, "appended": {1, 2}, "sent": {1, 2}})
-	if !strings.Contains(log.String(), differentWrite) {
-		t.Errorf("got no warning: %s", log.String())
-	}
+	livetest.Check(t, a.app.WaitIdle(t.Context()))
+	a.want(t, map[string][]int64{
+		"refused": {1}, "handled": {1}, "first": {1}, "second": {1}, "appended": {1}, "paid": {0, 1}, "sent": {1}, "queued": {1},
+	})
+}
+
+func TestCommandOfARetriedProjectionHandlerTakesEffectOnce(t *testing.T) {
+	t.Parallel()
+	var a amounts
+	bill := failingOnce(errProviderDown, func(ctx context.Context, _ bool) error { return a.send(ctx, "billed", 1) })
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
+		a.register(app)
+		app.Project(projection.Projection{Name: "billing", Version: 1, Events: stampType.Catalog(), Handlers: []projection.Handler{
+			projection.Handle(func(ctx context.Context, _ pgx.Tx, _ projection.Event[stamp]) error { return bill(ctx) }),
+		}})
+	})
+	result, err := a.stamps.Handle(t.Context(), "1", func(int) ([]stamp, error) { return []stamp{{}}, nil })
+	livetest.Check(t, err)
+	livetest.Until(t, app.Pool, "the event is applied", "SELECT min(floor) >= $1 AND NOT EXISTS (SELECT FROM daybook.parked) FROM daybook.segments WHERE consumer = 'billing'",
+		result.Token.Marks()[0].Position.Ordinal())
+	a.want(t, map[string][]int64{"billed": {1}})
 }
 
 func TestRetriedWritesOfATenantWithPersonalValues(t *testing.T) {

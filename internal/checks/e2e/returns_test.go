@@ -117,14 +117,17 @@ func TestResultOnEveryRoute(t *testing.T) {
 		}
 	})
 	t.Run("in a transaction", func(t *testing.T) {
-		for range 2 {
-			livetest.Check(t, pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
+		for _, want := range []error{nil, bus.ErrDuplicate} {
+			err := pgx.BeginFunc(ctx, app.Pool, func(tx pgx.Tx) error {
 				reply, err := app.WithTx(tx).Send(ctx, "tx", addRemark{"a"}, bus.WithKey("tx"))
 				wantResult(t, reply.Result, first("tx"))
 				created, createErr := app.WithTx(tx).Send(ctx, "", openTopic{"a"}, bus.WithKey("open in tx"))
 				wantResult(t, created.Result, first(created.Stream.ID))
 				return errors.Join(err, createErr)
-			}))
+			})
+			if !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
 		}
 	})
 	t.Run("queued", func(t *testing.T) {

@@ -178,7 +178,7 @@ func TestTxCommitsOrRollsBackEverything(t *testing.T) {
 			tx.send(t, "1", Settle{})
 			_, appendErr := tx.Append(t.Context(), placedEvent(t, "2"))
 			first, err := tx.Enqueue(t.Context(), "1", apptest.Ship{}, bus.WithKey("ship"))
-			if again, err := tx.Enqueue(t.Context(), "1", apptest.Ship{}, bus.WithKey("ship")); err != nil || again != first {
+			if again, err := tx.Enqueue(t.Context(), "1", apptest.Ship{}, bus.WithKey("ship")); !errors.Is(err, bus.ErrDuplicate) || again != first {
 				t.Errorf("second Enqueue: got %v, %v, want %v", again, err, first)
 			}
 			livetest.Check(t, errors.Join(appendErr, err, tx.Publish(t.Context(), outbox.Message{Topic: "mail", Key: "1", Type: "receipt"})))
@@ -208,7 +208,7 @@ func TestTxIsJoinedByHandlers(t *testing.T) {
 			_, transactErr := aggregate.Transact(ctx, s.Store(), func(w *aggregate.Work) error {
 				return errors.Join(s.orders.Preload(w, "1", "2"), tx.exec("INSERT INTO notes VALUES ('in Transact')"),
 					s.orders.In(w, "1").Decide(apptest.Pay{}.Decide), s.orders.In(w, "2").Decide(apptest.Place{Cents: 2}.Decide))
-			}, aggregate.WithIdempotencyKey("both", aggregate.TellIfRunning()))
+			}, aggregate.WithIdempotencyKey("both", aggregate.ForRequest(nil), aggregate.TellIfRunning()))
 			_, sendErr := other.Send(ctx, "2", Settle{}, bus.WithKey("nested"))
 			_, enqueueErr := s.Enqueue(ctx, "2", apptest.Ship{}, bus.WithKey("later"))
 			for _, err := range s.Store().ReadStream(ctx, apptest.OrderType.Stream("2"), eventstore.Range{}) {
@@ -320,7 +320,7 @@ func TestTxKeyTakesEffectOnce(t *testing.T) {
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
-				if reply, err := second.Send(t.Context(), key, place, bus.WithKey(key)); err != nil || reply.Repeated != commits || reply.Version != 1 {
+				if reply, err := second.Send(t.Context(), key, place, bus.WithKey(key)); errors.Is(err, bus.ErrDuplicate) != commits || !commits && err != nil || reply.Repeated != commits || reply.Version != 1 {
 					t.Errorf("after a %s transaction: got %+v, %v", key, reply, err)
 				}
 			}()
@@ -338,8 +338,9 @@ func TestTxKeyTakesEffectOnce(t *testing.T) {
 		}
 		plain, err := s.Send(t.Context(), "plain", place, bus.WithKey("plain"))
 		livetest.Check(t, err)
-		if reply := s.begin().send(t, "plain", place, bus.WithKey("plain")); !reply.Repeated || reply.Token.String() != plain.Token.String() {
-			t.Errorf("got %+v, want a repeat of %+v", reply, plain)
+		_, err = s.begin().Send(t.Context(), "plain", place, bus.WithKey("plain"))
+		if duplicate, ok := errors.AsType[*bus.DuplicateError](err); !ok || !duplicate.Reply.Repeated || duplicate.Reply.Token.String() != plain.Token.String() {
+			t.Errorf("got %v, want a duplicate with the reply %+v", err, plain)
 		}
 		s.wantRows(t, map[string]int{"shop.events": 3})
 	})
@@ -359,7 +360,9 @@ func TestTxLeavesSettingsAlone(t *testing.T) {
 		const settings = `SELECT name, setting FROM pg_settings WHERE name NOT LIKE 'plpgsql.%'`
 		tx.must(t, "SET LOCAL search_path = pg_temp; SET LOCAL lock_timeout = '7s'; CREATE TEMP TABLE earlier AS "+settings)
 		tx.send(t, mode.String(), apptest.Place{Cents: 1}, bus.WithKey(mode.String()))
-		tx.send(t, mode.String(), apptest.Place{Cents: 1}, bus.WithKey(mode.String()))
+		if _, err := tx.Send(t.Context(), mode.String(), apptest.Place{Cents: 1}, bus.WithKey(mode.String())); !errors.Is(err, bus.ErrDuplicate) {
+			t.Fatalf("got %v, want a duplicate", err)
+		}
 		_, err := s.orders.Handle(tx.Context(t.Context()), mode.String(), apptest.Pay{}.Decide, aggregate.Exclusive())
 		livetest.Check(t, err)
 		_, err = tx.Enqueue(t.Context(), "1", apptest.Ship{})

@@ -59,7 +59,7 @@ func TestUnaffectedChecksEveryPartOfASplit(t *testing.T) {
 
 func TestACommandOnNewerEventsCanBeSentAgain(t *testing.T) {
 	t.Parallel()
-	store, key := memory.New(memory.Config{}), aggregate.WithIdempotencyKey("k")
+	store, key := memory.New(memory.Config{}), aggregate.WithIdempotencyKey("k", aggregate.ForRequest(nil))
 	old, next := aggregate.NewRepository(store, tabType(oldTabEvents)), aggregate.NewRepository(store, tabType(newTabEvents))
 	charge := func(tab) ([]any, error) { return []any{charged{1}}, nil }
 	_, err := next.Handle(t.Context(), "1", charge)
@@ -80,7 +80,7 @@ func TestACommandOnNewerEventsCanBeSentAgain(t *testing.T) {
 
 func TestAnUnknownEventTypeIsNotARefusal(t *testing.T) {
 	t.Parallel()
-	store, key := memory.New(memory.Config{}), aggregate.WithIdempotencyKey("k")
+	store, key := memory.New(memory.Config{}), aggregate.WithIdempotencyKey("k", aggregate.ForRequest(nil))
 	added := eventstore.NewCatalog(tippedType)
 	appendTab(t, store, "1", encodeTab(t, added, tipped{1}))
 	handle := func(events *eventstore.Catalog) error {

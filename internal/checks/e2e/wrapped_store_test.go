@@ -174,7 +174,7 @@ func TestObservedStoreKeepsTheAbilitiesOfAnApp(t *testing.T) {
 			paid++
 			var opts []aggregate.HandleOption
 			if i%2 == 0 {
-				opts = append(opts, aggregate.WithIdempotencyKey(fmt.Sprint(paid)))
+				opts = append(opts, aggregate.WithIdempotencyKey(fmt.Sprint(paid), aggregate.ForRequest(nil)))
 			}
 			if i < 2 {
 				opts = append(opts, aggregate.Exclusive())
@@ -222,7 +222,7 @@ func TestObservingStoreWithoutApp(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store aggregate.Store, _ snapshot.Store) {
 		observer := &narrowObserver{narrowWrapper{next: store}}
 		tills := aggregate.NewRepository(observer, tillType)
-		_, err := tills.Handle(t.Context(), "a", tillEmits(tillPaid{1}), aggregate.WithIdempotencyKey("unseen"))
+		_, err := tills.Handle(t.Context(), "a", tillEmits(tillPaid{1}), aggregate.WithIdempotencyKey("unseen", aggregate.ForRequest(nil)))
 		apptest.WantError(t, err, "narrowObserver", "OnceAppender")
 		mustHandleTill(t, tills, "a", tillEmits(tillPaid{1}))
 		_, err = tills.Handle(t.Context(), "a", carryTill, aggregate.Exclusive())

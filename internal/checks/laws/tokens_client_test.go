@@ -69,7 +69,7 @@ func (c *tokenClient) call(ctx context.Context, call tokenCall, key string) (tok
 	default:
 		reply, err = c.app.Send(ctx, id, command, bus.WithKey(key))
 	}
-	if reply.Refused && call.Script.Steps[0].Action == tokenRefuse {
+	if errors.Is(err, bus.ErrDuplicate) || reply.Refused && call.Script.Steps[0].Action == tokenRefuse {
 		err = nil
 	}
 	return reply.Token.String(), err

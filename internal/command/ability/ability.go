@@ -92,8 +92,6 @@ type App struct {
 	ReplayChecker func() *replaycheck.Checker
 	// ReportStale is called when a load has discarded stale snapshots.
 	ReportStale func(ctx context.Context, category string)
-	// ReportUncheckedDuplicate is called when an idempotency key was repeated without a request to compare.
-	ReportUncheckedDuplicate func(operation string)
 }
 
 // IsOwn reports whether the store is one of Daybook's, or observes one.

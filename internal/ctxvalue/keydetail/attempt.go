@@ -2,6 +2,8 @@ package keydetail
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/refusals"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
@@ -25,7 +28,8 @@ const maxSeries = 250_000
 //
 // The writes of one series, such as those to one stream, take numbered keys. A write tries the keys that the attempt
 // has not used yet, until one is free or holds the same write. A different write is therefore never taken for a
-// duplicate.
+// duplicate. A write that resembles one which the attempt has not repeated is not stored, because the two may be one
+// write with a random value.
 type Attempt struct {
 	// Began is when the attempt started.
 	Began time.Time
@@ -38,6 +42,7 @@ type Attempt struct {
 	mu       sync.Mutex
 	series   map[uuid.UUID]*series
 	reported []string // log messages
+	guarded  []joined.Tx
 }
 
 // NewAttempt starts an attempt. It calls identity for each write.
@@ -58,61 +63,142 @@ const (
 	Stored
 	// Repeated means that the key already held the write.
 	Repeated
-	// Different means that the key holds another write. The next key is tried.
+	// Different means that the key holds a write of other types, or one without an effect. The next key is tried.
 	Different
+	// Varied means that the key holds a write that differs only in its values. The next key is tried if it is in use.
+	Varied
 	// Spent means that the key holds an earlier refusal or expiry. The next key is tried.
 	Spent
 )
 
-// Write calls try with the keys of a series until one fits. operation describes the write in the log.
-//
-// The writes of a series take turns, because a write cannot be compared under a key that another one is trying.
-//
-// In the application's own transaction, a repeat is stored again and reported. The transaction's other statements are
-// not skipped either, and may have marked an item as done.
-func (a *Attempt) Write(ctx context.Context, seriesName, operation string, try func(key string) Verdict) {
-	s := a.seriesOf(seriesName, operation)
-	inTx := joined.Active(ctx)
-	if !inTx { // the write whose turn it is may be waiting for a lock of the transaction
-		defer s.awaitTurn(ctx)()
+// ErrVaried is the error of a write that may repeat one of an earlier attempt with other values.
+var ErrVaried = errors.New("an earlier attempt of this function has made such a write with other values, so this one is not stored: " +
+	"if they are one write, derive its values from the function's input; otherwise give each write an idempotency key")
+
+// Write is a write without a key of its own.
+type Write struct {
+	// Series names the writes that are compared with each other. Former, if it is set, is the name under which release
+	// 0.7 stored the write. That series is continued if it has begun.
+	Series, Former string
+	// Operation describes the write in errors and in the log.
+	Operation string
+	// Try makes the write under a key.
+	Try func(key string) Verdict
+	// TryEmpty, unless it is nil, is Try for a write that may store no events. It returns [Varied] if the write has some.
+	// A decision that sees the earlier write in its state can thereby still refuse, or do nothing.
+	TryEmpty func(key string) Verdict
+	// IsUsed reports whether a key holds any write.
+	IsUsed func(key string) (bool, error)
+}
+
+// UsedIn returns a [Write.IsUsed] for the outcomes that a store has in a scope.
+func UsedIn(ctx context.Context, store eventstore.OnceAppender, scope string) func(key string) (bool, error) {
+	return func(key string) (bool, error) {
+		_, found, err := store.FirstOutcome(ctx, eventstore.Claim{Scope: scope, Key: key})
+		if errors.Is(err, eventstore.ErrReusedKey) {
+			return true, nil
+		}
+		return found, err
 	}
-	a.write(s, operation, inTx, try)
 }
 
-// WriteEqual is [Attempt.Write] for a series whose writes are all equal. They may run concurrently.
+// Write tries the keys of a series until one fits. It returns nil if the last call of Try has the write's result.
+//
+// The writes of a series take turns, because a write cannot be compared under a key that another one is trying. Before
+// a write fails with [ErrVaried], it waits for concurrent ones, which may be the repeats of those that it resembles.
+func (a *Attempt) Write(ctx context.Context, w Write) error {
+	if w.Former != "" {
+		if used, err := w.IsUsed(keyOf(a.idOf(w.Former), 1)); err != nil {
+			return fmt.Errorf("%s: %w", w.Operation, err)
+		} else if used {
+			w.Series = w.Former
+		}
+	}
+	s := a.seriesOf(w.Series, w.Operation)
+	if joined.Active(ctx) { // another write of the series may be waiting for a lock of the transaction
+		return a.write(s, w)
+	}
+	for {
+		repeated, err := a.writeInTurn(ctx, s, w)
+		if !errors.Is(err, ErrVaried) {
+			return err
+		}
+		select {
+		case <-repeated:
+		case <-ctx.Done():
+			return err
+		case <-time.After(maxTurn):
+			return err
+		}
+	}
+}
+
+// writeInTurn also returns a channel that is closed when the next write of the series is found to be a repeat.
+func (a *Attempt) writeInTurn(ctx context.Context, s *series, w Write) (<-chan struct{}, error) {
+	defer s.awaitTurn(ctx)()
+	return s.nextRepeat(), a.write(s, w)
+}
+
+// WriteEqual is [Attempt.Write] for a series whose writes are all equal. They may run concurrently. try never returns
+// [Varied].
 func (a *Attempt) WriteEqual(seriesName, operation string, try func(key string) Verdict) {
-	a.write(a.seriesOf(seriesName, operation), operation, false, try)
+	_ = a.write(a.seriesOf(seriesName, operation), Write{Operation: operation, Try: try}) // only a varied write fails
 }
 
-func (a *Attempt) write(s *series, operation string, inTx bool, try func(key string) Verdict) {
-	for number, different := 0, 0; ; {
-		number = s.take(number, different < maxCompared)
-		verdict := try(uuid.NewSHA1(s.id, []byte(strconv.Itoa(number))).String())
+func (a *Attempt) write(s *series, w Write) error {
+	for number, different, varied := 0, 0, false; ; {
+		number = s.take(number, varied || different < maxCompared)
+		verdict, err := w.try(keyOf(s.id, number), varied)
 		s.record(number, verdict)
-		switch {
-		case verdict == Spent:
+		if err != nil {
+			return fmt.Errorf("%s: %w", w.Operation, err)
+		}
+		switch verdict {
+		case Spent:
 			continue
-		case verdict == Different:
+		case Different:
 			different++
 			continue
-		case verdict == Stored && different > 0:
-			a.report(slog.LevelWarn, operation, "a retried function made a different write than its earlier attempt, and both are stored",
-				"if they are one write, give it an idempotency key, or make it equal in every attempt")
-		case verdict == Repeated && inTx:
-			a.report(slog.LevelWarn, operation, "a retried function repeated a write in its own transaction, and both are stored",
-				"give the write an idempotency key")
-			try(uuid.NewString())
-		case verdict == Repeated:
-			a.report(slog.LevelInfo, operation, "a retried function repeated a write, which is not stored again",
+		case Varied:
+			varied = true
+			continue
+		case Repeated:
+			a.report(slog.LevelInfo, w.Operation, "a retried function repeated a write, which is not stored again",
 				"if each attempt must add such a write, give it an idempotency key")
 		}
-		return
+		return nil
 	}
+}
+
+// try makes the write under key. After a varied write, it stores no events under a key that is free.
+func (w Write) try(key string, afterVaried bool) (Verdict, error) {
+	if !afterVaried {
+		return w.Try(key), nil
+	}
+	switch used, err := w.IsUsed(key); {
+	case err != nil:
+		return Unused, err
+	case used:
+		return w.Try(key), nil
+	case w.TryEmpty != nil:
+		if verdict := w.TryEmpty(key); verdict != Varied {
+			return verdict, nil
+		}
+	}
+	return Unused, ErrVaried
+}
+
+func (a *Attempt) idOf(seriesName string) uuid.UUID {
+	return uuid.NewSHA1(uuid.Nil, []byte(a.identity()+"\x00"+seriesName))
+}
+
+func keyOf(series uuid.UUID, number int) string {
+	return uuid.NewSHA1(series, []byte(strconv.Itoa(number))).String()
 }
 
 // seriesOf returns the series with the given name. Beyond maxSeries, it returns one that no other write shares.
 func (a *Attempt) seriesOf(name, operation string) *series {
-	id := uuid.NewSHA1(uuid.Nil, []byte(a.identity()+"\x00"+name))
+	id := a.idOf(name)
 	a.mu.Lock()
 	s := a.series[id]
 	if s == nil && len(a.series) < maxSeries {
@@ -144,13 +230,17 @@ func (a *Attempt) report(level slog.Level, operation, message, remedy string) {
 
 // WithAttempt returns the context for a function that is not the handler of a command.
 func WithAttempt(ctx context.Context, a *Attempt) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{attempt: a})
+	return context.WithValue(ctx, contextKey{}, command{Handler: Handler{Attempt: a}})
 }
 
 // AttemptFrom returns the attempt of the function that received ctx, or nil if Daybook does not retry that function.
+// It also returns nil in a transaction that is guarded; see [Attempt.Guard].
 func AttemptFrom(ctx context.Context) *Attempt {
 	c, _ := ctx.Value(contextKey{}).(command)
-	return c.attempt
+	if tx := joined.From(ctx); tx != nil && c.Attempt != nil && c.Attempt.guards(tx) {
+		return nil
+	}
+	return c.Attempt
 }
 
 // Queued describes a command that a dispatcher passes to the bus. The dispatcher retries it, and counts the attempts.

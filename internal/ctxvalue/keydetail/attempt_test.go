@@ -16,7 +16,7 @@ func TestResumedFunctionGetsPastItsEarlierWrites(t *testing.T) {
 		a := keydetail.NewAttempt("import", slog.New(slog.DiscardHandler), func() string { return "job" })
 		for _, value := range values {
 			tries := 0
-			a.Write(t.Context(), "ledger", "append", func(key string) keydetail.Verdict {
+			try := func(key string) keydetail.Verdict {
 				tries++
 				switch held, found := stored[key]; {
 				case !found:
@@ -26,7 +26,10 @@ func TestResumedFunctionGetsPastItsEarlierWrites(t *testing.T) {
 					return keydetail.Repeated
 				}
 				return keydetail.Different
-			})
+			}
+			if err := a.Write(t.Context(), keydetail.Write{Series: "ledger", Operation: "append", Try: try}); err != nil {
+				t.Fatal(err)
+			}
 			most = max(most, tries)
 		}
 		return most

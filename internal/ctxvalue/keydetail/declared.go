@@ -28,10 +28,10 @@ type refusal struct {
 
 // update changes the Declared of the handler of ctx. Outside a handler it does nothing.
 func update(ctx context.Context, change func(*Declared)) {
-	if c, _ := ctx.Value(contextKey{}).(command); c.declared != nil {
-		c.declared.mu.Lock()
-		defer c.declared.mu.Unlock()
-		change(c.declared)
+	if c, _ := ctx.Value(contextKey{}).(command); c.Declared != nil {
+		c.Declared.mu.Lock()
+		defer c.Declared.mu.Unlock()
+		change(c.Declared)
 	}
 }
 

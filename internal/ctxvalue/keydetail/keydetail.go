@@ -6,6 +6,10 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // Key describes the idempotency key of a Handle or Transact call.
@@ -17,42 +21,71 @@ type Key struct {
 	HasRequest bool
 }
 
-// Func returns the bytes to append to the request of a key, or nil.
-type Func func(Key) []byte
+// Func returns the bytes to append to the request of a key, or nil. If they contain the command, it also returns the
+// command's encodings.
+type Func func(Key) ([]byte, eventstore.Encodings)
 
 type contextKey struct{}
 
-type command struct {
-	detail   Func
-	target   string
-	private  Private
-	attempt  *Attempt
-	queued   Queued
-	declared *Declared
-	fence    Fence
+// Handler describes the run of a command's handler.
+type Handler struct {
+	Detail   Func
+	Target   string
+	Private  Private
+	Attempt  *Attempt // may be nil
+	Declared *Declared
+	// Pure is set if Daybook has made the handler from a decision.
+	Pure bool
+	// Empty is set if the command must fail with [ErrVaried] instead of storing events; see [Write.TryEmpty].
+	Empty bool
+	// Tx is the caller's transaction if the command's key guards it. The bus then reports a duplicate itself. If Tx is
+	// nil, that of an outer command applies.
+	Tx joined.Tx
 }
 
-// With returns the context for the handler of a command that is addressed to target. attempt may be nil.
-func With(ctx context.Context, f Func, target string, private Private, attempt *Attempt, declared *Declared) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{detail: f, target: target, private: private, attempt: attempt, declared: declared, fence: fenceFrom(ctx)})
+type command struct {
+	Handler
+	queued Queued
+	fence  Fence
+}
+
+// With returns the context for the handler of a command.
+func With(ctx context.Context, h Handler) context.Context {
+	outer, _ := ctx.Value(contextKey{}).(command)
+	if h.Tx == nil {
+		h.Tx = outer.Tx
+	}
+	return context.WithValue(ctx, contextKey{}, command{Handler: h, fence: outer.fence})
+}
+
+// HandlerFrom returns the argument of [With], or the zero value outside a handler.
+func HandlerFrom(ctx context.Context) Handler {
+	c, _ := ctx.Value(contextKey{}).(command)
+	return c.Handler
 }
 
 // From returns the Func that was passed to [With], or nil outside a handler.
 func From(ctx context.Context) Func {
 	c, _ := ctx.Value(contextKey{}).(command)
-	return c.detail
+	return c.Detail
 }
 
 // TargetFrom returns the target of the handler's command, or "".
 func TargetFrom(ctx context.Context) string {
 	c, _ := ctx.Value(contextKey{}).(command)
-	return c.target
+	return c.Target
 }
 
 // PrivateFrom returns the private key of the handler's command, or the zero value.
 func PrivateFrom(ctx context.Context) Private {
 	c, _ := ctx.Value(contextKey{}).(command)
-	return c.private
+	return c.Private
+}
+
+// Request returns the bytes that are compared when the key of a command is reused. A zero byte separates the type from
+// the data, because a type name cannot contain one.
+func Request(commandType string, data []byte) []byte {
+	return slices.Concat([]byte(commandType), []byte{0}, data)
 }
 
 // Target returns the detail of a command whose target is not part of its payload. The format must not change, because

@@ -1,12 +1,20 @@
 package keydetail
 
+import (
+	"bytes"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
 // Mask leaves parts of a command's payload out of the comparison that follows the reuse of its key. It is not stored
 // with the command. The zero value compares everything.
 //
 // A bus.Command embeds a Mask, so that [SetMask] and its relatives work without an exported field of the command.
 type Mask struct {
 	apply func(payload any) any
-	data  []byte
+	// compared describes the masked payload of the command whose data is prepared.
+	compared eventstore.Encodings
+	prepared []byte
 }
 
 func (m *Mask) keyMask() *Mask { return m }
@@ -20,8 +28,15 @@ func SetMask(c Masked, apply func(payload any) any) { *c.keyMask() = Mask{apply:
 // MaskOf returns the function that was passed to [SetMask], or nil.
 func MaskOf(c Masked) func(payload any) any { return c.keyMask().apply }
 
-// SetMaskedData records the encoding of the masked payload, for a queue, which cannot encode it.
-func SetMaskedData(c Masked, data []byte) { c.keyMask().data = data }
+// SetCompared records the encodings of the masked payload, for a queue, which cannot encode it. data is that of c.
+func SetCompared(c Masked, data []byte, compared eventstore.Encodings) {
+	c.keyMask().prepared, c.keyMask().compared = data, compared
+}
 
-// MaskedData returns the bytes that were passed to [SetMaskedData], or nil.
-func MaskedData(c Masked) []byte { return c.keyMask().data }
+// Compared returns the encodings that were passed to [SetCompared] for data, or else data alone.
+func Compared(c Masked, data []byte) eventstore.Encodings {
+	if m := c.keyMask(); m.prepared != nil && bytes.Equal(m.prepared, data) {
+		return m.compared
+	}
+	return eventstore.Encodings{Data: data}
+}

@@ -32,6 +32,7 @@ type series struct {
 	skipped  []int // for each block that the search has left, the first number that is not in unused yet
 	searched int   // consecutive new numbers that held other writes
 	tries    int
+	repeated chan struct{} // nil until a write asks for it; see nextRepeat
 }
 
 func newSeries(id uuid.UUID) *series { return &series{id: id, turn: make(chan struct{}, 1)} }
@@ -54,6 +55,16 @@ func (s *series) awaitTurn(ctx context.Context) (release func()) {
 		case <-time.After(maxTurn):
 		}
 	}
+}
+
+// nextRepeat returns a channel that is closed when the next write is found to be a repeat.
+func (s *series) nextRepeat() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.repeated == nil {
+		s.repeated = make(chan struct{})
+	}
+	return s.repeated
 }
 
 // take returns the lowest available number above after. Unless reuse is set, it is one that was never taken.
@@ -84,7 +95,11 @@ func (s *series) record(number int, verdict Verdict) {
 	} else if number == s.highest {
 		s.searched = 0
 	}
-	if verdict == Unused || verdict == Different {
+	if verdict == Repeated && s.repeated != nil {
+		close(s.repeated)
+		s.repeated = nil
+	}
+	if verdict == Unused || verdict == Different || verdict == Varied {
 		s.makeAvailable(number)
 		return
 	}

@@ -130,11 +130,8 @@ func (f *Finder) seal(ctx context.Context, db pgsql.DB, schema string, payloads 
 
 // Fingerprint returns the stored form of a request by the tenant of ctx, for [personal.Request.Matches].
 func (f *Finder) Fingerprint(ctx context.Context, db pgsql.DB, schema string, r personal.Request) ([]byte, error) {
-	if !personal.IsEnvelope(r.Data) {
-		return r.Hash(r.Data), nil
-	}
 	hash, digests, err := r.Fingerprint()
-	if err == nil {
+	if err == nil && len(digests) > 0 {
 		err = f.Seal(ctx, db, schema, personal.Payload{Data: &digests, Derived: true})
 	}
 	return append(hash, digests...), err

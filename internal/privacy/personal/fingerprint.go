@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
+	"iter"
 	"slices"
 )
 
@@ -12,21 +13,50 @@ import (
 //
 // Its fingerprint is the hash of the redacted payload, followed by a sealed envelope with a digest per subject. A hash of
 // the values would confirm guesses after an erasure, and would no longer match the stored command.
+//
+// With Stable, the hash and each digest are a pair: one part stands for Data, and one for Stable. A reader that does not
+// know the command's Go type can still compare the first.
 type Request struct {
-	Data []byte
+	Encodings
 	// Hash returns the HMAC-SHA-256 of the request with the given payload.
 	Hash func(data []byte) []byte
 }
 
-// ParseRequest finds the envelope in the request of a claim: operation, 0, command type, 0, payload and target.
-func ParseRequest(request []byte, hash func(request []byte) []byte) Request {
+// Encodings has the fields of eventstore.Encodings.
+type Encodings struct {
+	Data, Stable []byte
+	Earlier      iter.Seq[[]byte]
+}
+
+// A pair has the size of a hash. It consists of the start of one hash, the middle of another, and a constant that
+// tells it from a single hash.
+var (
+	wholeHash  = part{0, sha256.Size}
+	dataPart   = part{0, 16}
+	stablePart = part{16, 28}
+	pairEnd    = []byte{0xdb, 0x9a, 0x12, 0x01}
+)
+
+// part is a range of the bytes of a hash.
+type part struct{ from, to int }
+
+func (p part) equal(x, y []byte) bool { return hmac.Equal(x[p.from:p.to], y[p.from:p.to]) }
+
+func pair(ofData, ofStable []byte) []byte {
+	return slices.Concat(ofData[:dataPart.to], ofStable[stablePart.from:stablePart.to], pairEnd)
+}
+
+// ParseRequest finds the payload in the request of a claim: operation, 0, command type, 0, payload and target. Unless
+// the payload is that of known, only an envelope is found.
+func ParseRequest(request []byte, known Encodings, hash func(request []byte) []byte) Request {
 	_, rest, _ := bytes.Cut(request, []byte{0})
 	_, rest, _ = bytes.Cut(rest, []byte{0})
-	n := new(envelope).parsePrefix(rest)
-	if n == 0 {
-		return Request{Hash: func([]byte) []byte { return hash(request) }}
+	if len(known.Data) == 0 || !bytes.HasPrefix(rest, known.Data) {
+		known = Encodings{Data: rest[:new(envelope).parsePrefix(rest)]}
 	}
-	return Request{rest[:n], func(data []byte) []byte { return hash(slices.Concat(request[:len(request)-len(rest)], data, rest[n:])) }}
+	return Request{known, func(data []byte) []byte {
+		return hash(slices.Concat(request[:len(request)-len(rest)], data, rest[len(known.Data):]))
+	}}
 }
 
 // JoinValues returns one marked envelope with the personal values of all marked payloads, or nil if there are none. It
@@ -54,21 +84,40 @@ func JoinValues(payloads [][]byte) ([]byte, error) {
 
 // Fingerprint returns the hash, and the marked digests if there are personal values.
 func (r Request) Fingerprint() (hash, digests []byte, err error) {
+	hash = r.Hash(Redacted(r.Data))
+	ofStable := map[string][sha256.Size]byte{}
+	if stable := r.Stable; stable != nil {
+		if IsEnvelope(r.Data) {
+			err = eachDigest(stable, func(subject string, digest []byte) { ofStable[subject] = [sha256.Size]byte(digest) })
+		} else { // the command was stored before its fields were tagged, so there are no digests to hold their values
+			stable, _, err = Reveal(stable)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		hash = pair(hash, r.Hash(Redacted(stable)))
+	}
 	var values []Value
-	err = r.digests(func(subject string, digest []byte) {
+	err = eachDigest(r.Data, func(subject string, digest []byte) {
+		if other := ofStable[subject]; r.Stable != nil {
+			digest = pair(digest, other[:])
+		}
 		values = append(values, Value{Start: len(digests), End: len(digests) + len(digest), Subject: subject})
 		digests = append(digests, digest...)
 	})
 	if len(values) > 0 {
 		digests = mark(digests, values)
 	}
-	return r.Hash(Redacted(r.Data)), digests, err
+	return hash, digests, err
 }
 
-// digests calls each with the digest of every subject's values. It tolerates a damaged command, which cannot run but
+// eachDigest calls each with the digest of every subject's values. It tolerates a damaged command, which cannot run but
 // must still be able to store a failure under its idempotency key.
-func (r Request) digests(each func(subject string, digest []byte)) error {
-	err := eachSecret(r.Data, func(subject string, values []byte) {
+func eachDigest(data []byte, each func(subject string, digest []byte)) error {
+	if !IsEnvelope(data) {
+		return nil
+	}
+	err := eachSecret(data, func(subject string, values []byte) {
 		digest := sha256.Sum256(values)
 		each(subject, digest[:])
 	})
@@ -80,20 +129,46 @@ func (r Request) digests(each func(subject string, digest []byte)) error {
 
 // Matches compares r with a stored fingerprint. The values of forgotten subjects are not compared.
 func (r Request) Matches(stored []byte) (bool, error) {
-	hash, sealed := stored[:min(len(stored), sha256.Size)], stored[min(len(stored), sha256.Size):]
-	if !hmac.Equal(hash, r.Hash(Redacted(r.Data))) {
-		plain, _, err := Reveal(r.Data) // the fingerprint may have been stored before the fields were tagged
-		return err == nil && hmac.Equal(stored, r.Hash(plain)), err
+	switch {
+	case len(stored) < sha256.Size:
+		return false, nil
+	case bytes.HasPrefix(stored[stablePart.to:], pairEnd):
+		same, err := r.matches(r.Data, stored, dataPart)
+		if same || err != nil || r.Stable == nil {
+			return same, err
+		}
+		return r.matches(r.Stable, stored, stablePart)
+	case r.Earlier == nil:
+		return r.matches(r.Data, stored, wholeHash)
+	}
+	for data := range r.Earlier {
+		if same, err := r.matches(data, stored, wholeHash); same || err != nil {
+			return same, err
+		}
+	}
+	return false, nil
+}
+
+// matches compares one encoding of the payload with a part of the stored hash and of each digest.
+func (r Request) matches(data, stored []byte, p part) (bool, error) {
+	sealed := stored[sha256.Size:]
+	if !p.equal(stored, r.Hash(Redacted(data))) {
+		if !IsEnvelope(data) {
+			return false, nil
+		}
+		plain, _, err := Reveal(data) // the fingerprint may have been stored before the fields were tagged
+		return err == nil && len(sealed) == 0 && p.equal(stored, r.Hash(plain)), err
 	}
 	if len(sealed) == 0 {
 		return true, nil
 	}
 	first, same := map[string][]byte{}, true
-	if err := eachSecret(sealed, func(subject string, digest []byte) { first[subject] = digest }); err != nil {
+	if err := eachSecret(sealed, func(subject string, chunk []byte) { first[subject] = (&reader{rest: chunk}).chunk() }); err != nil {
 		return false, err
 	}
-	err := r.digests(func(subject string, digest []byte) {
-		same = same && (first[subject] == nil || hmac.Equal(first[subject], appendChunk(nil, digest)))
+	err := eachDigest(data, func(subject string, digest []byte) {
+		earlier, known := first[subject]
+		same = same && (!known || len(earlier) == sha256.Size && p.equal(earlier, digest))
 	})
 	return same, err
 }

@@ -18,7 +18,7 @@ func TestJoinedValuesStayErasable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		request := ParseRequest(slices.Concat([]byte("append\x00events\x00"), joined), func(request []byte) []byte {
+		request := ParseRequest(slices.Concat([]byte("append\x00events\x00"), joined), Encodings{}, func(request []byte) []byte {
 			sum := sha256.Sum256(request)
 			return sum[:]
 		})

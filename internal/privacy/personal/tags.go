@@ -145,9 +145,17 @@ func Check(codec any, t reflect.Type) error {
 // Marshal encodes v. The result is a marked envelope if v has personal values.
 func Marshal(codec Codec, v any) ([]byte, error) {
 	data, err := codec.Marshal(v)
-	t := reflect.TypeOf(v)
-	if err != nil || surveyOf(t).plain() {
+	if err != nil {
 		return data, err
+	}
+	return Mark(codec, v, data)
+}
+
+// Mark is [Marshal] for data that the codec has already made of v.
+func Mark(codec Codec, v any, data []byte) ([]byte, error) {
+	t := reflect.TypeOf(v)
+	if surveyOf(t).plain() {
+		return data, nil
 	}
 	if err := Check(codec, t); err != nil {
 		return nil, err

@@ -102,7 +102,7 @@ func (s *service) finish(ctx context.Context, token eventstore.Token) {
 // were duplicates.
 func (s *service) sendKeyed(ctx context.Context) [3]bool {
 	return [3]bool{
-		must(s.accounts.Handle(ctx, "checking", post{100}.decide, aggregate.WithIdempotencyKey("a"))).Repeated,
+		must(s.accounts.Handle(ctx, "checking", post{100}.decide, aggregate.WithIdempotencyKey("a", aggregate.ForRequest(nil)))).Repeated,
 		must(s.accounts.Handle(ctx, "checking", post{200}.decide, aggregate.WithIdempotencyKey("b", aggregate.ForRequest([]byte("200"))))).Repeated,
 		must(s.bus.Send(ctx, post{300}, bus.To("checking"), bus.WithKey("c"))).Repeated,
 	}

@@ -36,11 +36,7 @@ func HasCallerKey(c bus.Command) bool { return KeyOf(c) != c.ID.String() }
 // RequestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
 // not part of it, so a retry may change that.
 func RequestOf(secret []byte, c bus.Command) personal.Request {
-	compared := keydetail.MaskedData(&c)
-	if compared == nil {
-		compared = c.Data
-	}
-	return personal.Request{Data: compared, Hash: func(data []byte) []byte {
+	return personal.Request{Encodings: personal.Encodings(keydetail.Compared(&c, c.Data)), Hash: func(data []byte) []byte {
 		h := hmac.New(sha256.New, secret)
 		parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
 		if c.To != "" { // otherwise the address is part of the data
@@ -63,7 +59,7 @@ func ProducedOutcome(tenant string, c bus.Command, stream string, secret, stored
 	for _, operation := range []string{"handle " + stream, "transact"} {
 		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
 			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
-			if same, err := personal.ParseRequest(request, hash).Matches(stored); same || err != nil {
+			if same, err := personal.ParseRequest(request, personal.Encodings{}, hash).Matches(stored); same || err != nil {
 				return same, err
 			}
 		}
