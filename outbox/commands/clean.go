@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/base/backoff"
+	"github.com/daybook-go/daybook/internal/dispatch/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -41,7 +42,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
-	if err := d.cleanFailed(ctx); err != nil {
+	if err := (commandadmin.Admin{DB: d.db, Schema: d.schema}).SettleRequests(ctx); err != nil {
 		return err
 	}
 	for {

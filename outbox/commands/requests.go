@@ -34,15 +34,6 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 	return commandadmin.Admin{DB: tx, Schema: p.schema}.Keep(ctx, failures)
 }
 
-// cleanFailed enforces the limits of the failed commands.
-func (d *Dispatcher) cleanFailed(ctx context.Context) error {
-	dismissed, err := commandadmin.Admin{DB: d.db, Schema: d.schema}.Clean(ctx)
-	if dismissed > 0 {
-		d.log.Warn("dispatcher: dismissed the oldest failed commands, because too many are kept: retry or cancel the others", "dismissed", dismissed)
-	}
-	return err
-}
-
 // requestState is what the leader knows of the operators' requests. It holds no request, because there may be one for
 // each command in the outbox.
 type requestState struct {

@@ -262,7 +262,7 @@ func TestActionsChangeWaitingCommandsWithoutADispatcher(t *testing.T) {
 	if _, err := f.admin().Retry(t.Context(), third, "ada", ""); !errors.Is(err, commandadmin.ErrRefused) {
 		t.Errorf("got %v, want a refusal for a command that has not failed", err)
 	}
-	_, err := f.admin().Clean(t.Context())
+	err := f.admin().SettleRequests(t.Context())
 	livetest.Check(t, err)
 	if all, err := f.admin().History(t.Context(), second); err != nil || len(all) != 1 || all[0].State != "waiting" {
 		t.Errorf("got %+v, %v; want a waiting cancellation", all, err)
@@ -304,17 +304,19 @@ func TestCancelOfRunningCommandIsTooLate(t *testing.T) {
 	f.awaitState(id, bus.OperationDone)
 }
 
-func TestFailedCommandsAreBounded(t *testing.T) {
+func TestCleaningKeepsEveryFailedCommand(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.exec(`
 INSERT INTO daybook.failed_commands
-SELECT gen_random_uuid(), n, '', n, false, 1, now(), now(), n, 'test.unknown', '', '', '', '', '', '', '' FROM generate_series(1, 10003) n`)
-	if n, err := f.admin().Clean(t.Context()); n != 3 || err != nil || queryValue[int](f, `SELECT min(position) FROM daybook.failed_commands`) != 4 {
-		t.Errorf("got %d, %v; want the 3 oldest dismissed", n, err)
-	}
-	if all, err := f.admin().History(t.Context(), uuid.Nil); err != nil || len(all) != 1 || !strings.HasSuffix(all[0].Reason, ": 3") {
-		t.Errorf("got the history %+v, %v; want the dismissal", all, err)
+SELECT gen_random_uuid(), 1e9 + n, '', n, false, 1, now(), now(), n, 'test.unknown', '', '', '', '', '', '', '' FROM generate_series(1, 10020) n`)
+	var ahead atomic.Int64
+	f.run(Config{CleanEvery: 10 * time.Millisecond, Clock: func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }})
+	f.awaitState(f.send(add{"a", 1}), bus.OperationDone)
+	ahead.Store(int64(365 * 24 * time.Hour))
+	livetest.Eventually(t, "the cleaner has run", func() bool { return queryValue[int](f, "SELECT count(*) FROM daybook.operations") == 0 })
+	if n := queryValue[int](f, `SELECT count(*) FROM daybook.failed_commands`); n != 10_020 {
+		t.Errorf("%d failed commands are kept, want 10020", n)
 	}
 }
 

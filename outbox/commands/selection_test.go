@@ -157,7 +157,7 @@ SELECT id, 'checkout', '1', 1, 'pay', 'do', 1, type, '', '' FROM daybook.outbox 
 		t.Errorf("got %d cancellations and %d attempts, want 600 and 3", n, attempts.Load())
 	}
 	livetest.Eventually(t, "only the two records are left", func() bool {
-		_, err := f.admin().Clean(t.Context())
+		err := f.admin().SettleRequests(t.Context())
 		return err == nil && queryValue[int](f, `SELECT count(*) FROM daybook.command_actions`) == 2
 	})
 }

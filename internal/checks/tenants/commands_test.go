@@ -181,8 +181,8 @@ func TestQueuedCommandsSeparateTenants(t *testing.T) {
 				t.Errorf("got the target %q, want c-8", c.Target)
 			}
 		}
-		if dismissed, err := admin.Clean(t.Context()); dismissed != 0 || err != nil || !strings.Contains(a.work(t, "acme"), "failed commands: 1") {
-			t.Errorf("dismissed %d, %v, with the work %q", dismissed, err, a.work(t, "acme"))
+		if err := admin.SettleRequests(t.Context()); err != nil || !strings.Contains(a.work(t, "acme"), "failed commands: 1") {
+			t.Errorf("got %v, with the work %q", err, a.work(t, "acme"))
 		}
 		livetest.Until(t, a.pool, "the replies have the tenant", `SELECT count(*) = 2 FROM daybook.outbox WHERE topic = 'replies' AND key = 'c-acme/8' AND flags = 1 << 24`)
 	})

@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // CodeCancelled is the code of the failed operation of a cancelled command.
@@ -15,12 +14,6 @@ const CodeCancelled = "cancelled"
 
 // HeaderRetried is set on a command that is queued again, by a retry or by a move of its tenant. Its value differs each time.
 const HeaderRetried = "daybook-command-retried"
-
-// Beyond either limit, [Admin.Clean] dismisses the oldest failed commands.
-const (
-	maxKept      = 10_000
-	maxKeptBytes = 256 << 20
-)
 
 // KeptSQL is true for the operation o of a failed command that is kept.
 const KeptSQL = `(o.state = 'failed' AND (SELECT true FROM {schema}.failed_commands f WHERE f.id = o.id) IS NOT NULL)`
@@ -70,14 +63,9 @@ func (a Admin) Release(ctx context.Context, id uuid.UUID) error {
 	return a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
 }
 
-// Clean stores the results of requests, so call it before removing operations. It also dismisses the failed commands
-// that exceed the limits, records that as an action, and returns their number.
-func (a Admin) Clean(ctx context.Context) (dismissed int, err error) {
-	if err := a.ServeRequests(ctx, 0, func([]Request) error { return nil }); err != nil {
-		return 0, err
-	}
-	err = pgsql.ReadCommitted(a.DB).QueryRow(ctx, pgsql.Expand(trimSQL, a.Schema), pgx.QueryExecModeExec, maxKept, maxKeptBytes).Scan(&dismissed)
-	return dismissed, err
+// SettleRequests stores the results of operators' requests. Call it before removing operations, which hold those results.
+func (a Admin) SettleRequests(ctx context.Context) error {
+	return a.ServeRequests(ctx, 0, func([]Request) error { return nil })
 }
 
 const (
@@ -94,19 +82,4 @@ SELECT id, $1::bigint, $2::text, $3::text,
         UNION ALL
         SELECT ` + keptColumns + ` FROM {schema}.outbox WHERE first_position = $1::bigint AND topic = 'commands' AND data IS NOT NULL LIMIT 1) c
     ON CONFLICT DO NOTHING`
-
-	// trimSQL dismisses the commands of the tenants that use the greatest part of either limit.
-	trimSQL = `
-WITH used AS (
-  SELECT position, size, greatest(count(*) OVER w / $1::bigint::float8, sum(size) OVER w / $2::bigint::float8) AS part
-    FROM {schema}.failed_commands, LATERAL (SELECT octet_length(data) + octet_length(headers) AS size) z
-  WINDOW w AS (PARTITION BY CASE WHEN ` + tenantsql.HasTenantsSQL + ` THEN tenant END ORDER BY position DESC)),
-ranked AS (SELECT position, count(*) OVER w AS nth, sum(size) OVER w AS bytes FROM used WINDOW w AS (ORDER BY part, position DESC)),
-gone AS (
-  DELETE FROM {schema}.failed_commands WHERE position = ANY (ARRAY(SELECT position FROM ranked WHERE nth > $1::bigint OR bytes > $2::bigint)) RETURNING 1),
-recorded AS (
-  INSERT INTO {schema}.command_actions (command, position, type, action, actor, reason, result)
-  SELECT '00000000-0000-0000-0000-000000000000', 0, '', 'dismiss', 'dispatcher',
-         'oldest failed commands that exceeded the limit: ' || count(*), 'dismissed' FROM gone HAVING count(*) > 0)
-SELECT count(*) FROM gone`
 )
