@@ -17,7 +17,7 @@ import (
 // ImportOptions configures [App.Import]. The zero value works.
 type ImportOptions struct {
 	// LeaveOutChanged leaves out the rest of each stream whose stored events differ from those given, and lists it in the
-	// result. A stream differs if it has another ID at a version, as after a command, or was closed or deleted. Default
+	// result. A stream differs if it has another event at a version, as after a command, or was closed or deleted. Default
 	// false: such a stream is an error.
 	LeaveOutChanged bool
 	// RunEffects lets hooks, handlers, windows, sagas and reactors treat the events as new ones. Default false: read
@@ -33,7 +33,7 @@ type ImportOptions struct {
 // ImportResult describes what [App.Import] has done with the events from the start of its input, also after an error.
 type ImportResult struct {
 	Imported int64 // written by this call
-	Skipped  int64 // already stored with the same stream, version and ID; payloads are not compared
+	Skipped  int64 // already stored as they are given
 	// LeftOut lists the streams of [ImportOptions.LeaveOutChanged], each once. The import holds about 250 bytes for each,
 	// in addition to its name.
 	LeftOut []LeftOutStream
@@ -47,7 +47,8 @@ type LeftOutStream = postgres.LeftOutStream
 //
 // Each event needs a Payload, a Stream of one of the App's aggregates, and a Version. The versions of a stream start at 1
 // or continue the stored stream, without gaps. An event without an ID gets one from its stream and version, and one without
-// RecordedAt the current time. The metadata of ctx fills in its Metadata, including the tenant. Position is not used.
+// RecordedAt the time of its commit. A time more than 5 s ahead is an error. The metadata of ctx fills in its Metadata,
+// including the tenant. Position is not used.
 //
 // Payloads are checked, encrypted and tagged as those of a command are. The aggregate's type sets partition keys, closes
 // streams and starts periods. A new event with personal values of a forgotten subject fails with [privacy.ErrForgotten].
@@ -57,7 +58,8 @@ type LeftOutStream = postgres.LeftOutStream
 //
 // Import commits about every 250 events, and within about a second of reading an event. It keeps the adjacent events of
 // a stream in one commit, unless they exceed 5,000 events or 4 MiB, or take half a second to arrive. An error says how
-// many events from the start of the input are stored. To resume, call Import again with the same input.
+// many events from the start of the input are stored. To resume, call Import again with the same input. An event that
+// differs from the one stored at its version fails with [eventstore.ErrConflict], and the error names what differs.
 //
 // With [Shards], call it on the App that [Shards.For] returns. It cannot join a transaction.
 func (a *App) Import(ctx context.Context, events iter.Seq2[eventstore.Event[any], error], opts ImportOptions) (result ImportResult, _ error) {
@@ -79,7 +81,7 @@ func (a *App) Import(ctx context.Context, events iter.Seq2[eventstore.Event[any]
 		cfg.LeaveOutChanged = left
 	}
 	run := importing.Import{
-		Store: store, Config: cfg, Aggregates: a.abilities.Aggregates.ByCategory(), Tenants: a.cfg.Tenants, Clock: a.cfg.Store.Clock,
+		Store: store, Config: cfg, Aggregates: a.abilities.Aggregates.ByCategory(), Tenants: a.cfg.Tenants,
 		Stored: func(batch postgres.ImportResult) {
 			result = ImportResult{Imported: result.Imported + batch.Imported, Skipped: result.Skipped + batch.Skipped, LeftOut: slices.Clip(left.Streams)}
 			if opts.Progress != nil {

@@ -10,6 +10,11 @@ type importedType struct {
 	periods *periods
 }
 
+func (t importedType) Decode(e eventstore.RecordedEvent) (payload any, err error) {
+	defer recoverAs(&err, "the aggregate's code")
+	return t.typ.catalog.Decode(e)
+}
+
 func (t importedType) Closes(eventType string) bool {
 	return hasType(t.typ.catalog, eventType, t.typ.closing)
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -117,6 +118,9 @@ it like a backup.`,
 	return cmd
 }
 
+// importMemory makes the garbage collector keep an import below 1 GiB. The names in the longest line take about half of that.
+const importMemory = 768 << 20
+
 func importCommand(s *settings) *cobra.Command {
 	var opts transfer.ImportOptions
 	var tenant string
@@ -129,9 +133,10 @@ standard input. The file may be compressed with gzip.
 Every line is checked first, so a bad line stores nothing. Stored events are
 skipped, so the same command resumes an interrupted import. Nothing is published.
 
-Payloads are compared with the event types that App.Migrate has recorded, and
-those with which the application could not start are refused. Categories that no
-aggregate loads and types without a recorded shape are imported with a warning.
+Payloads are compared with the event types that App.Migrate has recorded. Import
+refuses those that the application cannot read as they are, such as an unknown
+type, or a number that is null or missing. It also refuses personal values, which
+it cannot encrypt. Streams that no aggregate loads are imported with a warning.
 Try a file with --dry-run first, because a stored event cannot be corrected.
 
 A stream that has other events in the store is an error. With --leave-out-changed,
@@ -145,11 +150,12 @@ A line needs stream, type and data:
 It may have version, id, recorded_at, schema_version, partition_key, tenant,
 correlation_id, causation_id, actor, headers, closes and starts_period. A payload
 that is not JSON needs data_base64 and content_type instead of data. A line has
-at most 96 MiB.`,
+at most 96 MiB, and its payload at most 64 MiB.`,
 		Example: examples(`import events.jsonl --dry-run`, `import events.jsonl`),
 		Args:    namedArgs("FILE"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), importMemory)) // GOMEMLIMIT may be lower
 		in := s.in
 		if args[0] != "-" {
 			file, err := os.Open(args[0])
@@ -186,7 +192,7 @@ at most 96 MiB.`,
 	cmd.Flags().StringVar(&tenant, "tenant", "", "put the events of a store without tenants into this tenant")
 	cmd.Flags().BoolVar(&opts.RunSagas, "run-sagas", false, "let sagas, reactors, handlers and OnFire treat the imported events as new ones")
 	cmd.Flags().BoolVar(&opts.LeaveOutChanged, "leave-out-changed", false, "leave out the streams that have other events in the store, and list them")
-	cmd.Flags().BoolVar(&opts.SkipShapeCheck, "skip-shape-check", false, "import payloads with which the application could not start, and only warn of them")
+	cmd.Flags().BoolVar(&opts.SkipShapeCheck, "skip-shape-check", false, "import payloads that the application cannot read as they are, and only warn of them")
 	s.addOutputFlag(cmd)
 	return cmd
 }

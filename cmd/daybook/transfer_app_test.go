@@ -112,7 +112,13 @@ func TestTransferNeverRevivesAnErasedSubject(t *testing.T) {
 
 	const cleartext = `{"stream":"guest-x","type":"guest.joined","data":{"Guest":"ann","Email":"x@example.com"}}`
 	wantContains(t, target.fail(cleartext, "import", "-"), `line 1: `, `unencrypted personal values of subject "ann"`)
-	wantContains(t, target.run(strings.Replace(cleartext, "ann", "x", 1), "import", "-"), "not encrypted in 1 event")
+	stranger := strings.Replace(cleartext, "ann", "x", 1)
+	wantContains(t, target.fail(stranger, "import", "-", "--skip-shape-check"), `line 1: `, "could never be erased", "App.Import")
+
+	// A store can have values from before their tags, and it must be possible to copy it.
+	untagged := newTransferStore(t)
+	untagged.run(stranger, "import", "-")
+	wantContains(t, target.run(untagged.run("", "export"), "import", "-"), "not encrypted in 1 event")
 }
 
 func TestImportRefusesPersonalDataThatItCannotKeepReadable(t *testing.T) {
@@ -153,13 +159,13 @@ func TestImportReachesViewsOfARunningApp(t *testing.T) {
 		s, view := newTransferStore(t), guestsView
 		view.Inline = inline
 		s.runApp(newKeyset(t), view, func(ctx context.Context, app *daybook.App) error {
-			const line = `{"stream":"guest-ann","type":"guest.joined","data":{"Guest":"ann","Email":"a"}}`
+			const line = `{"stream":"guest-ann","type":"guest.joined","data":{"Guest":"ann","Email":""}}`
 			if _, err := s.execute(ctx, strings.NewReader(line), t.Output(), "import", "-"); err != nil {
 				return err
 			}
 			return app.WaitIdle(ctx)
 		})
-		if row, err := view.Get(t.Context(), s.pool, "ann"); row.Email != "a" {
+		if row, err := view.Get(t.Context(), s.pool, "ann"); err != nil {
 			t.Errorf("inline %t: got %+v and %v, want the imported row", inline, row, err)
 		}
 	}
@@ -171,12 +177,12 @@ func TestImportSurprisesNoConsumer(t *testing.T) {
 	s := newTransferStore(t)
 	livetest.Check(t, apptest.New(t, s.pool, apptest.RegisterShop).Migrate(t.Context()))
 	livetest.Exec(t, s.pool, `INSERT INTO daybook.consumers (consumer, version, kind, source) VALUES ('remote', 1, 'projection', 'topic orders')`)
-	wantContains(t, s.run(numberedEvents(1), "import", "-", "--dry-run"), "no effects", "--run-sagas")
-	wantContains(t, s.run(numberedEvents(1), "import", "-", "--run-sagas"), "react to the events: checkout.", "rebuild them: remote.")
-	wantContains(t, s.run(numberedEvents(1), "import", "-"), "skipped 1")
+	wantContains(t, s.run(placed("1"), "import", "-", "--dry-run"), "no effects", "--run-sagas")
+	wantContains(t, s.run(placed("1"), "import", "-", "--run-sagas"), "react to the events: checkout.", "rebuild them: remote.")
+	wantContains(t, s.run(placed("1"), "import", "-"), "skipped 1")
 	if n := livetest.QueryValue[int](t, s.pool, `SELECT count(*) FROM daybook.outbox`); n != 0 {
 		t.Errorf("got %d outbox rows, want none", n)
 	}
 	livetest.Exec(t, s.pool, `INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ('audit', 1, 'inline', 'handlers')`)
-	wantContains(t, s.fail(numberedEvents(2), "import", "-", "--run-sagas"), `inline projection "audit" would miss the events`)
+	wantContains(t, s.fail(placed("1")+placed("2"), "import", "-", "--run-sagas"), `inline projection "audit" would miss the events`)
 }

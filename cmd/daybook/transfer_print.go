@@ -21,12 +21,7 @@ func printImportWarnings(w io.Writer, r transfer.ImportResult) {
 		printLine(w)
 	}
 	for _, u := range r.UnknownTypes {
-		if u.RefusedBy == "" {
-			printf(w, "Type %q has no recorded shape in schema version %d (line %d), so its payloads are not checked.\n", u.Type, u.SchemaVersion, u.Line)
-		} else {
-			printf(w, "Warning: aggregate %q has no type %q in schema version %d (line %d), so the application's next start will be refused. "+
-				"Correct the file, or declare the type: with TypeOf, RenamedFrom or Retired.\n", u.RefusedBy, u.Type, u.SchemaVersion, u.Line)
-		}
+		printf(w, "Type %q has no recorded shape in schema version %d (line %d), so its payloads are not checked.\n", u.Type, u.SchemaVersion, u.Line)
 	}
 	if max(len(r.UnknownCategories), len(r.UnknownTypes)) == shapecheck.MaxUnknown {
 		printf(w, "Only the first %d categories and types are listed.\n", shapecheck.MaxUnknown)
@@ -39,7 +34,7 @@ func printImportWarnings(w io.Writer, r transfer.ImportResult) {
 			"Commands that use them fail meanwhile, on every stream. App.Import avoids that.\n", strings.Join(r.TagsNotReady, ", "))
 	}
 	for _, misfit := range r.Misfits {
-		printf(w, "Warning: the application's next start will be refused: %s.\n", misfit)
+		printf(w, "Warning: the application will refuse or misread these events: %s.\n", misfit)
 	}
 }
 

@@ -110,6 +110,8 @@ func TestImportRefusesWhatTheNextStartRefuses(t *testing.T) {
 		{eventLine("purse-1", "purse.noted", `{"Note":"SECRET"}`, `"schema_version":2`), `no field "Note", only ["Text"]`},
 		{binaryLine("application/msgpack", "\x81\xa5cents\x01"), `no field "cents"`},
 		{eventLine("purse-1", "coin.minted", `{"Year":1}`), `type "coin.minted" belongs to aggregate coin, and not to aggregate purse`},
+		{eventLine("purse-1", "purse.filed", `{"Cents":1}`), `type "purse.filed" in schema version 1 is unknown to aggregate purse`},
+		{eventLine("purse-1", "purse.filled", `{"Cents":1}`, `"schema_version":2`), `in schema version 2 is unknown to aggregate purse`},
 		{binaryLine("text/plain", "SECRET"), `is not read as "text/plain"`},
 		{eventLine("rate-1", "rate.set", `{"Rate":"SECRET"}`), `in projection rates, type "rate.set"`},
 		{eventLine("rate-1", "rate.set", `{"Percent":3}`), `no field "Percent", only ["Rate"]`},
@@ -119,7 +121,7 @@ func TestImportRefusesWhatTheNextStartRefuses(t *testing.T) {
 		if !strings.HasPrefix(got, "line 2: ") || !strings.Contains(got, c.want) || strings.Contains(got, "SECRET") || strings.Contains(got, "line 3") {
 			t.Errorf("%s: got %q, want only line 2 and %q, without a value", c.line, got, c.want)
 		}
-		wantContains(t, s.run(good+c.line, "import", "-", "--skip-shape-check"), "next start will be refused: line 2", "Imported 2 events")
+		wantContains(t, s.run(good+c.line, "import", "-", "--skip-shape-check"), "will refuse or misread these events: line 2", "Imported 2 events")
 		if err := s.migratePurses(); !errors.Is(err, shape.ErrIncompatible) {
 			t.Errorf("%s: the next start returned %v, want a refusal", c.line, err)
 		}
@@ -131,8 +133,8 @@ func TestImportAcceptsWhatTheNextStartAccepts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newPurseStore(t)
-	r := s.importResult(eventLine("purse-1", "PurseOpened", `{"OWNER_ID":"a","Home":null,"Grade":"b"}`) +
-		eventLine("purse-1", "purse.filled", `{"cents":1}`) + eventLine("purse-1", "purse.filled", `{}`) + binaryLine("application/msgpack", "\x81\xa5Cents\x01") +
+	r := s.importResult(eventLine("purse-1", "PurseOpened", `{"OWNER_ID":"a","Home":{"city":""},"Grade":"b"}`) +
+		eventLine("purse-1", "purse.filled", `{"cents":1}`) + eventLine("purse-1", "purse.filled", `{"Cents":0}`) + binaryLine("application/msgpack", "\x81\xa5Cents\x01") +
 		eventLine("purse-1", "purse.noted", `{"Note":"a","Fax":{"b":1}}`) + eventLine("purse-1", "purse.gone", `7`) +
 		eventLine("rate-1", "rate.set", `{"Rate":1,"Source":"a view need not read it"}`))
 	if r.Imported != 7 || r.UnknownTypes != nil || r.Misfits != nil || !reflect.DeepEqual(r.OwnDecoders, []string{"text main.purseGrade"}) {
@@ -152,17 +154,13 @@ func TestImportAcceptsWhatTheNextStartAccepts(t *testing.T) {
 func TestImportNamesUnknownTypesAndCategories(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	file := eventLine("Purse-1", "purse.filled", `{"Cents":1}`) + eventLine("Purse-2", "purse.filled", `{"Cents":1}`) + eventLine("visit-1", "visit.made", `{}`) +
-		eventLine("purse-1", "Filled", `{}`) + eventLine("purse-1", "purse.filled", `{}`, `"schema_version":2`)
-	wantContains(t, newTransferStore(t).run(file, "import", "-", "--dry-run"), "no category could be checked", `Type "Filled" has no recorded shape`)
+	file := eventLine("Purse-1", "purse.seen", `{}`) + eventLine("Purse-2", "purse.seen", `{}`) + eventLine("visit-1", "visit.made", `{}`)
+	wantContains(t, newTransferStore(t).run(file, "import", "-", "--dry-run"), "no category could be checked", `Type "visit.made" has no recorded shape`)
 
 	s := newPurseStore(t)
 	want := shapecheck.ImportReport{
 		UnknownCategories: []shapecheck.UnknownCategory{{Category: "Purse", Line: 1, Nearest: "purse"}, {Category: "visit", Line: 3}},
-		UnknownTypes: []shapecheck.UnknownType{
-			{Type: "visit.made", SchemaVersion: 1, Line: 3}, {Type: "Filled", SchemaVersion: 1, Line: 4, RefusedBy: "purse"},
-			{Type: "purse.filled", SchemaVersion: 2, Line: 5, RefusedBy: "purse"},
-		},
+		UnknownTypes:      []shapecheck.UnknownType{{Type: "purse.seen", SchemaVersion: 1, Line: 1}, {Type: "visit.made", SchemaVersion: 1, Line: 3}},
 	}
 	if got := s.importResult(file, "--dry-run").ImportReport; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -176,10 +174,8 @@ func TestImportNamesUnknownTypesAndCategories(t *testing.T) {
 		return len(p), nil
 	}), "import", "-", "--json")
 	livetest.Check(t, err)
-	wantContains(t, early, `no aggregate loads the category "Purse" (line 1)`, `Did you mean "purse"?`, `aggregate "purse" has no type "Filled"`, "next start will be refused")
-	if err := s.migratePurses(); !errors.Is(err, shape.ErrIncompatible) {
-		t.Errorf("the next start returned %v, want a refusal", err)
-	}
+	wantContains(t, early, `no aggregate loads the category "Purse" (line 1)`, `Did you mean "purse"?`)
+	livetest.Check(t, s.migratePurses())
 }
 
 func TestImportCopiesAStoreThatStarts(t *testing.T) {
@@ -214,7 +210,7 @@ func TestImportInGoWarnsOfWhatTheNextStartRefuses(t *testing.T) {
 	var log strings.Builder
 	store := livetest.Store(t, newPurseStore(t).pool, postgres.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
 	for i, c := range []struct{ eventType, data, want string }{
-		{"purse.filled", `{"Cents":1}`, ""}, {"purse.filled", `{"amount":"SECRET"}`, `has no field \"amount\"`}, {"Filled", `{}`, `has no type \"Filled\"`},
+		{"purse.filled", `{"Cents":1}`, ""}, {"purse.filled", `{"amount":"SECRET"}`, `has no field \"amount\"`}, {"Filled", `{}`, `type \"Filled\" in schema version 1 is unknown`},
 	} {
 		e := eventstore.RecordedEvent{Stream: eventstore.NewStreamID("purse", "1"), Version: eventstore.Version(i + 1), RecordedAt: time.Now()}
 		e.EventData = eventstore.EventData{ID: uuid.New(), Type: c.eventType, ContentType: "application/json", Data: []byte(c.data)}

@@ -38,7 +38,7 @@ type ImportConfig struct {
 	// stay open, and have no periods.
 	Lifecycle *ImportLifecycle
 	// LeaveOutChanged leaves out the rest of each stream whose stored events differ from those given, and receives the
-	// list of those streams. A stream differs if it has another ID at a version, or was closed or deleted. Default nil:
+	// list of those streams. A stream differs if it has another event at a version, or was closed or deleted. Default nil:
 	// such a stream is an error.
 	LeaveOutChanged *ImportLeftOut
 	// RefuseTaken checks the claims of events from [eventstore.Catalog.Encode] as an append does. Import then stops with
@@ -112,17 +112,19 @@ func (l *ImportLeftOut) add(chunk []eventstore.RecordedEvent) (count int) {
 // Events that [ImportConfig.LeaveOutChanged] leaves out are not counted.
 type ImportResult struct {
 	Imported int64 // written by this call
-	Skipped  int64 // already stored with the same stream, version and ID; payloads are not compared
+	Skipped  int64 // already stored as they are given
 }
 
 // Import copies the history of another store into the log, in the order given. Each event needs Stream, Version, ID, Type,
 // ContentType and RecordedAt. JSON payloads must be well-formed. Position, Partition and the metadata of ctx are not stored.
-// An event with a Position comes from a store, and may exceed the limits on the number and size of headers.
+// RecordedAt must not be more than 5 s ahead of the store's clock. An event with a Position comes from a store, and is exempt
+// from that, and from the limits on the number and size of headers.
 // Streams may interleave. The versions of each must start at 1 or continue the stored stream, without gaps.
 //
 // Import commits every 5,000 events or 4 MiB, and can run concurrently with appends and readers. To resume after any
-// error, call it again with the same IDs, from the start or from any event up to the first that is missing. With a new
-// [ImportLeftOut], begin each stream at its first event, so that Import sees where it differs.
+// error, call it again with the same events, from the start or from any event up to the first that is missing. An event that
+// differs from the one stored at its version fails with [eventstore.ErrConflict]. With a new [ImportLeftOut], begin each
+// stream at its first event, so that Import sees where it differs.
 //
 // The events have no effects unless [ImportConfig.RunEffects] is set. Read models apply them, and hooks and handlers
 // run as in a replay. Sagas and reactors skip them, also those that are installed later. Import logs a warning if any
@@ -164,7 +166,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	if !hasTenants { // otherwise this may be a move, which needs no warning
 		warn()
 	}
-	for chunk, err := range importer.Chunks(ctx, events, hasTenants, cfg.Origin.Before) {
+	for chunk, err := range importer.Chunks(ctx, events, hasTenants, cfg.Origin) {
 		if slices.ContainsFunc(chunk, func(e eventstore.RecordedEvent) bool { return !isMoved(e) }) {
 			warn()
 		}

@@ -125,17 +125,18 @@ func TestImportRefusesBadInput(t *testing.T) {
 		}
 	}
 	for text, change := range map[string]func(*eventstore.RecordedEvent){
-		"needs version 4":  func(e *eventstore.RecordedEvent) { e.Version = 5 },
-		"out of sequence":  func(e *eventstore.RecordedEvent) { e.Version = 3 },
-		"needs version 1":  func(e *eventstore.RecordedEvent) { e.Stream.ID = "new" },
-		"counts from 0":    func(e *eventstore.RecordedEvent) { e.Version = 0 },
-		"uuid.NewSHA1":     func(e *eventstore.RecordedEvent) { e.ID = uuid.Nil },
-		"Catalog.Encode":   func(e *eventstore.RecordedEvent) { e.ContentType = "" },
-		"not valid JSON":   func(e *eventstore.RecordedEvent) { e.ContentType, e.Data = "application/json", []byte(`{"a`) },
-		"occurs twice":     func(e *eventstore.RecordedEvent) { e.ID = events[2].ID },
-		"RecordedAt":       func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Time{} },
-		"check the unit":   func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Unix(1.7e12, 0) },
-		"event 4 (stream ": func(e *eventstore.RecordedEvent) { e.Type = "" },
+		"needs version 4":            func(e *eventstore.RecordedEvent) { e.Version = 5 },
+		"out of sequence":            func(e *eventstore.RecordedEvent) { e.Version = 3 },
+		"needs version 1":            func(e *eventstore.RecordedEvent) { e.Stream.ID = "new" },
+		"counts from 0":              func(e *eventstore.RecordedEvent) { e.Version = 0 },
+		"uuid.NewSHA1":               func(e *eventstore.RecordedEvent) { e.ID = uuid.Nil },
+		"Catalog.Encode":             func(e *eventstore.RecordedEvent) { e.ContentType = "" },
+		"not valid JSON":             func(e *eventstore.RecordedEvent) { e.ContentType, e.Data = "application/json", []byte(`{"a`) },
+		"occurs twice":               func(e *eventstore.RecordedEvent) { e.ID = events[2].ID },
+		"RecordedAt":                 func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Time{} },
+		"check the unit":             func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Unix(1.7e12, 0) },
+		"ahead of the store's clock": func(e *eventstore.RecordedEvent) { e.RecordedAt = time.Now().Add(5 * time.Hour) },
+		"event 4 (stream ":           func(e *eventstore.RecordedEvent) { e.Type = "" },
 	} {
 		input := slices.Clone(events)
 		change(&input[3])
@@ -143,6 +144,19 @@ func TestImportRefusesBadInput(t *testing.T) {
 	}
 	refuse(events[3:], eventstore.ErrInvalid, "needs version 3")
 	refuse(randomHistory(4, 1), eventstore.ErrConflict, "is stored with ID")
+	for text, change := range map[string]func(*eventstore.RecordedEvent){
+		"another payload":       func(e *eventstore.RecordedEvent) { e.Data = []byte("other") },
+		`not "other"`:           func(e *eventstore.RecordedEvent) { e.Type = "other" },
+		"another SchemaVersion": func(e *eventstore.RecordedEvent) { e.SchemaVersion++ },
+		"another ContentType":   func(e *eventstore.RecordedEvent) { e.ContentType = "text/html" },
+		"with RecordedAt":       func(e *eventstore.RecordedEvent) { e.RecordedAt = e.RecordedAt.Add(time.Second) },
+		"another Actor":         func(e *eventstore.RecordedEvent) { e.Metadata.Actor = "other" },
+		`another header "n"`:    func(e *eventstore.RecordedEvent) { e.Metadata.Headers = map[string]string{"n": "other"} },
+	} {
+		input := slices.Clone(events)
+		change(&input[0])
+		refuse(input, eventstore.ErrConflict, text)
+	}
 	mustExec(t, pool, `UPDATE daybook.streams SET closed = true`)
 	refuse(events, eventstore.ErrStreamClosed, "closed")
 	mustImport(t, store, events[:2], postgres.ImportConfig{}, 2)

@@ -161,7 +161,7 @@ func testMarten(t *testing.T, identity string) {
 	m := newMove(t, "Marten", fmt.Sprintf(`
 		CREATE TABLE mt_streams (
 			id %[1]s, type varchar, version bigint, timestamp timestamptz NOT NULL DEFAULT now(), created timestamptz NOT NULL DEFAULT now(),
-			tenant_id varchar, is_archived boolean DEFAULT false, PRIMARY KEY (tenant_id, id));
+			tenant_id varchar, is_archived boolean DEFAULT false, PRIMARY KEY (tenant_id, id, is_archived));
 		CREATE TABLE mt_events (
 			seq_id bigserial PRIMARY KEY, id uuid NOT NULL, stream_id %[1]s, version bigint NOT NULL, data jsonb NOT NULL, type varchar NOT NULL,
 			timestamp timestamptz NOT NULL, tenant_id varchar, mt_dotnet_type varchar, is_archived boolean DEFAULT false)`, identity))
@@ -187,7 +187,25 @@ func testMarten(t *testing.T, identity string) {
 	write(bob, 1001, "withdrawn", 5)
 	write(ada, 3, "deposited", 1)
 	m.exec("UPDATE mt_events SET is_archived = true WHERE stream_id = $1", bob)
+	m.wantRefusal(m.query, "stream is missing")
+	m.exec("UPDATE mt_streams SET is_archived = true WHERE id = $1", bob)
+	start(bob, "account") // an active stream with the ID of the archived one
 	m.wantImport(originals)
+
+	m.exec("ALTER TABLE mt_events ADD is_skipped boolean DEFAULT false, ADD bdata bytea")
+	for change, refusal := range map[string]string{"is_skipped = true": "", "bdata = 'x'": "data is missing"} {
+		write(ada, 4, "deposited", 77)
+		m.exec("UPDATE mt_events SET " + change + " WHERE version = 4")
+		if refusal != "" {
+			m.wantRefusal(m.query, refusal)
+		} else {
+			m.wantImport(originals + " AND NOT is_skipped")
+		}
+		m.exec("DELETE FROM mt_events WHERE version = 4")
+	}
+	write(bob, 1, "deposited", 7)
+	m.wantRefusal(m.query, "version 1 is out of sequence")
+	m.exec("DELETE FROM mt_events WHERE stream_id = $1 AND NOT is_archived", bob)
 	m.wantAccount(ada, Account{Balance: 71}, 3)
 	m.wantAccount(bob, Account{Balance: 45}, 2)
 

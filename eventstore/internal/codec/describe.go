@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"unicode/utf8"
@@ -48,7 +47,7 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 	case shapeStruct:
 		n.Kind, n.IgnoreCase, n.Fields = shapes.Struct, d.json, map[string]*shapes.Field{}
 		for _, f := range p.fields {
-			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), Optional: f.omitEmpty}
+			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), Optional: f.omitEmpty, NeedsValue: !d.holdsNil(f.plan)}
 			n.IgnoreCase = n.IgnoreCase && !f.exactCase
 		}
 		for name, i := range p.byName {
@@ -76,7 +75,23 @@ func (d describer) nodeOf(p *plan) *shapes.Node {
 			return d.canDecode(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
 		}
 	}
+	n.ElemNeedsValue = n.Elem != nil && !d.holdsNil(p.elem)
 	return n
+}
+
+// holdsNil reports whether the codec writes some value of a type as nil.
+func (d describer) holdsNil(p *plan) (holds bool) {
+	switch p.shape {
+	case shapePointer, shapeSlice, shapeMap, shapeBytes:
+		return true
+	case shapeWrapper:
+		return d.holdsNil(p.elem)
+	case shapeMarshaler:
+		defer func() { _ = recover() }() // an application's marshal method may panic on the zero value
+		zero, _ := d.marshal(reflect.New(p.typ).Interface())
+		return string(zero) == "null" || bytes.Equal(zero, []byte{codeNil})
+	}
+	return false
 }
 
 // isLibraryType reports whether t is a well-known type whose unmarshal method can be trusted to read its earlier
@@ -148,56 +163,4 @@ func (d describer) losesText(data []byte, t reflect.Type) (lost bool) {
 func holdsBinary(data []byte) bool {
 	content, err := (&msgpackReader{data: data}).readBytes()
 	return err == nil && data[0] >= codeBin8 && data[0] <= codeBin32 && (!utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0)
-}
-
-// Split implements [shapes.Splitter].
-func (c *Msgpack) Split(data []byte) (form shapes.Form, members []shapes.Member) {
-	r := msgpackReader{data: data}
-	if r.skip(0) != nil || r.pos != len(data) || data[0] == codeNil {
-		return shapes.Absent, nil
-	}
-	r.pos, form = 0, shapes.Object
-	n, err := r.readLength(data[0], 0x80, codeMap16, 2)
-	if err != nil {
-		if n, err = r.readLength(data[0], 0x90, codeArray16, 1); err != nil {
-			return shapes.Scalar, nil
-		}
-		form = shapes.Array
-	}
-	next := func() []byte {
-		start := r.pos
-		_ = r.skip(0) // validated above
-		return data[start:r.pos]
-	}
-	members = make([]shapes.Member, n)
-	for i := range members {
-		if form == shapes.Object {
-			members[i].Key = next()
-			name, _ := (&msgpackReader{data: members[i].Key}).readBytes() // only string keys have a name
-			members[i].Name = string(name)
-		}
-		members[i].Value = next()
-	}
-	return form, members
-}
-
-// Split implements [shapes.Splitter].
-func (c *JSON) Split(data []byte) (form shapes.Form, members []shapes.Member) {
-	var object map[string]json.RawMessage
-	var array []json.RawMessage
-	switch data = bytes.TrimSpace(data); {
-	case !json.Valid(data) || data[0] == 'n':
-		return shapes.Absent, nil
-	case data[0] == '{' && json.Unmarshal(data, &object) == nil:
-		for _, name := range slices.Sorted(maps.Keys(object)) {
-			members = append(members, shapes.Member{Name: name, Key: []byte(name), Value: object[name]})
-		}
-		return shapes.Object, members
-	case data[0] == '[' && json.Unmarshal(data, &array) == nil:
-		for _, value := range array {
-			members = append(members, shapes.Member{Value: value})
-		}
-		return shapes.Array, members
-	}
-	return shapes.Scalar, nil
 }

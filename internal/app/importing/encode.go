@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
-	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -44,17 +44,7 @@ func (c *encoder) next(ctx context.Context, in eventstore.Event[any]) (eventstor
 	if e.PartitionKey != stored.String() {
 		e.PartitionKey = tenancy.Key(tenant, e.PartitionKey)
 	}
-	if e.RecordedAt.IsZero() {
-		e.RecordedAt = c.now()
-	}
 	return e, err
-}
-
-func (c *encoder) now() time.Time {
-	if c.Clock == nil {
-		return time.Now()
-	}
-	return c.Clock()
 }
 
 // begin checks a stream and its tenant, and prepares for its events.
@@ -86,4 +76,12 @@ func lifecycleOf(aggregates map[string]ability.Aggregate) *postgres.ImportLifecy
 			return e.Version > 1 && aggregates[e.Stream.Category].StartsPeriod(e.Type)
 		},
 	}
+}
+
+// samePayload compares the decoded payloads, because another release or a custom codec may encode one value differently.
+func (im *Import) samePayload(stored, given eventstore.RecordedEvent) bool {
+	aggregate := im.Aggregates[given.Stream.Category]
+	a, errA := aggregate.Decode(stored)
+	b, errB := aggregate.Decode(given)
+	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
 }

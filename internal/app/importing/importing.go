@@ -34,7 +34,6 @@ type Import struct {
 	Config     postgres.ImportConfig
 	Aggregates map[string]ability.Aggregate // by category
 	Tenants    bool
-	Clock      func() time.Time // may be nil
 	// Stored receives the counts of each batch, also of one that has failed after a part was committed.
 	Stored func(postgres.ImportResult)
 }
@@ -42,7 +41,8 @@ type Import struct {
 // Run imports events. It reads them on the caller's goroutine, and has no transaction open while it does.
 func (im *Import) Run(ctx context.Context, events iter.Seq2[eventstore.Event[any], error]) error {
 	im.Config.Lifecycle = lifecycleOf(im.Aggregates)
-	b := &batcher{Import: im, ctx: tenancy.Replace(ctx, "")}
+	input := &eventlog.Input{Defaults: eventstore.MetadataFrom(ctx), SamePayload: im.samePayload}
+	b := &batcher{Import: im, ctx: tenancy.Replace(ctx, ""), input: input}
 	defer b.stop() // the source may panic
 	c := encoder{Import: im}
 	var count int64
@@ -69,7 +69,8 @@ func (im *Import) Run(ctx context.Context, events iter.Seq2[eventstore.Event[any
 // batcher collects events and stores them. If the source is slow, a timer does so on its own goroutine.
 type batcher struct {
 	*Import
-	ctx context.Context
+	ctx   context.Context
+	input *eventlog.Input
 
 	mu       sync.Mutex
 	pending  []eventstore.RecordedEvent
@@ -161,7 +162,7 @@ func (b *batcher) store(n int) {
 	}
 	cfg, leftBefore := b.Config, b.leftOut()
 	//lint:ignore SA1019 Origin is deprecated only for applications.
-	cfg.Origin = eventlog.Origin{Before: b.done, RefuseForgotten: true}
+	cfg.Origin = eventlog.Origin{Before: b.done, RefuseForgotten: true, Input: b.input}
 	result, err := b.Store.Import(b.ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
 		for i := 0; i < n && yield(b.pending[i], nil); i++ {
 		}

@@ -13,6 +13,8 @@ type Aggregate interface {
 	// NewEncoder returns a function for the events of one stream, which it takes in order. The function checks payload
 	// as a command would, and sets the EventData and the PartitionKey of e, which must have its short Stream and Version.
 	NewEncoder() func(e *eventstore.RecordedEvent, payload any) error
+	// Decode returns the payload of e in the form of this release.
+	Decode(e eventstore.RecordedEvent) (any, error)
 	// Closes reports whether events with this type name close their stream.
 	Closes(eventType string) bool
 	// StartsPeriod reports whether events with this type name start a period.

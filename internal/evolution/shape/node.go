@@ -40,10 +40,11 @@ type Node struct {
 	Key, Elem *Node // a map has both; a list or array has only Elem, and an array's Kind is like "[3]"
 
 	// The remaining fields describe the running code, and are not stored.
-	IgnoreCase bool
-	OwnDecoder bool                   // an unmarshal method of the application decodes the value
-	Reads      func(data []byte) bool // reports whether an encoded value decodes intact; may be nil
-	Zeroes     func(data []byte) bool // reports whether encoded text wrongly decodes to the zero value; may be nil
+	IgnoreCase     bool
+	ElemNeedsValue bool                   // an element cannot be nil
+	OwnDecoder     bool                   // an unmarshal method of the application decodes the value
+	Reads          func(data []byte) bool // reports whether an encoded value decodes intact; may be nil
+	Zeroes         func(data []byte) bool // reports whether encoded text wrongly decodes to the zero value; may be nil
 
 	renames map[string]string // in a [Reading], the field that receives each other stored name, or "" if it is dropped
 }
@@ -51,8 +52,9 @@ type Node struct {
 // Field is a field of a struct. Only its Node is stored.
 type Field struct {
 	*Node
-	Aliases  []string
-	Optional bool // a payload may omit it
+	Aliases    []string
+	Optional   bool // a payload may omit it
+	NeedsValue bool // it cannot be nil, so null would read as zero
 }
 
 // Describer is a codec that knows the shapes of its types.

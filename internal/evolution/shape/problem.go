@@ -22,6 +22,11 @@ const (
 	NoCodec                      // no codec reads the stored content type
 	Renumbered                   // a field's number has changed, or was reused for another field
 	Zeroed                       // an unmarshal method decodes a stored value to zero, which may be intended
+
+	// Only an exact [Survey] reports these.
+	Null     // a value is null or damaged, and its Go type cannot be nil
+	Lacking  // a payload lacks a field that its Go type always writes, or elements of an array
+	Repeated // a payload has two values for one field
 )
 
 const (

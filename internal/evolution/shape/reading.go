@@ -31,14 +31,16 @@ type Reading struct {
 
 // readNode is a [Node] that refers to others by their numbers, from 1.
 type readNode struct {
-	Kind       string            `json:"kind"`
-	Fields     map[string]int    `json:"fields,omitempty"`
-	Optional   []string          `json:"optional,omitempty"`
-	Renames    map[string]string `json:"renames,omitempty"`
-	Key        int               `json:"key,omitempty"`
-	Elem       int               `json:"elem,omitempty"`
-	IgnoreCase bool              `json:"ignore_case,omitempty"`
-	OwnDecoder bool              `json:"own_decoder,omitempty"`
+	Kind           string            `json:"kind"`
+	Fields         map[string]int    `json:"fields,omitempty"`
+	Optional       []string          `json:"optional,omitempty"`
+	NeedsValue     []string          `json:"needs_value,omitempty"` // the fields that cannot be nil
+	Renames        map[string]string `json:"renames,omitempty"`
+	Key            int               `json:"key,omitempty"`
+	Elem           int               `json:"elem,omitempty"`
+	ElemNeedsValue bool              `json:"elem_needs_value,omitempty"`
+	IgnoreCase     bool              `json:"ignore_case,omitempty"`
+	OwnDecoder     bool              `json:"own_decoder,omitempty"`
 }
 
 // Describe returns how the types of s read payloads.
@@ -70,10 +72,14 @@ func (g *Reading) add(r *reader, n *Node, path []string, numbers map[*Node]int) 
 	numbers[n] = len(g.Nodes)
 	node := readNode{Kind: n.Kind, Fields: map[string]int{}, Renames: map[string]string{}, IgnoreCase: n.IgnoreCase, OwnDecoder: n.OwnDecoder}
 	node.Key, node.Elem = g.add(r, n.Key, path, numbers), g.add(r, n.Elem, path, numbers)
+	node.ElemNeedsValue = n.ElemNeedsValue
 	names := n.fieldNames()
 	for _, name := range n.fieldNames() {
 		if names = append(names, n.Fields[name].Aliases...); n.Fields[name].Optional {
 			node.Optional = append(node.Optional, name)
+		}
+		if n.Fields[name].NeedsValue {
+			node.NeedsValue = append(node.NeedsValue, name)
 		}
 	}
 	for _, step := range r.chain.Steps() {
@@ -117,11 +123,13 @@ func (g *Reading) node(number int, codec upcast.Codec, isKey bool) *Node {
 		return g.nodes[number]
 	}
 	stored := g.Nodes[number-1]
-	n := &Node{Kind: stored.Kind, Fields: map[string]*Field{}, IgnoreCase: stored.IgnoreCase, renames: stored.Renames}
+	n := &Node{Kind: stored.Kind, Fields: map[string]*Field{}, IgnoreCase: stored.IgnoreCase, ElemNeedsValue: stored.ElemNeedsValue, renames: stored.Renames}
 	g.nodes[number] = n
 	n.Key, n.Elem = g.node(stored.Key, codec, true), g.node(stored.Elem, codec, false)
 	for name, field := range stored.Fields {
-		n.Fields[name] = &Field{Node: g.node(field, codec, false), Optional: slices.Contains(stored.Optional, name)}
+		n.Fields[name] = &Field{
+			Node: g.node(field, codec, false), Optional: slices.Contains(stored.Optional, name), NeedsValue: slices.Contains(stored.NeedsValue, name),
+		}
 	}
 	if n.Kind == Struct || n.Kind == Any || n.Elem != nil {
 		return n
@@ -205,8 +213,18 @@ func (g *Reading) Explain(p Problem) string {
 	switch path := joinPath(p.path...); {
 	case p.Change == Dropped:
 		return fmt.Sprintf("%s has no field %q, only %q: rename or remove the field, or add it to the Go type and migrate", subject, path, owner.fieldNames())
+	case p.Change == Null && path == "":
+		return fmt.Sprintf("%s, with the fields %q, has a payload that is null or damaged: correct the payload", subject, owner.fieldNames())
+	case p.Change == Null:
+		return fmt.Sprintf("%s has null in field %q, which would read as zero: give a value, or use a pointer in the Go type and migrate", subject, path)
+	case p.Change == Lacking:
+		return fmt.Sprintf("%s lacks a value in field %q, which would read as zero: give it, or tag the Go field omitempty and migrate", subject, path)
+	case p.Change == Repeated:
+		return fmt.Sprintf("%s has a second value for a field in %q: remove one", subject, path)
 	case path == "":
 		return fmt.Sprintf("%s, with the fields %q, needs a payload that fits %s: convert the payload", subject, owner.fieldNames(), p.current)
+	case p.current == Text+"time.Time":
+		return fmt.Sprintf(`%s needs a time such as "2006-01-02T15:04:05+01:00" in field %q: convert the value`, subject, path)
 	default:
 		return fmt.Sprintf("%s needs a value that fits %s in field %q, one of %q: convert the value", subject, p.current, path, owner.fieldNames())
 	}

@@ -1,6 +1,8 @@
 package shape
 
 import (
+	"iter"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,13 +26,17 @@ type Member struct {
 	Key, Value []byte
 }
 
-// Splitter is a codec that can split an encoded array or object into its elements, without knowing the Go type.
+// Splitter is a codec that can split an encoded array or object into its elements, without knowing the Go type. It
+// finds the elements during each iteration, because a list of them can take thirty times the memory of the payload.
 type Splitter interface {
-	Split(data []byte) (Form, []Member)
+	Split(data []byte) (Form, iter.Seq[Member])
 }
 
 // maxUnreadable is the most combinations of type name, version and content type that a survey reports as unreadable.
 const maxUnreadable = 100
+
+// maxUnknownFields is the most fields of one struct that a survey looks at if the code lacks them. A payload can have millions.
+const maxUnknownFields = 1000
 
 var fieldName = regexp.MustCompile(`^[\pL_][\pL\pN_.-]{0,63}$`)
 
@@ -39,6 +45,10 @@ var fieldName = regexp.MustCompile(`^[\pL_][\pL\pN_.-]{0,63}$`)
 // The Go types decide whether an encoded object is a struct or a map, and a derived shape includes only field names
 // that the code knows. Memory use therefore depends on the code and not on the payloads.
 type Survey struct {
+	// Exact also reports the payloads that decode, but to values that they do not state. Old reports no [Lacking], for
+	// payloads that may be older than a field. Set them before the first payload.
+	Exact, Old bool
+
 	set        Set
 	byKey      map[summaryKey]*summary
 	summaries  []*summary
@@ -56,6 +66,8 @@ type summary struct {
 	*reader
 	splitter Splitter
 	sampler  *Sampler
+	exact    bool
+	complete bool // report [Lacking]
 	opaque   bool
 	derived  map[*Node]*Node        // maps each node of the Go type to the shape of the stored values
 	filled   map[string]bool        // names of the fields that received a value
@@ -84,12 +96,12 @@ func (s *Survey) Add(e Entry, data []byte, redacted bool) []Problem {
 			return nil
 		}
 		m.splitter, _ = m.codec.(Splitter)
-		m.sampler = s.sampler
+		m.sampler, m.exact, m.complete = s.sampler, s.Exact, s.Exact && !s.Old
 		s.byKey[key], s.summaries = m, append(s.summaries, m)
 	}
 	m.opaque = m.opaque || redacted || m.splitter == nil
 	if m.splitter != nil {
-		m.walk(data, m.root, make([]string, 0, 4))
+		m.walk(data, m.root, m.root.Kind == Struct, make([]string, 0, 4))
 	}
 	return m.problems[known:]
 }
@@ -127,25 +139,40 @@ func (s *Survey) Filled(name, field string) bool {
 }
 
 // accepts reports whether an encoded value can be decoded into n. It does not check the value's fields or elements.
-func (n *Node) accepts(data []byte, form Form, members []Member) bool {
+func (n *Node) accepts(data []byte, form Form, members iter.Seq[Member]) bool {
 	switch {
 	case form == Absent:
 		return true
 	case n.Kind == Struct:
 		return form == Object
-	case n.Kind == Map:
-		return form == Object && !slices.ContainsFunc(members, func(m Member) bool { return !n.Key.accepts(m.Key, Scalar, nil) })
+	case n.Kind == Map && form == Object:
+		for m := range members {
+			if !n.Key.accepts(m.Key, Scalar, nil) {
+				return false
+			}
+		}
+		return true
 	case n.Elem != nil:
-		return form == Array && len(members) <= n.capacity()
+		return form == Array && n.Kind != Map && (n.capacity() == math.MaxInt || count(members) <= n.capacity())
 	}
 	return n.Reads == nil || n.Reads(data)
 }
 
+func count(members iter.Seq[Member]) (n int) {
+	for range members {
+		n++
+	}
+	return n
+}
+
 // walk checks an encoded value against the shape n of its Go type, and returns the shape that the value has. It returns
 // nil for an absent or unreadable value.
-func (m *summary) walk(data []byte, n *Node, path []string) *Node {
+func (m *summary) walk(data []byte, n *Node, needsValue bool, path []string) *Node {
 	form, members := m.splitter.Split(data)
 	if form == Absent {
+		if m.exact && needsValue {
+			m.report(m.problem(Null, path))
+		}
 		return nil
 	}
 	m.samplePatterns(data, n, members, path)
@@ -167,10 +194,13 @@ func (m *summary) walk(data []byte, n *Node, path []string) *Node {
 	if n.Kind == Struct {
 		m.walkFields(members, n, derived, path)
 	} else if n.Elem != nil {
-		for _, member := range members {
-			if elem := m.walk(member.Value, n.Elem, path); elem != nil {
+		for member := range members {
+			if elem := m.walk(member.Value, n.Elem, n.ElemNeedsValue, path); elem != nil {
 				derived.Elem = elem
 			}
+		}
+		if m.complete && n.capacity() < math.MaxInt && count(members) < n.capacity() {
+			m.report(m.problem(Lacking, path))
 		}
 	}
 	return derived
@@ -178,7 +208,7 @@ func (m *summary) walk(data []byte, n *Node, path []string) *Node {
 
 // samplePatterns passes a value to the sampler if an unmarshal method of the application decodes it. It does the same
 // for the keys of a map.
-func (m *summary) samplePatterns(data []byte, n *Node, members []Member, path []string) {
+func (m *summary) samplePatterns(data []byte, n *Node, members iter.Seq[Member], path []string) {
 	switch {
 	case m.sampler == nil:
 	case n.OwnDecoder:
@@ -188,16 +218,17 @@ func (m *summary) samplePatterns(data []byte, n *Node, members []Member, path []
 			m.sampler.reject(p)
 		}
 	case n.Key != nil && n.Key.OwnDecoder:
-		for _, member := range members {
+		for member := range members {
 			m.sampler.recordPatterns(decoderKey{n.Key.Kind, m.base.contentType}, member.Key)
 		}
 	}
 }
 
-func (m *summary) walkFields(members []Member, n, derived *Node, path []string) {
+func (m *summary) walkFields(members iter.Seq[Member], n, derived *Node, path []string) {
 	var unknown []Member
 	filled := make([]string, 0, 16)
-	for _, member := range members {
+	for member := range members {
+		unknown = unknown[:min(len(unknown), maxUnknownFields)]
 		here := append(path, member.Name)
 		field, kept := m.resolved[storedField{n, member.Name}]
 		if !kept {
@@ -213,9 +244,21 @@ func (m *summary) walkFields(members []Member, n, derived *Node, path []string) 
 			derived.Fields[member.Name] = &Field{Node: &Node{Kind: Any}}
 		}
 		if kept {
-			filled, m.filled[field] = append(filled, field), true
-			if value := m.walk(member.Value, n.Fields[field].Node, here); value != nil {
+			if !slices.Contains(filled, field) {
+				filled, m.filled[field] = append(filled, field), true
+			} else if m.exact {
+				m.report(m.problem(Repeated, here))
+			}
+			if value := m.walk(member.Value, n.Fields[field].Node, n.Fields[field].NeedsValue, here); value != nil {
 				derived.Fields[member.Name].Node = value
+			}
+		}
+	}
+	if m.complete && len(unknown) == 0 && len(filled) < len(n.Fields) { // an unknown field explains a missing one better
+		for _, name := range n.namesExcept(filled) {
+			// An upcaster may take the name, so that no payload of this version can have the field.
+			if _, taken := n.renames[name]; n.Fields[name].NeedsValue && !n.Fields[name].Optional && !taken {
+				m.report(m.problem(Lacking, append(path, name)))
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package shapecheck
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -27,17 +28,22 @@ const MaxUnknown = 100
 // drops it when it saves the record, so it never describes a replaced release.
 type reading struct {
 	Release string          `json:"release"`
+	Digest  string          `json:"digest"` // of Shapes, which say more than the release's fingerprint
 	Ignore  []string        `json:"ignore,omitempty"`
 	Shapes  json.RawMessage `json:"shapes"` // a shape.Reading, which a start need not decode
 }
 
 // describe records how a release reads the events of s, and reports whether that changed r.
 func (c Checker) describe(s Scope, r *record, release string) bool {
-	if s.Kind != shape.Event || r.Reading.Release == release {
+	if s.Kind != shape.Event {
 		return false
 	}
 	shapes, _ := json.Marshal(s.Describe()) // this type always encodes
-	r.Reading = reading{release, c.Ignore, shapes}
+	digest := fmt.Sprintf("%.12x", sha256.Sum256(shapes))
+	if r.Reading.Release == release && r.Reading.Digest == digest {
+		return false
+	}
+	r.Reading = reading{release, digest, c.Ignore, shapes}
 	return true
 }
 
@@ -62,11 +68,9 @@ type UnknownType struct {
 	Type          string `json:"type"`
 	SchemaVersion int    `json:"schema_version"`
 	Line          int64  `json:"line"`
-	// RefusedBy is the aggregate that cannot start with these events, if there is one.
-	RefusedBy string `json:"refused_by,omitempty"`
 }
 
-// Misfit is the first event with a problem for which the next start would be refused.
+// Misfit is the first event with a problem for which the next start would be refused, or that would be misread.
 type Misfit struct {
 	Line    int64
 	Stream  string
@@ -80,9 +84,22 @@ type Misfit struct {
 type ImportCheck struct {
 	ImportReport
 	checker    Checker
+	source     ImportSource
 	aggregates map[string]*importScope // by category; nil if an earlier release has recorded the aggregate
 	scopes     []*importScope
 }
+
+// ImportSource says what has written the payloads of an import, and thus what an [ImportCheck] requires of them.
+type ImportSource int
+
+const (
+	// FromProgram requires only that the application can start.
+	FromProgram ImportSource = iota
+	// FromExport also requires that no value is null or repeated where the Go type would hide that.
+	FromExport
+	// FromOtherSystem also requires every field that the Go type always writes, and an aggregate's own category.
+	FromOtherSystem
+)
 
 type importScope struct {
 	Scope
@@ -90,7 +107,7 @@ type importScope struct {
 	shapes *shape.Reading
 	survey *shape.Survey
 	found  []Misfit
-	// misplaced has the first event of each type that belongs to another aggregate.
+	// misplaced has the first event of each type that does not belong to its stream's category.
 	misplaced map[string]Misfit
 }
 
@@ -102,8 +119,8 @@ SELECT s.scope, coalesce(s.record -> 'reading', '{}')
    AND l.record -> key -> 'dropped' IS DISTINCT FROM 'true' ORDER BY 1`
 
 // NewImportCheck loads the readings of the store's aggregates and consumers.
-func (c Checker) NewImportCheck(ctx context.Context) (*ImportCheck, error) {
-	ic := &ImportCheck{checker: c, aggregates: map[string]*importScope{}}
+func (c Checker) NewImportCheck(ctx context.Context, source ImportSource) (*ImportCheck, error) {
+	ic := &ImportCheck{checker: c, source: source, aggregates: map[string]*importScope{}}
 	var name string
 	var data []byte
 	rows, _ := c.DB.Query(ctx, pgsql.Expand(readingsSQL, c.Schema))
@@ -140,6 +157,7 @@ func (ic *ImportCheck) restore(name string, data []byte) (*importScope, error) {
 		}
 	})
 	s.survey = s.Survey()
+	s.survey.Exact, s.survey.Old = ic.source != FromProgram, ic.source == FromExport
 	ic.scopes = append(ic.scopes, s)
 	return s, nil
 }
@@ -170,29 +188,34 @@ func (ic *ImportCheck) Add(line int64, stream string, e shape.Entry, data []byte
 		}
 		if (s == own || s.Partial) && !slices.Contains(s.Ignore, e.Name) {
 			for _, p := range s.survey.Add(e, personal.Redacted(data), false) {
-				s.found = append(s.found, Misfit{Line: line, Stream: stream, Release: s.Release, problem: p})
+				if !isInexact(p) || s == own || own == nil { // the aggregate's own type says what a payload must have
+					s.found = append(s.found, Misfit{Line: line, Stream: stream, Release: s.Release, problem: p})
+				}
 			}
 		}
 	}
-	if known {
-		return
-	}
-	unknown := UnknownType{Type: e.Name, SchemaVersion: e.Version, Line: line}
-	if own != nil && !slices.Contains(own.Ignore, e.Name) {
-		if other != nil {
-			own.noteMisplaced(line, stream, e.Name, other)
-			return
+	switch unknown := (UnknownType{Type: e.Name, SchemaVersion: e.Version, Line: line}); {
+	case !loaded && other != nil && ic.source == FromOtherSystem:
+		other.noteMisplaced(line, stream, e.Name, "belongs to %s, which does not load the category %q: correct the stream's category", other.Name, category)
+	case known:
+	case own == nil || slices.Contains(own.Ignore, e.Name):
+		if len(ic.UnknownTypes) < MaxUnknown && !slices.ContainsFunc(ic.UnknownTypes, func(u UnknownType) bool { u.Line = line; return u == unknown }) {
+			ic.UnknownTypes = append(ic.UnknownTypes, unknown)
 		}
-		unknown.RefusedBy = category
-	}
-	if len(ic.UnknownTypes) < MaxUnknown && !slices.ContainsFunc(ic.UnknownTypes, func(u UnknownType) bool { u.Line = line; return u == unknown }) {
-		ic.UnknownTypes = append(ic.UnknownTypes, unknown)
+	case other != nil:
+		own.noteMisplaced(line, stream, e.Name, "belongs to %s, and not to %s: correct the stream's category", other.Name, own.Name)
+	default:
+		own.noteMisplaced(line, stream, e.Name, "in schema version %d is unknown to %s: correct it, or declare it with TypeOf, RenamedFrom or Retired and migrate", e.Version, own.Name)
 	}
 }
 
-func (s *importScope) noteMisplaced(line int64, stream, eventType string, owner *importScope) {
-	if _, noted := s.misplaced[eventType]; !noted {
-		text := fmt.Sprintf("type %q belongs to %s, and not to %s: correct the stream's category", eventType, owner.Name, s.Name)
+func isInexact(p shape.Problem) bool {
+	return p.Change == shape.Null || p.Change == shape.Lacking || p.Change == shape.Repeated
+}
+
+func (s *importScope) noteMisplaced(line int64, stream, eventType, format string, args ...any) {
+	if _, noted := s.misplaced[eventType]; !noted && len(s.misplaced) < MaxUnknown {
+		text := fmt.Sprintf("type %q ", eventType) + fmt.Sprintf(format, args...)
 		s.misplaced[eventType] = Misfit{Line: line, Stream: stream, Release: s.Release, Text: text}
 	}
 }
@@ -212,7 +235,7 @@ func (ic *ImportCheck) Misfits(ctx context.Context) (misfits []Misfit, _ error) 
 		}
 		misfits = slices.AppendSeq(misfits, maps.Values(s.misplaced))
 		for _, m := range s.found {
-			if slices.ContainsFunc(refused, m.problem.Same) {
+			if isInexact(m.problem) || slices.ContainsFunc(refused, m.problem.Same) {
 				m.Text = "in " + s.Name + ", " + s.shapes.Explain(m.problem)
 				misfits = append(misfits, m)
 			}
@@ -229,7 +252,7 @@ func (c Checker) WarnOfImport(ctx context.Context, events []eventstore.RecordedE
 		return
 	}
 	var misfits []Misfit
-	ic, err := c.NewImportCheck(ctx)
+	ic, err := c.NewImportCheck(ctx, FromProgram)
 	if err == nil {
 		for i, e := range events {
 			ic.Add(int64(i+1), e.Stream.String(), shape.Entry{Name: e.Type, Version: max(e.SchemaVersion, 1), ContentType: e.ContentType}, e.Data)
@@ -240,8 +263,5 @@ func (c Checker) WarnOfImport(ctx context.Context, events []eventstore.RecordedE
 		c.Logger.Warn("daybook: imported events could not be compared with the recorded shapes", "error", err.Error())
 	} else if len(misfits) > 0 {
 		c.Logger.Warn(refused, "event", misfits[0].Line, "problem", misfits[0].Text)
-	} else if i := slices.IndexFunc(ic.UnknownTypes, func(u UnknownType) bool { return u.RefusedBy != "" }); i >= 0 {
-		u := ic.UnknownTypes[i]
-		c.Logger.Warn(refused, "event", u.Line, "problem", fmt.Sprintf("aggregate %s has no type %q in schema version %d", u.RefusedBy, u.Type, u.SchemaVersion))
 	}
 }

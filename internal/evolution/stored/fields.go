@@ -20,8 +20,8 @@ func membersOf(codec upcast.Codec, data []byte) map[string][]byte {
 		return nil
 	}
 	members := map[string][]byte{}
-	for i, m := range list {
-		members[cmp.Or(m.Name, "#"+strconv.Itoa(i))] = m.Value
+	for m := range list {
+		members[cmp.Or(m.Name, "#"+strconv.Itoa(len(members)))] = m.Value
 	}
 	return members
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/evolution/tagadmin"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/readmodel/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -26,6 +27,7 @@ ANALYZE lines (position, kind, subject, stream_id, version, id);
 CREATE TEMP TABLE numbered AS
 SELECT l.position AS line, coalesce(first_value(l.version) OVER w, 1) + row_number() OVER w - 1 AS number, row_number() OVER w = 1 AS is_first,
        coalesce(s.version, 0) AS stored, coalesce(s.closed, false) AS closed, lead(true, 1, false) OVER w AS is_followed,
+       lead(l.recorded_at) OVER w IS NOT NULL AS precedes_time,
        coalesce(bool_or(l.closes AND NOT s.closed OR l.starts_period AND coalesce(l.version > s.truncated_before, true))
                   OVER (PARTITION BY l.stream_id) AND s.version > 0, false) AS resent,
        coalesce(nullif(CASE WHEN s.version > 0 THEN s.partition_key ELSE first_value(l.partition_key) OVER w END, ''), l.stream_id) AS key
@@ -69,6 +71,23 @@ var changeChecks = []lineCheck{{
 	`SELECT line, number::text, stream_id, '' FROM planned WHERE closes AND number < stored`,
 }}
 
+// foreignChecks apply to every file but a whole export. A store may hold such events, and it must be possible to copy it.
+var foreignChecks = []lineCheck{{
+	"id %[1]q is already used in line %[2]s: give each event its own ID, or leave id out",
+	`SELECT position, id::text, earliest::text, '' FROM (SELECT position, id, min(position) OVER (PARTITION BY id) AS earliest FROM lines WHERE id IS NOT NULL) l
+	  WHERE position > earliest`,
+}, {
+	"type %[1]q in stream %[2]q has personal values, which only the application can encrypt, so they could never be erased: import the events with App.Import",
+	`SELECT line, type, stream_id, '' FROM planned WHERE number > stored AND cleartext IS NOT NULL`,
+}, {
+	"recorded_at is %[1]s ahead of the database's clock: correct its time zone, or the source's clock",
+	`SELECT line, date_trunc('second', recorded_at - now())::text, '', '' FROM planned
+	  WHERE number > stored AND recorded_at > now() + interval '` + eventlog.MaxLead.String() + `'`,
+}, {
+	"recorded_at is missing, but the next event of stream %[1]q has one: give this line a time too",
+	`SELECT line, stream_id, '', '' FROM planned WHERE number > stored AND recorded_at IS NULL AND precedes_time`,
+}}
+
 func (im *importer) lineChecks() []lineCheck {
 	var changed []lineCheck
 	for _, c := range changeChecks {
@@ -105,12 +124,8 @@ func (im *importer) lineChecks() []lineCheck {
 	if im.hasTenants {
 		checks = slices.Concat(tenantChecks, checks)
 	}
-	if !im.isExport { // a store does not enforce unique IDs, so its export may repeat one
-		checks = append(checks, lineCheck{
-			"id %[1]q is already used in line %[2]s: give each event its own ID, or leave id out",
-			`SELECT position, id::text, earliest::text, '' FROM (SELECT position, id, min(position) OVER (PARTITION BY id) AS earliest FROM lines WHERE id IS NOT NULL) l
-			  WHERE position > earliest`,
-		})
+	if !im.isExport {
+		checks = append(checks, foreignChecks...)
 	}
 	if im.storeKeyring.ID != im.keyring.ID {
 		checks = append(checks, lineCheck{

@@ -25,6 +25,8 @@ const (
 	maxLine       = 96 << 20 // fits the largest payload in base64
 	maxNesting    = 10_000   // the limit of encoding/json
 	maxPreview    = 1 << 20  // the largest payload that is written in both forms
+	maxInspected  = 4 << 20  // the largest payload that is decoded whole, which can take fifty times its size
+	maxField      = 8 << 20  // fits the largest headers, with every character escaped
 	pageSize      = 5000
 	jsonType      = "application/json"
 )

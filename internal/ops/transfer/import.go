@@ -26,7 +26,7 @@ type ImportOptions struct {
 	Size     int64 // of the input in bytes, for progress; 0 if unknown
 	DryRun   bool  // check the input, and store nothing
 	RunSagas bool  // let the events have the effects of new ones, in sagas and all other consumers
-	// SkipShapeCheck imports events with which the application could not start, and lists their problems in the result.
+	// SkipShapeCheck imports events that the application cannot read as they are, and lists their problems in the result.
 	SkipShapeCheck bool
 	// LeaveOutChanged leaves out the rest of each stream that has changed in the store. Otherwise such a stream is an error.
 	LeaveOutChanged bool
@@ -40,7 +40,7 @@ type ImportResult struct {
 	Imported int64 `json:"imported"`
 	Skipped  int64 `json:"skipped"`  // already stored
 	Erasures int64 `json:"erasures"` // new to the store
-	// Unencrypted counts the new events that have values in clear text in fields that the store knows as personal.
+	// Unencrypted counts the new events of an export that have values in clear text in fields that the store knows as personal.
 	Unencrypted int64 `json:"unencrypted"`
 	// LacksLifecycle means that an earlier release wrote the file, so its streams are open and have no periods.
 	LacksLifecycle bool `json:"lacks_lifecycle,omitempty"`
@@ -54,7 +54,7 @@ type ImportResult struct {
 
 	shapecheck.ImportReport
 	TagsNotReady  []string        `json:"tags_not_ready,omitempty"` // until the workers have tagged the events
-	Misfits       []string        `json:"misfits,omitempty"`        // problems of payloads that were not refused, but will stop the next start
+	Misfits       []string        `json:"misfits,omitempty"`        // problems of payloads that were not refused
 	LeftOut       []LeftOutStream `json:"left_out,omitempty"`
 	LeftOutEvents int64           `json:"left_out_events,omitempty"`
 }
@@ -178,7 +178,8 @@ SELECT array_agg(subject ORDER BY subject), array_agg(data ORDER BY subject)
 
 // pageSQL selects the new and resent events of the lines ($1, $2] in the form of the events table.
 const pageSQL = `
-SELECT position, number AS version, coalesce(recorded_at, now()) AS recorded_at, coalesce(id, '00000000-0000-0000-0000-000000000000') AS id,
+SELECT position, number AS version, coalesce(recorded_at, '0001-01-01Z') AS recorded_at,
+       coalesce(id, '00000000-0000-0000-0000-000000000000') AS id,
        0 AS partition, schema_version, flags, stream_id, key AS partition_key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data
   FROM planned WHERE position > $1 AND position <= $2 AND line > $1 AND line <= $2 AND (number > stored OR resent) ORDER BY position`
 
@@ -218,7 +219,7 @@ func (im *importer) storeEvents(ctx context.Context) error {
 			}
 		}, postgres.ImportConfig{
 			//lint:ignore SA1019 Origin is deprecated only for applications.
-			KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle(), Origin: eventlog.Origin{Imports: &marks.imports},
+			KeepEncrypted: true, RunEffects: im.RunSagas, Lifecycle: marks.lifecycle(), Origin: eventlog.Origin{Imports: &marks.imports, Input: new(eventlog.Input)},
 			LeaveOutChanged: left,
 		})
 		im.result.Imported += stored.Imported

@@ -38,7 +38,7 @@ func openText(r io.Reader) (textinput.Text, error) {
 
 func scanLines(r io.Reader) *bufio.Scanner {
 	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLine+len("\r\n"))
 	searched := 0 // bufio.ScanLines would search a long line from its start after each read, which takes minutes
 	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
 		if !atEOF && bytes.IndexByte(data[searched:], '\n') < 0 {
@@ -46,7 +46,11 @@ func scanLines(r io.Reader) *bufio.Scanner {
 			return 0, nil, nil
 		}
 		searched = 0
-		return bufio.ScanLines(data, atEOF)
+		advance, text, err := bufio.ScanLines(data, atEOF)
+		if len(text) > maxLine {
+			return 0, nil, bufio.ErrTooLong
+		}
+		return advance, text, err
 	})
 	return lines
 }
@@ -92,7 +96,7 @@ func (l *line) field(name string) (target any, want string) {
 	case "actor":
 		return &l.Actor, text
 	case "headers":
-		return &l.Headers, "an object whose values are strings"
+		return (*headerValues)(&l.Headers), "an object whose values are strings"
 	case "flags":
 		return &l.Flags, number
 	case "closes":
@@ -123,52 +127,66 @@ func (l *line) field(name string) (target any, want string) {
 	return nil, ""
 }
 
-// parseLine decodes a line. Its errors never quote a payload or a key, so they do not wrap those of encoding/json.
-func parseLine(text []byte) (l line, _ error) {
+// headerValues decodes headers. Unlike a plain map, it does not take null for an empty string.
+type headerValues map[string]string
+
+func (h *headerValues) UnmarshalJSON(data []byte) error {
+	var values map[string]*string
+	if err := json.Unmarshal(data, &values); err != nil {
+		return err
+	}
+	*h = make(headerValues, len(values))
+	for name, value := range values {
+		if value == nil {
+			return errors.New("a header is null")
+		}
+		(*h)[name] = *value
+	}
+	return nil
+}
+
+// parseLine decodes a line, whose Data then refers to text. Its errors never quote a payload or a key, so they do not wrap
+// those of encoding/json.
+func parseLine(text []byte, exported bool) (l line, _ error) {
 	switch {
 	case bytes.Contains(text, []byte("}\r{")):
 		return l, errors.New("lines end with CR only: save the file with LF or CRLF")
 	case text[0] == '[':
 		return l, errors.New("the text is an array: write one JSON object per line, for example with `jq -c '.[]'`")
 	}
-	dec := json.NewDecoder(bytes.NewReader(text))
+	// The decoder does not copy a bytes.Buffer. It is lenient, because an export keeps every byte of a payload.
+	dec := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	malformed := func(part string) error {
 		return fmt.Errorf("%s is cut off, is not valid JSON or nests more than %d levels, after byte %d: write one whole JSON object per line",
 			part, maxNesting, dec.InputOffset())
 	}
-	if open, _ := dec.Token(); open != json.Delim('{') {
+	if open, _ := dec.ReadToken(); open.Kind() != '{' {
 		return l, malformed("the text")
 	}
 	var names []string
-	for dec.More() {
-		token, _ := dec.Token()
-		name, ok := token.(string)
-		if !ok {
+	for dec.PeekKind() != '}' {
+		token, err := dec.ReadToken()
+		if err != nil {
 			return l, malformed("the text")
 		}
-		target, want := l.field(name)
-		var raw json.RawMessage
-		switch {
-		case target == nil:
+		name := token.String()
+		if target, _ := l.field(name); target == nil {
 			return l, invalid("field", name, "is unknown", "use stream, type, data and the other fields of `daybook import --help`, and put further values into headers")
-		case slices.Contains(names, name):
+		} else if slices.Contains(names, name) {
 			return l, invalid("field", name, "occurs twice", "remove one")
-		case dec.Decode(&raw) != nil:
+		}
+		raw, err := dec.ReadValue()
+		if err != nil {
 			return l, malformed(name)
-		case name != "data" && !jsontext.Value(raw).IsValid(): // decoding would write U+FFFD, or drop a value
-			return l, fmt.Errorf("%s has half of a surrogate pair, or a name twice: correct the program that wrote the file", name)
 		}
 		names = append(names, name)
-		if err := json.Unmarshal(raw, target); err != nil && slices.Contains([]string{"data_base64", "keyring", "subject_key"}, name) {
-			return l, fmt.Errorf("%s is not valid: give %s", name, want)
-		} else if err != nil {
-			return l, fmt.Errorf("%s %s is not valid: give %s", name, safetext.Shorten(string(raw), 100), want)
-		}
-		if name == "version" && l.Version < 1 && string(raw) != "null" || l.Version > 1<<53 {
-			return l, invalid(name, l.Version, "is out of range", "number each stream's events from 1, or leave version out")
+		if end := int(dec.InputOffset()); name == "data" && (exported || raw.Kind() != 'n') {
+			l.Data = text[end-len(raw) : end]
+		} else if err := l.set(name, raw, exported); err != nil {
+			return l, err
 		}
 	}
-	if _, err := dec.Token(); err != nil || dec.InputOffset() < int64(len(text)) {
+	if _, err := dec.ReadToken(); err != nil || dec.InputOffset() < int64(len(text)) {
 		return l, malformed("the text")
 	}
 	if l.record != (record{}) && len(names) > 1 {
@@ -177,8 +195,41 @@ func parseLine(text []byte) (l line, _ error) {
 	return l, nil
 }
 
+// set decodes the value of a field. null counts as missing. It refuses any other value that would count as missing too.
+func (l *line) set(name string, raw jsontext.Value, exported bool) error {
+	target, want := l.field(name)
+	switch {
+	case raw.Kind() == 'n':
+		return nil
+	case len(raw) > maxField && name != "data_base64" && !exported:
+		return fmt.Errorf("%s is longer than 8 MiB: put large values into data", name)
+	case !raw.IsValid(): // decoding would write U+FFFD, or drop a value
+		return ambiguous(name)
+	}
+	err := json.Unmarshal(raw, target)
+	switch {
+	case err != nil && slices.Contains([]string{"data_base64", "keyring", "subject_key"}, name):
+		return fmt.Errorf("%s is not valid: give %s", name, want)
+	case err != nil:
+		return fmt.Errorf("%s %s is not valid: give %s", name, safetext.Shorten(string(raw), 100), want)
+	case name == "version" && (l.Version < 1 || l.Version > 1<<53):
+		return invalid(name, l.Version, "is out of range", "number each stream's events from 1, or leave version out")
+	case exported:
+		return nil
+	case name == "schema_version" && l.SchemaVersion == 0:
+		return invalid(name, 0, "is out of range", "number a type's versions from 1, or leave schema_version out")
+	case name == "id" && l.ID == uuid.Nil, name == "recorded_at" && l.RecordedAt.IsZero():
+		return fmt.Errorf("%s %s stands for no value: give the real one, or leave %[1]s out", name, raw)
+	}
+	return nil
+}
+
+func ambiguous(field string) error {
+	return fmt.Errorf("%s has half of a surrogate pair, or a name twice: correct the program that wrote the file", field)
+}
+
 // validate applies the checks of postgres.Store.Import and the defaults that need no other line. It returns the payload.
-// An exported event may exceed the limits on the number and size of headers.
+// An exported event may exceed the limits on the number and size of headers, and its JSON may be ambiguous.
 func (e *event) validate(exported bool) (data []byte, _ error) {
 	if data = e.Base64; data == nil {
 		data, e.ContentType = e.Data, cmp.Or(e.ContentType, jsonType)
@@ -194,7 +245,7 @@ func (e *event) validate(exported bool) (data []byte, _ error) {
 	case e.Type == "":
 		return nil, missing("type", `give the name of the event type, such as "account.opened"`)
 	case data == nil:
-		return nil, missing("data", "give the payload as JSON in data, or its bytes in data_base64")
+		return nil, missing("data", "give the payload as JSON other than null in data, or its bytes in data_base64")
 	case e.ContentType == "":
 		return nil, missing("content_type", `name the encoding of data_base64, such as "application/msgpack"`)
 	case year < 1 || year > 9999:
@@ -207,6 +258,8 @@ func (e *event) validate(exported bool) (data []byte, _ error) {
 		return nil, invalid("id", e.ID, "has personal fields that are damaged, or are not encrypted for this ID", "keep id and data_base64 as they were exported")
 	case e.ContentType == jsonType && !sealed && e.Data == nil && !json.Valid(data):
 		return nil, invalid("content_type", e.ContentType, "does not match data_base64, which is not valid JSON", "repair the payload, or correct content_type")
+	case e.ContentType == jsonType && !sealed && !exported && !jsontext.Value(data).IsValid():
+		return nil, ambiguous("the payload")
 	}
 	stream, err := eventstore.ParseStreamID(e.Stream)
 	if err == nil {

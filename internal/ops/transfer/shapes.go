@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
@@ -17,16 +18,20 @@ import (
 // maxMisfits is the most problems of payloads that an import names.
 const maxMisfits = 20
 
-// checkShapes refuses the new events with which the application could not start, and reports those that it cannot check.
+// checkShapes refuses the new events that the application cannot read as they are, and reports those that it cannot check.
 func (im *importer) checkShapes(ctx context.Context) error {
-	check, err := shapecheck.Checker{DB: im.conn, Schema: im.Schema, Logger: slog.New(slog.DiscardHandler)}.NewImportCheck(ctx)
+	source := shapecheck.FromOtherSystem
+	if im.exported {
+		source = shapecheck.FromExport
+	}
+	check, err := shapecheck.Checker{DB: im.conn, Schema: im.Schema, Logger: slog.New(slog.DiscardHandler)}.NewImportCheck(ctx, source)
 	if err != nil {
 		return err
 	}
 	var line int64
 	var stream string
 	var e shape.Entry
-	var data []byte
+	var data pgtype.DriverBytes // not copied
 	rows, _ := im.conn.Query(ctx, `SELECT line, stream_id, type, schema_version, content_type, data FROM planned WHERE number > stored ORDER BY line`)
 	if _, err := pgx.ForEachRow(rows, []any{&line, &stream, &e.Name, &e.Version, &e.ContentType, &data}, func() error {
 		check.Add(line, stream, e, data)
@@ -55,7 +60,7 @@ func (im *importer) checkShapes(ctx context.Context) error {
 	if len(refusals) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s\nthe application could not start with these events, and a stored event cannot be corrected: "+
+	return fmt.Errorf("%s\nthe application cannot read these events as they are, and a stored event cannot be corrected: "+
 		"to import them for a later release, give --skip-shape-check", strings.Join(refusals, "\n"))
 }
 

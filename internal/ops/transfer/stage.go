@@ -134,7 +134,7 @@ func (in *input) add(text []byte) (row []any, _ error) {
 	if len(text) == 0 {
 		return nil, nil
 	}
-	l, err := parseLine(text)
+	l, err := parseLine(text, in.isExport)
 	switch {
 	case err != nil:
 		return nil, err
@@ -213,6 +213,9 @@ func (in *input) addEvent(e event) (row []any, _ error) {
 	}
 	var cleartext []string
 	if fields := in.tagged[e.Type]; fields != nil {
+		if len(data) > maxInspected && !in.isExport {
+			return nil, invalid("type", e.Type, "has personal fields, and the payload is too large to search for their values", "import the event with App.Import")
+		}
 		values, _ := personal.FindCleartext(data, fields)
 		_, id, _ := strings.Cut(e.Stream, "-")
 		tenant := tenancy.Of(&eventstore.EventData{Flags: eventstore.Flags(e.Flags), Metadata: eventstore.Metadata{Tenant: e.Tenant}})

@@ -3,6 +3,7 @@ package eventlog
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -22,7 +23,20 @@ type Origin struct {
 	Before int64
 	// RefuseForgotten refuses the personal values of forgotten subjects, as an append does. They are otherwise erased.
 	RefuseForgotten bool
+	// Input, if set, lets events lack RecordedAt. Such an event gets the time of its commit.
+	Input *Input
 }
+
+// Input says how to compare the events that App.Import or the CLI has completed with those that are stored.
+type Input struct {
+	// Defaults has filled in the events' metadata. It may differ from run to run, so its values are not compared.
+	Defaults eventstore.Metadata
+	// SamePayload, if set, reports whether two events have the same payload although their encodings differ.
+	SamePayload func(stored, given eventstore.RecordedEvent) bool
+}
+
+// MaxLead is how far the time of an imported event may be ahead of the store's clock. It allows for the source's clock.
+const MaxLead = 5 * time.Second
 
 // DerivedID returns the ID of an imported event that has none. It is the same in every run. stream is in its stored form.
 func DerivedID(stream eventstore.StreamID, version eventstore.Version) uuid.UUID {

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/tagging"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -31,11 +32,11 @@ const (
 const jsonType = "application/json"
 
 // Chunks validates the events of source and groups them into chunks. A chunk is read completely before it is yielded,
-// so a slow source does not keep a transaction open. Payloads and headers are copied. Errors number the events from before + 1.
-func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error], hasTenants bool, before int64) iter.Seq2[[]eventstore.RecordedEvent, error] {
+// so a slow source does not keep a transaction open. Payloads and headers are copied. Errors number the events after origin.Before.
+func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error], hasTenants bool, origin eventlog.Origin) iter.Seq2[[]eventstore.RecordedEvent, error] {
 	return func(yield func([]eventstore.RecordedEvent, error) bool) {
 		var chunk []eventstore.RecordedEvent
-		count, size := before, 0
+		count, size := origin.Before, 0
 		ids, keys := map[uuid.UUID]bool{}, map[tagging.Key]bool{}
 		flush := func() bool {
 			more := yield(chunk, nil)
@@ -53,7 +54,7 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 				yield(nil, fmt.Errorf("read event %d: %w", count, err))
 				return
 			}
-			if err := cmp.Or(prepare(&e, ids), tenancy.PrepareImport(&e, hasTenants)); err != nil {
+			if err := cmp.Or(prepare(&e, ids, origin), tenancy.PrepareImport(&e, hasTenants)); err != nil {
 				yield(nil, fmt.Errorf("event %d (stream %q, version %d): %w", count, e.Stream, e.Version, err))
 				return
 			}
@@ -77,7 +78,7 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 }
 
 // prepare applies the checks and defaults of an append to e. ids holds the earlier IDs of the chunk.
-func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
+func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool, origin eventlog.Origin) error {
 	e.RecordedAt = e.RecordedAt.UTC().Truncate(time.Microsecond)
 	if strings.EqualFold(strings.ReplaceAll(e.ContentType, " ", ""), jsonType+";charset=utf-8") {
 		e.ContentType = jsonType // codecs match the exact text
@@ -90,7 +91,7 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 		return invalid("ID", e.ID, "occurs twice", "pass each event once, with an ID of its own")
 	case e.Version < 1:
 		return invalid("Version", e.Version, "is below 1", "add 1 if the source counts from 0")
-	case e.RecordedAt.IsZero():
+	case e.RecordedAt.IsZero() && origin.Input == nil:
 		return invalid("RecordedAt", e.RecordedAt, "is not set", "use the time at which the source stored the event")
 	case year < 1 || year > 9999: // messages carry the time in RFC 3339
 		return invalid("RecordedAt", e.RecordedAt, "is outside the years 1 to 9999", "check the unit of the source's timestamps")

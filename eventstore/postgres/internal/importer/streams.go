@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventlog"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -22,7 +23,7 @@ type stream struct {
 	name   string
 	tenant string
 	first  eventstore.Version
-	ids    []uuid.UUID // the IDs of the events, starting at version first
+	events []*eventstore.RecordedEvent // from version first
 }
 
 // head is a stream's row in the streams table, as it was before the chunk is written.
@@ -64,7 +65,7 @@ func (w Writer) lifecyclesOf(chunk []eventstore.RecordedEvent) map[eventstore.St
 	return found
 }
 
-func (s *stream) last() eventstore.Version { return s.first + eventstore.Version(len(s.ids)) - 1 }
+func (s *stream) last() eventstore.Version { return s.first + eventstore.Version(len(s.events)) - 1 }
 
 type streams map[eventstore.StreamID]*stream
 
@@ -85,7 +86,7 @@ func (w Writer) groupByStream(batch Batch) (list []*stream, byID streams, _ erro
 		if e.Version != s.last()+1 {
 			return nil, nil, s.versionError(e.Version, s.last()+1)
 		}
-		s.ids = append(s.ids, e.ID)
+		s.events = append(s.events, e)
 	}
 	return list, byID, nil
 }
@@ -146,8 +147,28 @@ func (w Writer) checkForgotten(batch Batch, byID streams) error {
 	return nil
 }
 
+// checkTimes refuses a new event whose time lies ahead. AsOf would omit it and the rest of its stream, and a window would
+// take every later event for a late one. An event without a time gets now, so it must not precede one that has a time.
+func checkTimes(batch Batch, byID streams, now time.Time) error {
+	for i := range batch.events {
+		e := &batch.events[i]
+		s := byID[e.Stream]
+		switch {
+		case e.Version <= s.version, batch.copied[i]:
+		case e.RecordedAt.After(now.Add(eventlog.MaxLead)):
+			return invalid("RecordedAt", e.RecordedAt.Format(time.RFC3339),
+				fmt.Sprintf("of stream %q, version %d, is %s ahead of the store's clock", s.name, e.Version, e.RecordedAt.Sub(now).Round(time.Second)),
+				"correct its time zone, or the source's clock")
+		case e.RecordedAt.IsZero() && e.Version < s.last() && !s.events[e.Version+1-s.first].RecordedAt.IsZero():
+			return invalid("RecordedAt", "", fmt.Sprintf("is not set in stream %q at version %d, but the next event has one", s.name, e.Version),
+				"give this event a time too")
+		}
+	}
+	return nil
+}
+
 // verify checks that the chunk leaves no gap in any stream. If some of its versions are already stored, as when an
-// import is resumed, they must have the same event IDs.
+// import is resumed, they must have the same events.
 //
 // A stream that is left out counts as stored from here on, so that the chunk writes nothing that belongs to it.
 func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
@@ -173,7 +194,7 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 			resumed = append(resumed, s)
 		}
 	}
-	if err := w.compareIDs(ctx, tx, resumed); err != nil {
+	if err := w.compare(ctx, tx, resumed); err != nil {
 		return err
 	}
 	for _, s := range list {
@@ -205,53 +226,6 @@ func (w Writer) leaveOut(s *stream, from eventstore.Version, refusal error) erro
 	return nil
 }
 
-// compareIDs compares the chunk's events with those that are stored at the same versions.
-func (w Writer) compareIDs(ctx context.Context, tx pgx.Tx, resumed []*stream) error {
-	if len(resumed) == 0 {
-		return nil
-	}
-	var names []string
-	var from, to, floors, missing []int64
-	for _, s := range resumed {
-		end := min(s.last(), s.version)
-		names, floors = append(names, s.name), append(floors, s.floor)
-		from, to, missing = append(from, int64(s.first)), append(to, int64(end)), append(missing, int64(end-s.first)+1)
-	}
-	var ord int
-	var version eventstore.Version
-	var stored uuid.UUID
-	rows, _ := tx.Query(ctx, w.SQL.storedIDs, names, from, to, floors) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&ord, &version, (*[16]byte)(&stored)}, func() error {
-		missing[ord-1]--
-		if s := resumed[ord-1]; s.ids[version-s.first] != stored {
-			return w.leaveOut(s, version, fmt.Errorf(
-				"%w: stream %q version %d is stored with ID %s, not %s: use the same IDs in every run, and set LeaveOutChanged if commands may reach a stream before its import",
-				eventstore.ErrConflict, s.name, version, stored, s.ids[version-s.first]))
-		}
-		return nil
-	})
-	for i, s := range resumed {
-		if err == nil && missing[i] > 0 {
-			err = w.leaveOutDeleted(ctx, tx, s)
-		}
-	}
-	return err
-}
-
-// leaveOutDeleted handles a stream that lacks events below its version. Only a deletion explains that.
-func (w Writer) leaveOutDeleted(ctx context.Context, tx pgx.Tx, s *stream) error {
-	var deleted bool
-	if err := tx.QueryRow(ctx, pgsql.Expand(`SELECT {schema}.is_deleted($1)`, w.Schema), s.name).Scan(&deleted); err != nil {
-		return err
-	}
-	if !deleted {
-		return &eventstore.HistoryError{Reason: "events that were stored before are missing from the events table", Remedy: "run `daybook check`"}
-	}
-	return w.leaveOut(s, s.first, &eventstore.HistoryError{
-		Reason: fmt.Sprintf("stream %q was deleted, so its events are missing", s.name), Remedy: "remove it from the input, or set LeaveOutChanged",
-	})
-}
-
 // advance writes the new versions and lifecycles to the streams table, and restores the session's settings.
 func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var names, keys []string
@@ -266,7 +240,7 @@ func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
 			floors = append(floors, s.floor)
 			closed = append(closed, s.closesAt > 0)
 			periods = append(periods, int64(s.periodAt))
-			lastEvents = append(lastEvents, pgtype.UUID{Bytes: s.ids[len(s.ids)-1], Valid: s.last() > s.version})
+			lastEvents = append(lastEvents, pgtype.UUID{Bytes: s.events[len(s.events)-1].ID, Valid: s.last() > s.version})
 		}
 	}
 	b := &pgx.Batch{}

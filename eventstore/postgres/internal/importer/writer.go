@@ -52,6 +52,7 @@ type Batch struct {
 	mapped   []*message
 	refusals []error // by event: why an append would refuse its personal values
 	appended []bool  // by event; see [eventlog.Origin.WasAppended]
+	copied   []bool  // by event: it has a position in another store, which has accepted its time
 	// marked has the tenants of the events that the import has given [eventstore.FlagMoved].
 	marked     []string
 	lifecycles map[eventstore.StreamID]lifecycle
@@ -107,11 +108,11 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 		return Batch{}, err
 	}
 	selected, mapped, err := w.route(ctx, db, chunk)
-	appended := make([]bool, len(chunk))
+	appended, copied := make([]bool, len(chunk)), make([]bool, len(chunk))
 	for i := range chunk {
-		appended[i] = w.Origin.WasAppended(&chunk[i])
+		appended[i], copied[i] = w.Origin.WasAppended(&chunk[i]), !chunk[i].Position.IsZero()
 	}
-	batch := Batch{events: chunk, selected: selected, mapped: mapped, refusals: refusals, appended: appended, lifecycles: lifecycles}
+	batch := Batch{events: chunk, selected: selected, mapped: mapped, refusals: refusals, appended: appended, copied: copied, lifecycles: lifecycles}
 	if !w.RunEffects { // after routing, because routes skip a tenant's events that arrive with the flag
 		batch.markMoved()
 	}
@@ -164,7 +165,10 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return nil, err
 	}
-	events := assignPositions(batch.events, byID, positions)
+	if err := checkTimes(batch, byID, now); err != nil {
+		return nil, err
+	}
+	events := assignPositions(batch.events, byID, positions, now)
 	if err := w.copyEvents(ctx, tx, events, byID); err != nil {
 		return nil, err
 	}
@@ -191,13 +195,17 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 }
 
 // assignPositions gives positions and partitions to the events that are not stored yet, and returns copies of them.
-func assignPositions(chunk []eventstore.RecordedEvent, byID streams, positions []int64) []eventstore.RecordedEvent {
+// A copy without a time gets now.
+func assignPositions(chunk []eventstore.RecordedEvent, byID streams, positions []int64, now time.Time) []eventstore.RecordedEvent {
 	events := make([]eventstore.RecordedEvent, 0, len(chunk))
 	for i := range chunk {
 		if e, s := &chunk[i], byID[chunk[i].Stream]; e.Version > s.version {
 			e.Position, e.Partition, e.PartitionKey = eventstore.PositionAt(positions[len(events)]), s.partition, cmp.Or(s.key, s.name)
 			if events = append(events, *e); e.Version == 1 {
 				s.floor = e.Position.Ordinal() - 1
+			}
+			if e.RecordedAt.IsZero() {
+				events[len(events)-1].RecordedAt = now.UTC()
 			}
 		}
 	}
@@ -252,13 +260,13 @@ func (w Writer) copyRows(ctx context.Context, tx pgx.Tx, table, columns string, 
 }
 
 // Statements holds the SQL of an import for one schema.
-type Statements struct{ applySettings, restoreSettings, lock, heads, storedIDs, register, draw, advance string }
+type Statements struct{ applySettings, restoreSettings, lock, heads, stored, register, draw, advance string }
 
 // NewStatements returns the import's statements for a schema. The caller passes the SQL that imports share with
 // appends: the statements that apply and restore the store's settings, and the statement that locks streams.
 func NewStatements(schema, applySettings, restoreSettings, lock string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
-	return Statements{x(applySettings), x(restoreSettings), x(lock), x(headsSQL), x(storedIDsSQL), x(registerSQL), x(drawSQL), x(advanceSQL)}
+	return Statements{x(applySettings), x(restoreSettings), x(lock), x(headsSQL), x(storedSQL), x(registerSQL), x(drawSQL), x(advanceSQL)}
 }
 
 const (
@@ -268,13 +276,6 @@ SELECT u.ord, s.version, s.closed, s.partition, s.partition_key, s.floor_positio
   FROM unnest($1::text[]) WITH ORDINALITY AS u(stream_id, ord),
        LATERAL (SELECT * FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s
  WHERE s.version > 0 OR s.closed`
-
-	storedIDsSQL = `
-SELECT u.ord, e.version, e.id
-  FROM unnest($1::text[], $2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS u(stream_id, lo, hi, floor, ord),
-       LATERAL (SELECT x.version, x.id FROM {schema}.events x
-                 WHERE x.stream_id = u.stream_id AND x.version BETWEEN u.lo AND u.hi AND x.position > u.floor
-                 ORDER BY x.version LIMIT u.hi - u.lo + 1) e`
 
 	// registerSQL inserts nothing, but fires the events table's statement trigger. The trigger registers the
 	// transaction as a writer, so that readers do not advance past its positions before it commits.
