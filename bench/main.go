@@ -164,6 +164,8 @@ var groups = []group{
 	{"dispatch/unordered", dispatchFigures("unordered", nthUnordered)},
 	{"growth/index", indexFigures},
 	{"import/bulk", bulkImportFigures},
+	{"import/rows", ledgerFigures("import", importedRows)},
+	{"import/line", ledgerFigures("import", longLines)},
 	{"moving", movingFigures("moving", moving.Rows.Table)},
 	{"moving-long", movingFigures("moving-long", moving.Rows.Growth)},
 	{"growth/partitions", partitionGrowthFigures},
