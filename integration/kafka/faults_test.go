@@ -152,6 +152,35 @@ func TestMissingRightsAreNamed(t *testing.T) {
 	adaptertest.Expect(t, adaptertest.Subscribe(t, c.as("groupless"), "orders"), adaptertest.Send(t, c.as("writer"), "orders")).Ack()
 }
 
+func TestRefusedGroupIsJoinedWithPauses(t *testing.T) {
+	t.Parallel()
+	// Watermill passes only the first of these errors to its logger.
+	for _, refusal := range []sarama.KError{sarama.ErrInconsistentGroupProtocol, sarama.ErrUnknown} {
+		c := startSecured(t, kfake.SeedTopics(1, "orders"))
+		const refusals = 6
+		joins, refused := make(chan time.Time, refusals), 0
+		c.ControlKey(kmsg.JoinGroup.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+			if refused++; refused > refusals {
+				return nil, nil, false
+			}
+			c.KeepControl()
+			joins <- time.Now()
+			response := request.ResponseKind().(*kmsg.JoinGroupResponse)
+			response.ErrorCode = int16(refusal)
+			return response, nil, true
+		})
+		messages := adaptertest.Subscribe(t, c.as("reader").Durable("stock"), "orders")
+		adaptertest.Expect(t, messages, adaptertest.Send(t, c.as("writer"), "orders")).Ack()
+		first, last := <-joins, time.Time{}
+		for range refusals - 1 {
+			last = <-joins
+		}
+		if took := last.Sub(first); took < 750*time.Millisecond {
+			t.Errorf("%v: %d attempts took %s, want pauses that grow", refusal, refusals, took)
+		}
+	}
+}
+
 func TestCompactedTopicIsRefused(t *testing.T) {
 	t.Parallel()
 	c := startSecured(t)

@@ -25,6 +25,8 @@ const (
 	leaveTimeout = 3 * time.Second
 	// probeInterval is the pause between two checks of a subscription.
 	probeInterval = 2 * time.Second
+	// steadyAfter is how long a connection to a group must last before the pauses between connections start again.
+	steadyAfter = 10 * time.Second
 )
 
 // subscription extends Watermill's subscriber through its hooks, by acting as its logger, tracer and unmarshaler.
@@ -37,6 +39,7 @@ type subscription struct {
 	stop           context.CancelFunc
 	report         func(error)
 	joined         atomic.Bool // the subscription has a session in its group
+	pace           func()      // called before each connection to the group
 
 	mu   sync.Mutex
 	next map[int32]int64 // the expected offset of each claimed partition
@@ -56,7 +59,7 @@ func (d *driver) Subscribe(ctx context.Context, r broker.Request) (_ broker.Rece
 		}
 	}()
 	s := &subscription{driver: d, cluster: connect(lifetime, d.servers, d.settings), topic: name, name: TopicName(name), stop: stop}
-	s.report = brokerstatus.Reporter(ctx)
+	s.report, s.pace = brokerstatus.Reporter(ctx), pacer(ctx)
 	settings := *s.cluster.settings
 	settings.Consumer.Return.Errors = durable != nil // Watermill reads only the errors of a group
 	cfg := kafka.SubscriberConfig{Brokers: d.servers, OverwriteSaramaConfig: &settings, Unmarshaler: s, Tracer: s}
@@ -84,6 +87,21 @@ func (d *driver) Subscribe(ctx context.Context, r broker.Request) (_ broker.Rece
 		broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)
 		receive(out)
 	}, nil
+}
+
+// pacer returns a function that waits longer and longer while its calls follow each other closely, or until ctx ends.
+// Watermill connects again at once whenever it cannot join a group.
+func pacer(ctx context.Context) func() {
+	var pauses backoff.Exponential
+	var last time.Time
+	return func() {
+		if time.Since(last) < steadyAfter {
+			pauses.Sleep(ctx)
+		} else {
+			pauses.Reset()
+		}
+		last = time.Now()
+	}
 }
 
 func (s *subscription) prepare(t topic) error {
@@ -284,6 +302,7 @@ func (p partitionConsumer) Close() error {
 // The following methods implement [kafka.SaramaTracer].
 
 func (s *subscription) WrapConsumerGroupHandler(h sarama.ConsumerGroupHandler) sarama.ConsumerGroupHandler {
+	s.pace()
 	return groupHandler{h, s}
 }
 
