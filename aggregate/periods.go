@@ -25,7 +25,8 @@ type periods struct {
 	fingerprint string
 	stamp       eventstore.Metadata // for new opening events
 	builds      *builds
-	overwrites  atomic.Bool // an opening event that overwrites the replayed state has been reported
+	lacks       atomic.Bool // an opening event that lacks a part of the replayed state has been logged
+	overwrites  atomic.Bool // likewise for one that overwrites a part
 	logger      *slog.Logger
 }
 
@@ -39,7 +40,7 @@ func newPeriods(store *ability.Set, typ *definition, policy snapshot.Policy) *pe
 	state := typ.state.goType
 	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.
 	format := roundtrip.NewVerifier(state, "").Shape() + upcast.Of(typ.catalog).Fingerprint()
-	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store.App, typ.userEvolve), logger: policy.Logger}
+	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store.App, typ.userEvolve, policy.Revision), logger: policy.Logger}
 	p.stamp.Headers = map[string]string{periodHeader: p.fingerprint + p.builds.parameter()}
 	return p
 }
@@ -65,16 +66,12 @@ func (r *repository) loadPeriod(ctx context.Context, stream eventstore.StreamID)
 // cannot be trusted, it replays the whole stream instead.
 func (r *repository) foldPeriod(ctx context.Context, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) (state loaded, err error) {
 	var opening *eventstore.RecordedEvent
-	var usable bool
 	for e, err := range events {
 		if err != nil {
 			return state, err
 		}
 		if p := r.periods; p != nil && state.version == 0 && e.Version > 1 {
-			stamp := stampOf(e)
-			fingerprint, _ := splitContentType(stamp)
-			usable = fingerprint == p.fingerprint && hasType(r.typ.catalog, e.Type, r.typ.opening) && !p.builds.isStale(stamp)
-			if !usable || p.builds.isForeign(stamp) && p.builds.chargeAudit(stamp) {
+			if !p.isProven(stream, e) || !hasType(r.typ.catalog, e.Type, r.typ.opening) {
 				opening = new(e)
 				break
 			}
@@ -85,20 +82,32 @@ func (r *repository) foldPeriod(ctx context.Context, stream eventstore.StreamID,
 		}
 	}
 	if opening != nil {
-		return r.loadAndAuditPeriod(ctx, stream, *opening, usable)
+		return r.loadAndAuditPeriod(ctx, stream, *opening)
 	}
 	return state, nil
 }
 
 // stampOf describes an opening event in the form that [builds] takes.
 func stampOf(opening eventstore.RecordedEvent) snapshot.Snapshot {
-	return snapshot.Snapshot{Stream: opening.Stream, Version: opening.Version, ContentType: opening.Metadata.Headers[periodHeader]}
+	return snapshot.Snapshot{Position: opening.Position, ContentType: opening.Metadata.Headers[periodHeader]}
+}
+
+// fits reports whether code with this fingerprint has checked an opening event.
+func (p *periods) fits(opening eventstore.RecordedEvent) bool {
+	fingerprint, _ := splitContentType(stampOf(opening))
+	return fingerprint == p.fingerprint
+}
+
+// isProven reports whether a load may begin at an opening event.
+func (p *periods) isProven(stream eventstore.StreamID, opening eventstore.RecordedEvent) bool {
+	stamp := stampOf(opening)
+	return p.fits(opening) && (!p.builds.isForeign(stamp) || p.builds.hasMatched(stream, stamp))
 }
 
 // loadAndAuditPeriod replays the stream, and compares the states before and after the opening event with the state that
-// the event carries. If a usable event lacks something, this repository ignores all opening events of its build. If the
-// event overwrites something, a replay cannot help, so that is only reported.
-func (r *repository) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent, usable bool) (loaded, error) {
+// the event carries. If the event lacks nothing, later loads begin there. If it overwrites something, a replay gives the
+// same state, so that is only logged.
+func (r *repository) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent) (loaded, error) {
 	if !hasType(r.typ.catalog, opening.Type, r.typ.opening) { // Evolve may not expect this event in the zero state
 		return r.replay(ctx, stream, eventstore.Range{})
 	}
@@ -115,17 +124,17 @@ func (r *repository) loadAndAuditPeriod(ctx context.Context, stream eventstore.S
 		return state, err
 	}
 	p := r.periods
-	switch after, differs := r.typ.state.difference(state.state, carried.state, false); {
-	case differs && usable && p.builds.markStale(stampOf(opening)):
-		p.logger.WarnContext(ctx, "aggregate: opening events of another build differ from a replay; ignoring them",
+	after, differs := r.typ.state.difference(state.state, carried.state, false)
+	if !differs {
+		p.builds.noteMatch(stream, stampOf(opening))
+	}
+	switch {
+	case differs && p.fits(opening) && !p.lacks.Swap(true):
+		p.logger.WarnContext(ctx, "aggregate: an opening event of another build differs from a replay; replaying its stream",
 			"category", r.typ.category, "difference", after)
-		r.discardDerived(ctx, p.builds)
 	case differed && (!differs || after != before) && !personal.HasErased(opening.Data) && !p.overwrites.Swap(true):
 		p.logger.WarnContext(ctx, "aggregate: an opening event overwrites what this code computes from the earlier events",
 			"category", r.typ.category, "difference", before)
-		if p.builds.report != nil {
-			p.builds.report(ctx, r.typ.category)
-		}
 	}
 	err = r.foldRest(ctx, &state, stream)
 	return state, err

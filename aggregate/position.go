@@ -8,7 +8,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/copies"
-	"github.com/daybook-go/daybook/snapshot"
 )
 
 // AtPosition loads the state that the events at or before position p of the log give. With the position of its event, a
@@ -261,14 +260,7 @@ func (l pastLoad) fromSnapshot(ctx context.Context) loaded {
 	return loaded{}
 }
 
-// isProven reports whether this build has taken or audited a snapshot. A row that was derived from a stale snapshot would
-// stay wrong after an audit has discarded that snapshot.
-func (s *snapshots) isProven(stream eventstore.StreamID, stored snapshot.Snapshot) bool {
-	position, audited := s.audited.Get(stream)
-	return audited && position == stored.Position || s.isExactCopy(stored) && !s.builds.isForeign(stored)
-}
-
-// fromPeriod returns the state at the start of the current period, if this build has started it at or before the
+// fromPeriod returns the state at the start of the current period, if its opening event is proven and lies at or before the
 // position. Otherwise it returns the zero state.
 func (l pastLoad) fromPeriod(ctx context.Context) loaded {
 	r := l.r
@@ -276,8 +268,7 @@ func (l pastLoad) fromPeriod(ctx context.Context) loaded {
 		return loaded{}
 	}
 	for e, err := range r.store.ReadStream(r.forLoad(ctx, r.store, r.abilities), l.stream, eventstore.Range{Limit: 1}) {
-		stamped := e.Metadata.Headers[periodHeader] == r.periods.stamp.Headers[periodHeader]
-		if err != nil || e.Position.After(l.position) || !stamped || !hasType(r.typ.catalog, e.Type, r.typ.opening) {
+		if err != nil || e.Position.After(l.position) || !r.periods.isProven(l.stream, e) || !hasType(r.typ.catalog, e.Type, r.typ.opening) {
 			break
 		}
 		state := loaded{stateInfo: stateInfo{version: e.Version - 1}}

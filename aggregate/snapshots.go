@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/command/ability"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
@@ -33,20 +31,12 @@ type snapshots struct {
 	queue       *snapshotQueue
 	copier      *stateCopier // encodes with the policy's codec
 	exact       bool         // see exactFormat
-	audited     auditedSnapshots
 	builds      *builds
 
 	// outsideOf is the event store whose erasures cannot reach store, or nil. Behind a wrapper, the first load may set it.
 	outsideOf atomic.Pointer[ability.Set]
 	// markedPersonal is nil until outsideOf has recorded store, and then says whether it did so for personal values.
 	markedPersonal atomic.Pointer[bool]
-}
-
-// auditedSnapshots has the positions of the unverified snapshots that matched a replay. It is an interface for the same
-// reason as the lru of a [cache].
-type auditedSnapshots interface {
-	Get(eventstore.StreamID) (eventstore.Position, bool)
-	Add(eventstore.StreamID, eventstore.Position) (evicted bool)
 }
 
 func newSnapshots(store snapshot.Store, events *ability.Set, policy snapshot.Policy, typ *definition, save func(snapshotJob) bool) (*snapshots, error) {
@@ -69,7 +59,6 @@ func newSnapshots(store snapshot.Store, events *ability.Set, policy snapshot.Pol
 		}
 	}
 	fingerprint := snapshot.Fingerprint(typ.state.goType, format, policy.Revision)
-	audited, _ := lru.New[eventstore.StreamID, eventstore.Position](maxAudited) // the size is valid
 	app := abilities.App
 	if !app.IsOn() { // a changed Evolve makes snapshots stale, wherever they are kept
 		app = events.NearestApp()
@@ -78,8 +67,8 @@ func newSnapshots(store snapshot.Store, events *ability.Set, policy snapshot.Pol
 		store: store, abilities: abilities, policy: policy, fingerprint: fingerprint, bound: bound,
 		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
 		queue:    newSnapshotQueue(policy.Queue, save),
-		copier:   newEncodingCopier(typ.state, policy.Codec), exact: exactFormat(typ.state, policy.Codec.ContentType()), audited: audited,
-		builds: newBuilds(app, typ.userEvolve),
+		copier:   newEncodingCopier(typ.state, policy.Codec), exact: exactFormat(typ.state, policy.Codec.ContentType()),
+		builds: newBuilds(app, typ.userEvolve, policy.Revision),
 	}, nil
 }
 
@@ -99,12 +88,16 @@ func (s *snapshots) decode(data []byte) (state stateBox, err error) {
 // loadWithSnapshot loads the newest snapshot and folds the events after it. If that snapshot is unusable, it tries the
 // older ones, and finally replays the whole stream. A snapshot failure causes one warning. It is an error only if it
 // leaves the caller's transaction unusable.
+//
+// A snapshot that is not proven is audited, unless an older one is proven. Two builds that write one stream during a
+// deployment then each continue from their own.
 func (r *repository) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded, error) {
 	if err := stream.Validate(); err != nil {
 		return loaded{}, err
 	}
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
+	var unproven snapshot.Snapshot // the newest of those
 	reading := r.forLoad(ctx, s.store, s.abilities)
 	for range s.policy.Keep {
 		stored, events, err := s.store.Load(reading, stream, fingerprint, before)
@@ -120,14 +113,14 @@ func (r *repository) loadWithSnapshot(ctx context.Context, stream eventstore.Str
 			return state, replayErr
 		}
 		s.failures.recordSuccess(ctx, cannotRead, stream)
-		if s.builds.isStale(stored) {
-			unusable = true
+		if stored.IsZero() && !unproven.IsZero() {
 			break
 		}
-		if !stored.IsZero() && s.needsAudit(stream, stored) {
-			state, err := r.loadAndAudit(ctx, stream, fingerprint, stored)
-			state.unusable = state.unusable || unusable
-			return state, err
+		if !stored.IsZero() && !s.isProven(stream, stored) {
+			if before = stored.Version; unproven.IsZero() {
+				unproven = stored
+			}
+			continue
 		}
 		var state loaded
 		var rejection error
@@ -153,6 +146,11 @@ func (r *repository) loadWithSnapshot(ctx context.Context, stream eventstore.Str
 			break // no older snapshot can exist
 		}
 		before = stored.Version
+	}
+	if !unproven.IsZero() {
+		state, err := r.loadAndAudit(ctx, stream, fingerprint, unproven)
+		state.unusable = state.unusable || unusable
+		return state, err
 	}
 	state, err := r.replay(ctx, stream, eventstore.Range{})
 	state.unusable = unusable

@@ -14,8 +14,8 @@
 // ([WhenReplayed]) or after particular event types ([OnEvent]). Combine policies with [Or] and [And], or implement a
 // [Condition].
 //
-// Changing the fields of the state or of an event invalidates existing snapshots. If you change only the logic of
-// Evolve, raise [Policy.Revision].
+// Changing the fields of the state or of an event invalidates existing snapshots. An App notices a change to the logic
+// of Evolve too, unless you set [Policy.Revision].
 //
 // # Without App
 //
@@ -24,8 +24,8 @@
 //	accounts := aggregate.NewRepository(store, AccountType,
 //		aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100)))
 //
-// Call accounts.Snapshots().Drain before the program exits, to save the snapshots that are still queued. Call
-// accounts.Snapshots().Audit to compare snapshots with a replay. An App does both for you.
+// Call accounts.Snapshots().Drain before the program exits, to save the snapshots that are still queued. Raise
+// [Policy.Revision] when Evolve changes.
 //
 // # Guarantees
 //

@@ -21,11 +21,10 @@ type Policy struct {
 	// Keep is the number of snapshots retained per stream. If the newest is unusable, a load tries the older ones
 	// before it replays the whole stream. Values below 1 mean the default, 2.
 	Keep int
-	// Revision invalidates snapshots: those of any other revision are ignored. Raise it when Evolve or an upcaster
-	// changes while the state's fields stay the same. Default 0.
+	// Revision invalidates snapshots: those of any other revision are ignored. With the default, 0, an App compares each
+	// snapshot of another executable with a replay before it uses it.
 	//
-	// An App also compares a sample of snapshots with a replay, and discards all of them if one differs. Sampling can
-	// miss a change that affects few streams, so it does not replace Revision.
+	// Any other value saves those replays after a deployment. You must then raise it whenever Evolve or an upcaster changes.
 	Revision int
 	// Codec encodes the state. Default [eventstore.Msgpack].
 	Codec eventstore.Codec

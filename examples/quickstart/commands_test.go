@@ -292,9 +292,7 @@ var _ = bus.TypeOf[AddLine]("cart.add-line")
 
 func _(app *daybook.App) *aggregate.Repository[Account, Event] {
 	// region snapshots
-	policy := snapshot.Every(100)
-	policy.Revision = 1 // raise it when Evolve changes
-	accounts := daybook.Aggregate(app, AccountType, app.Snapshots(policy))
+	accounts := daybook.Aggregate(app, AccountType, app.Snapshots(snapshot.Every(100)))
 	// endregion
 	return accounts
 }

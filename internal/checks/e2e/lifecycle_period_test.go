@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
@@ -119,7 +119,9 @@ func TestChangedCodeLoadsTheStateOfAReplay(t *testing.T) {
 		})
 		return r
 	}
+	var folded atomic.Int64
 	counting := release(func(s counted, e tillEvent) counted {
+		folded.Add(1)
 		if _, paid := e.(tillPaid); paid {
 			s.Payments++
 		}
@@ -136,17 +138,24 @@ func TestChangedCodeLoadsTheStateOfAReplay(t *testing.T) {
 	wantPayments("new-field")
 
 	notCounting := release(func(s counted, e tillEvent) counted { return counted{Till: s.Till.evolve(e)} })
+	// The change affects only the last of these streams.
+	for id := range 60 {
+		_, err := notCounting.Handle(ctx, fmt.Sprint(id), func(counted) ([]tillEvent, error) { return []tillEvent{tillCarried{}, tillCarried{}}, nil })
+		livetest.Check(t, err)
+		for _, want := range []bool{true, false} {
+			folded.Store(0)
+			if _, err := counting.Load(ctx, fmt.Sprint(id)); err != nil || (folded.Load() > 1) != want {
+				t.Fatalf("the load folded %d events, error %v; want a replay: %t", folded.Load(), err, want)
+			}
+		}
+	}
 	_, err := notCounting.Handle(ctx, "new-evolve", func(counted) ([]tillEvent, error) { return events, nil })
 	livetest.Check(t, err)
-	for range 60 { // more loads than the budget of audits
-		wantPayments("new-evolve")
-	}
-	if stored, err := findingstore.List(ctx, f.pool, "daybook"); err != nil || len(stored) != 1 || stored[0].ID() != "stale-snapshots:till" {
-		t.Errorf("stored findings %v, error %v", stored, err)
-	}
+	wantPayments("new-evolve")
+	wantPayments("new-evolve")
 }
 
-func TestOpeningEventThatOverwritesANewFieldIsReported(t *testing.T) {
+func TestOpeningEventThatOverwritesANewFieldIsLogged(t *testing.T) {
 	type counted struct {
 		Till     till
 		Payments int
@@ -154,7 +163,7 @@ func TestOpeningEventThatOverwritesANewFieldIsReported(t *testing.T) {
 	f := newDeployFixture(t)
 	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, postgres.Config{}), tillType), "a",
 		tillEmits(tillPaid{3}, tillCarried{map[string]int{"secret": 3}}))
-	for want, overwrites := range []bool{false, true} {
+	for _, overwrites := range []bool{false, true} {
 		var r *aggregate.Repository[counted, tillEvent]
 		f.newApp(daybook.Config{Roles: []daybook.Role{daybook.API}}, func(app *daybook.App) {
 			r = daybook.Aggregate(app, aggregate.Define("till", func(s counted, e tillEvent) counted {
@@ -164,12 +173,12 @@ func TestOpeningEventThatOverwritesANewFieldIsReported(t *testing.T) {
 					s.Payments = 0
 				}
 				return counted{s.Till.evolve(e), s.Payments}
-			}, tillEvents, aggregate.StartsOverAt[tillCarried]()))
+			}, tillEvents, aggregate.StartsOverAt[tillCarried]()), app.Snapshots(snapshot.Policy{Logger: f.log.Logger()}))
 		})
 		_, err := r.Load(t.Context(), "a")
 		livetest.Check(t, err)
-		if stored, err := findingstore.List(t.Context(), f.pool, "daybook"); err != nil || len(stored) != want {
-			t.Errorf("overwrites %t: stored findings %v, error %v", overwrites, stored, err)
+		if logged := f.log.String(); strings.Contains(logged, "an opening event overwrites") != overwrites {
+			t.Errorf("overwrites %t: the log has %q", overwrites, logged)
 		}
 	}
 }

@@ -1,14 +1,12 @@
 package e2e_test
 
 import (
-	"errors"
 	"strconv"
 	"sync/atomic"
 	"testing"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -23,9 +21,13 @@ type fineRelease struct {
 }
 
 func (f deployFixture) newRelease(evolve func(int64, paidAmount) int64, roles ...daybook.Role) fineRelease {
+	return f.newReleaseWith(snapshot.Every(1), evolve, roles...)
+}
+
+func (f deployFixture) newReleaseWith(policy snapshot.Policy, evolve func(int64, paidAmount) int64, roles ...daybook.Role) fineRelease {
 	r := fineRelease{deployFixture: f}
 	r.app = f.newApp(daybook.Config{Roles: roles}, func(app *daybook.App) {
-		r.fines = daybook.Aggregate(app, aggregate.Define("fine", evolve, finePaid[paidAmount]()), app.Snapshots(snapshot.Every(1)))
+		r.fines = daybook.Aggregate(app, aggregate.Define("fine", evolve, finePaid[paidAmount]()), app.Snapshots(policy))
 	})
 	return r
 }
@@ -57,20 +59,7 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	}
 	// Snapshots from earlier Daybook versions have no build ID.
 	livetest.Exec(t, f.pool, "UPDATE daybook.stream_snapshots SET content_type = split_part(content_type, ';', 1) WHERE stream_id = 'fine-0'")
-	if next.wantTotal(0, 5); f.countSnapshots() > 0 {
-		t.Error("snapshots that were not sampled remain")
-	}
-	wantStored := func() {
-		t.Helper()
-		if stored, err := findingstore.List(t.Context(), f.pool, "daybook"); err != nil || len(stored) != 1 || stored[0].ID() != "stale-snapshots:fine" {
-			t.Errorf("stored findings %v, error %v", stored, err)
-		}
-	}
-	wantStored()
-	if found, err := old.app.Findings(t.Context()); err != nil || len(found) != 1 { // acts as another process of the same executable
-		t.Errorf("findings %v, error %v", found, err)
-	}
-	wantStored()
+	next.wantTotal(0, 5)
 	for total := int64(6); total < 10; total += 2 { // a rolling deployment, or a rollback
 		old.pay(1, paidAmount{1})
 		next.wantTotal(1, total)
@@ -79,58 +68,87 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	}
 }
 
-func TestRunningAppDiscardsStaleSnapshots(t *testing.T) {
-	testscale.Long(t)
+func TestEverySnapshotOfAnotherBuildIsComparedOnce(t *testing.T) {
+	const streams, length = 70, 3
 	f := newDeployFixture(t)
-	var sign atomic.Int64
-	evolve := func(sum int64, e paidAmount) int64 { return sum + sign.Load()*e.Amount }
-	sign.Store(-1)
-	old := f.newRelease(evolve)
-	for id := range 3 {
-		old.pay(id, paidAmount{5})
+	var folded atomic.Int64
+	old := f.newRelease(func(sum int64, e paidAmount) int64 { return sum + min(e.Amount, 100) })
+	next := f.newRelease(func(sum int64, e paidAmount) int64 { folded.Add(1); return sum + e.Amount })
+	for id := range streams {
+		old.pay(id, paidAmount{1}, paidAmount{2}, paidAmount{3})
 	}
-	if found, err := old.app.Findings(t.Context()); err != nil || len(found) > 0 || f.countSnapshots() != 3 {
-		t.Fatalf("correct snapshots: %d remain, findings %v, error %v", f.countSnapshots(), found, err)
+	old.pay(streams, paidAmount{500}) // the only stream that the correction affects
+	for _, want := range []int64{streams * length, 0} {
+		folded.Store(0)
+		for id := range streams {
+			next.wantTotal(id, 6)
+		}
+		if n := folded.Load(); n != want {
+			t.Errorf("the loads folded %d events, want %d", n, want)
+		}
+		next.wantTotal(streams, 500)
 	}
-	sign.Store(1)
-	next := f.newRelease(evolve)
-	apptest.Start(t, next.app)
-	livetest.Until(t, f.pool, "the finding is stored", "SELECT EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%stale-snapshots%')")
-	for id := range 3 {
-		next.wantTotal(id, 5)
+	next.pay(streams, paidAmount{1})
+	folded.Store(0)
+	if next.wantTotal(streams, 501); folded.Load() != 0 {
+		t.Error("the stale snapshot was not replaced")
 	}
 }
 
-func TestSnapshotAuditSkipsStreamThatPanics(t *testing.T) {
-	testscale.Long(t)
+func TestMatchOfOneBuildProvesNothingForAnother(t *testing.T) {
 	f := newDeployFixture(t)
-	f.newRelease(func(int64, paidAmount) int64 { return 1 }).pay(1, paidAmount{})
-	broken := f.newRelease(func(int64, paidAmount) int64 { panic("bug") })
-	if found, err := broken.app.Findings(t.Context()); err != nil || len(found) > 0 || f.countSnapshots() != 1 {
-		t.Errorf("%d snapshots remain, findings %v, error %v", f.countSnapshots(), found, err)
-	}
-	apptest.WantError(t, errors.New(f.log.String()), "could not be audited", "fine-1")
+	first := f.newRelease(func(sum int64, e paidAmount) int64 { return sum + e.Amount })
+	second := f.newRelease(func(sum int64, e paidAmount) int64 { return e.Amount + sum })
+	faulty := f.newRelease(func(sum int64, e paidAmount) int64 { return sum - e.Amount })
+	first.pay(1, paidAmount{5})
+	second.wantTotal(1, 5)
+	livetest.Check(t, faulty.fines.Snapshots().Rebuild(t.Context(), "1"))
+	second.wantTotal(1, 5)
 }
 
-func TestSnapshotAuditsOfANewBuildAreBounded(t *testing.T) {
-	testscale.Long(t)
-	const streams, length = 40, 1000
+func TestBuildsThatTakeTurnsContinueFromTheirOwnSnapshots(t *testing.T) {
 	f := newDeployFixture(t)
 	var folded atomic.Int64
 	old := f.newRelease(func(sum int64, _ paidAmount) int64 { return sum + 1 })
 	next := f.newRelease(func(sum int64, _ paidAmount) int64 { folded.Add(1); return sum + 1 })
-	var ids []string
-	for id := range streams {
-		old.pay(id, make([]paidAmount, length)...)
-		ids = append(ids, strconv.Itoa(id), strconv.Itoa(id))
+	next.pay(1, make([]paidAmount, 50)...)
+	old.pay(1, paidAmount{})
+	folded.Store(0)
+	if next.wantTotal(1, 51); folded.Load() != 1 {
+		t.Errorf("the load folded %d events, want 1", folded.Load())
 	}
-	for id := range streams {
-		next.wantTotal(id, length)
+}
+
+func TestRevisionTrustsTheSnapshotsOfOtherBuilds(t *testing.T) {
+	f := newDeployFixture(t)
+	var folded atomic.Int64
+	revised := func(revision int, evolve func(int64, paidAmount) int64) fineRelease {
+		policy := snapshot.Every(1)
+		policy.Revision = revision
+		return f.newReleaseWith(policy, evolve)
 	}
-	if n := folded.Swap(0); n != 10_000 {
-		t.Errorf("loads replayed %d events, want 10000", n)
+	counting := func(sum int64, e paidAmount) int64 { folded.Add(1); return sum + e.Amount }
+	revised(1, func(sum int64, e paidAmount) int64 { return sum + e.Amount }).pay(1, paidAmount{5})
+	for revision, want := range map[int]int64{1: 0, 2: 1} {
+		folded.Store(0)
+		if revised(revision, counting).wantTotal(1, 5); folded.Load() != want {
+			t.Errorf("revision %d folded %d events, want %d", revision, folded.Load(), want)
+		}
 	}
-	if stale, err := next.fines.Snapshots().Audit(t.Context(), ids...); stale || err != nil || folded.Load() != 50_000 || f.countSnapshots() != streams {
-		t.Errorf("the audit replayed %d events and left %d snapshots: stale %t, error %v", folded.Load(), f.countSnapshots(), stale, err)
+}
+
+func TestAuditDropsStaleSnapshots(t *testing.T) {
+	f := newDeployFixture(t)
+	old := f.newRelease(func(int64, paidAmount) int64 { return 1 })
+	old.pay(1, paidAmount{})
+	old.pay(2, paidAmount{})
+	_, err := f.newRelease(func(int64, paidAmount) int64 { panic("bug") }).fines.Snapshots().Audit(t.Context(), "1")
+	apptest.WantError(t, err, "fine-1", "bug")
+	if stale, err := old.fines.Snapshots().Audit(t.Context(), "1", "2"); stale || err != nil || f.countSnapshots() != 2 {
+		t.Errorf("correct snapshots: %d remain, stale %t, error %v", f.countSnapshots(), stale, err)
+	}
+	next := f.newRelease(func(int64, paidAmount) int64 { return 2 })
+	if stale, err := next.fines.Snapshots().Audit(t.Context(), "1"); !stale || err != nil || f.countSnapshots() != 0 {
+		t.Errorf("stale snapshots: %d remain, stale %t, error %v", f.countSnapshots(), stale, err)
 	}
 }
